@@ -4,6 +4,7 @@ import os
 import random
 import re
 import shutil
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -355,6 +356,28 @@ def test_a_file_of_lmdb_1_0_is_read_and_checked(tmp_path: Path) -> None:
         backend.defragmented(job)
         job.free()
     assert read(path) == read(tmp_path / "old")
+    damage(path, schema.LEASE)
+    with pytest.raises(BackendCorrupt):
+        check_database(path)
+
+
+@pytest.mark.parametrize(("version", "page_bytes"), [(0, 16_384), (0, 32_768), (1, 65_536)])
+def test_the_pages_of_other_machines_are_read_and_checked(
+    tmp_path: Path, version: int, page_bytes: int
+) -> None:
+    """LMDB takes the page size from the file. Version 0.9 uses 32 KiB where memory has 64."""
+    path, at = tmp_path / "large", (40, 48)[version]
+    lmdb.open(str(path), subdir=False, lib_version=version).close()
+    empty = path.read_bytes()
+    metas = [empty[start : start + 512] for start in (0, PAGE)]
+    size = page_bytes.to_bytes(4, sys.byteorder)
+    path.write_bytes(b"".join((m[:at] + size + m[at + 4 :]).ljust(page_bytes, b"\0") for m in metas))
+    fill(path)
+    fill(tmp_path / "usual")
+    with closing(LmdbBackend(path, durable=False)) as backend:
+        assert backend.checksums.pages.page_bytes == page_bytes
+        assert backend.scrub(SCRUB_START, 1 << 30)()[0] is None
+    assert read(path) == read(tmp_path / "usual")
     damage(path, schema.LEASE)
     with pytest.raises(BackendCorrupt):
         check_database(path)
