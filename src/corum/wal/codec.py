@@ -142,8 +142,10 @@ def encode_hard_state(state: HardState) -> bytes:
 
 
 def decode_hard_state(data: bytes) -> HardState:
-    """Decode a raftpb.HardState."""
-    numbers, _ = numbers_and_bytes(data)
+    """Decode a raftpb.HardState. Raises CodecError, also for an entry, whose fields are alike."""
+    numbers, parts = numbers_and_bytes(data)
+    if parts or (numbers.get(2) and not numbers.get(1)):  # data, or a vote without a term
+        raise CodecError("not a hard state")
     return HardState(term=numbers.get(1, 0), vote=numbers.get(2, 0), commit=numbers.get(3, 0))
 
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from corum.common import system
 from corum.common.values import value
-from corum.raft.messages import Entry, HardState, Snapshot
+from corum.raft.messages import Entry, EntryType, HardState, Snapshot
 from corum.wal import records
 from corum.wal.codec import (
     WalSnapshot,
@@ -143,11 +143,20 @@ class _Reader:
                     break
             states = [offset for offset in segment.notes if segment.kind(offset) == records.STATE]
             passed = set(states[:-1])  # only the last hard state matters
+            # A record's checksum omits its kind, so an entry may pose as a hard state. That leaves
+            # a gap in the indexes, except where the term changes and behind the last entry.
+            recent: list[int] = []
             for offset in sorted((*entries, *segment.notes)):
                 if offset in entries:
+                    if self.entries and self.entries[-1].term != entries[offset].term:
+                        _check_states(segment, recent)
+                    recent.clear()
                     self._entry(path, offset, entries[offset])
-                elif offset not in passed:
+                elif offset in passed:
+                    recent.append(offset)
+                else:
                     self._note(path, segment.frame(offset))
+            _check_states(segment, recent)
         except ValueError as error:
             raise WalCorrupt(path, offset, f"wal: no record: {error}") from error
 
@@ -164,6 +173,8 @@ class _Reader:
 
     def _entry(self, path: Path, offset: int, entry: Entry) -> None:
         """Append an entry, replacing all entries from its index on."""
+        if not entry.data and entry.type != EntryType.NORMAL:  # no member proposes such a change
+            raise WalCorrupt(path, offset, "wal: a hard state poses as an entry")
         self.last_index = entry.index
         place = entry.index - self.start.index - 1
         if place < 0:
@@ -190,6 +201,11 @@ class _Reader:
         self.matched = True
         if self._term_at_start not in (None, snapshot.term):
             self.entries.clear()  # a snapshot from the leader, which replaced the entries here
+
+
+def _check_states(segment: records.Segment, offsets: Iterable[int]) -> None:
+    for offset in offsets:
+        decode_hard_state(segment.frame(offset)[3])
 
 
 def read_file(path: Path) -> bytes:
