@@ -371,7 +371,9 @@ def test_the_pages_of_other_machines_are_read_and_checked(
     empty = path.read_bytes()
     metas = [empty[start : start + 512] for start in (0, PAGE)]
     size = page_bytes.to_bytes(4, sys.byteorder)
-    path.write_bytes(b"".join((m[:at] + size + m[at + 4 :]).ljust(page_bytes, b"\0") for m in metas))
+    path.write_bytes(
+        b"".join((m[:at] + size + m[at + 4 :]).ljust(page_bytes, b"\0") for m in metas)
+    )
     fill(path)
     fill(tmp_path / "usual")
     with closing(LmdbBackend(path, durable=False)) as backend:
