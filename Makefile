@@ -66,7 +66,10 @@ style: dev
 check: style ## format, import rules and the quick tests: for use while you work
 	CORUM_INTERPRETED=1 $(PYTEST) -m "$(QUICK)"
 
-lint: style ## format, import rules, types and clippy
+site: dev ## build the manual as a site with search, in .build/site
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
+
+lint: style site ## format, import rules, the site, types and clippy
 	$(BIN)/pyright
 	cargo fmt --manifest-path rust/Cargo.toml --check
 	cargo clippy $(CARGO_FLAGS) --all-targets -- -D warnings -D clippy::undocumented_unsafe_blocks
@@ -154,6 +157,6 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 	@$(BIN)/python -m pip freeze --exclude-editable > tools/constraints.txt
 	@git diff --stat tools/constraints.txt
 
-.PHONY: run help build dev native go-programs clean style check lint test test-all test-versions compat
+.PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client profile
 .PHONY: wheel dist newest

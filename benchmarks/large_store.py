@@ -1,6 +1,6 @@
 """Measure time and memory of one member at a usual size and at ten times that size.
 
-Writes its table into docs/operating/large-stores.md. It needs 15 GB of free disk space.
+Writes its table into docs/benchmarks.md. It needs 15 GB of free disk space.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ MIB = 1 << 20
 LONG_S = 600.0
 FLAGS = ("--quota-backend-bytes=17179869184",)
 FOLDER = servers.REPOSITORY / ".build" / "bench-data"
-PAGE = servers.REPOSITORY / "docs" / "operating" / "large-stores.md"
+PAGE = servers.REPOSITORY / "docs" / "benchmarks.md"
 AT_ONCE = 500
 
 Write = Callable[[str, int], None]
@@ -86,7 +86,7 @@ def main() -> None:
         for number in (usual, 10 * usual):
             lines.append(row(name, number, write))
             print(lines[-1], flush=True)
-    sections.write(PAGE, "sizes", lines)
+    sections.write(PAGE, "sizes", lines, "## Large stores\n\n    make bench-sizes")
 
 
 if __name__ == "__main__":

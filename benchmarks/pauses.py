@@ -5,7 +5,7 @@
     python benchmarks/pauses.py --programs corum --members 1
     python benchmarks/pauses.py --in-memory --programs corum     without the disk's delays
 
-The first and the last form write their tables into docs/operating/large-stores.md.
+The first and the last form write their tables into docs/benchmarks.md.
 """
 
 import argparse
@@ -32,6 +32,16 @@ PAUSE_MAX_MS = 100
 TXN_PUTS = 100
 PAGE_KEYS = 500
 PAGES = 200
+INTRODUCTION = """## Pauses during large requests
+
+    make bench-pauses
+
+Each cell shows another client's slowest put and, in brackets, the duration of the request."""
+INTRODUCTION_IN_MEMORY = """## Pauses without a disk
+
+    make bench-pauses BENCH="--in-memory --programs corum"
+
+With the data in memory, only the delay that the member itself causes remains."""
 AFTERWARDS_S = 2.0
 """Puts go on for this long after the request, while its changes are written to the database."""
 
@@ -189,9 +199,9 @@ def main() -> None:
             title = f"{name}, {members} member{'s' * (members > 1)}"
             columns[title] = measure(program, members, options.keys, folder)
     if len(sys.argv) == 1:
-        sections.write(PAGE, "pauses", table(columns))
+        sections.write(PAGE, "pauses", table(columns), INTRODUCTION)
     elif sys.argv[1:] == ["--in-memory", "--programs", OURS]:
-        sections.write(PAGE, "pauses-in-memory", table(columns))
+        sections.write(PAGE, "pauses-in-memory", table(columns), INTRODUCTION_IN_MEMORY)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,10 @@ def _split(page: Path, name: str) -> tuple[str, str, str]:
     return before + mark, inside, end + after
 
 
-def write(page: Path, name: str, lines: Sequence[str]) -> None:
-    """Replace the lines of a section."""
+def write(page: Path, name: str, lines: Sequence[str], introduction: str = "") -> None:
+    """Replace the lines of a section. One with an `introduction` is added if it is missing."""
+    text = page.read_text()
+    if introduction and f"<!-- {name} -->" not in text:
+        page.write_text(f"{text}\n{introduction}\n\n<!-- {name} -->\n{_END}\n")
     before, _, after = _split(page, name)
     page.write_text(before + "\n" + "\n".join(lines) + "\n\n" + after)

@@ -3,7 +3,7 @@
     python benchmarks/slow_disk.py                 corum and Go etcd; needs strace
     python benchmarks/slow_disk.py --programs corum --settle-s 2 --measure-s 1
 
-The first form writes its table into docs/operating/tuning.md.
+The first form writes its table into docs/benchmarks.md.
 """
 
 import argparse
@@ -24,7 +24,8 @@ from run import machine, programs
 from support.servers import Program
 from support.slow_syncs import slow_syncs
 
-PAGE = Path(__file__).parents[1] / "docs/operating/tuning.md"
+PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
+INTRODUCTION = "## Puts beside a slow disk\n\n    python benchmarks/slow_disk.py"
 SLOW_MS = 200
 HANGING_MS = 600_000
 PUT_TIMEOUT_S = 1.0
@@ -81,7 +82,7 @@ def main() -> None:
             lines.append(f"| {fault} | {name} | {' | '.join(f'{ms:,.1f} ms' for ms in found)} |")
             print(lines[-1], flush=True)
     if len(sys.argv) == 1:
-        sections.write(PAGE, "slow-disk", lines)
+        sections.write(PAGE, "slow-disk", lines, INTRODUCTION)
 
 
 if __name__ == "__main__":

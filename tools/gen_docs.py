@@ -1,4 +1,4 @@
-"""Write the pages about flags, errors, metrics and Python names in `docs/reference/` from the code.
+"""Write the pages about commands, flags, errors, metrics and Python names in `docs/reference/`.
 
 Run without arguments to write; with `--check` to fail when the committed pages are stale.
 """
@@ -9,6 +9,7 @@ import sys
 from itertools import groupby
 from pathlib import Path
 
+import commands_reference
 import python_reference
 from corum import errors
 from corum.config.aliases import ALIASES, IGNORED
@@ -128,6 +129,7 @@ def metrics_page() -> str:
 def main() -> int:
     """Write, or with `--check` compare; 1 when something is stale."""
     pages = {
+        "commands.md": commands_reference.page(_NOTE),
         "flags.md": flags_page(),
         "errors.md": errors_page(),
         "metrics.md": metrics_page(),

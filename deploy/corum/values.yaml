@@ -1,4 +1,4 @@
-# Number of members. Before lowering it, remove members: see docs/operating/helm.md.
+# Number of members. Before lowering it, remove members: see docs/operating/kubernetes.md.
 replicas: 3
 
 # Set this to false once the cluster runs. If all volumes are lost after that, the pods wait for a
@@ -67,7 +67,7 @@ backup:
       memory: 192Mi
 
 # If all members have lost their data, they restore it from the store above: see
-# docs/operating/helm.md. Members with data start as usual.
+# docs/operating/kubernetes.md. Members with data start as usual.
 restore:
   enabled: false
   time: ""  # default: the newest point, otherwise such as 2026-03-01T12:00:00Z

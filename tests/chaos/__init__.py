@@ -1,4 +1,4 @@
-"""Real clusters under faults and operations: `make chaos` (docs/chaos.md).
+"""Real clusters under faults and operations: `make chaos` (tests/README.md).
 
 `run` shows a seed from start to end. `setups` draws the cluster and `steps` draws what happens to
 it, from `faults`, `operations` and `membership`. `cluster` owns the processes. The results are

@@ -1,4 +1,4 @@
-"""Runs real clusters under faults, one seed after the other (docs/chaos.md)."""
+"""Runs real clusters under faults, one seed after the other (tests/README.md)."""
 
 from __future__ import annotations
 

@@ -102,7 +102,7 @@ def _write_blobs(cluster: Cluster, prefix: str) -> bool:
 
 
 def _free_space(cluster: Cluster) -> None:
-    """Follow docs/operating/full-database.md."""
+    """Follow docs/operating/capacity.md."""
     root = cluster.healthy[0].root
     cluster.retry(root.delete, "/blobs/", prefix=True)
     compact(cluster, physical=True)

@@ -1,6 +1,6 @@
 """etcd's own end-to-end tests, run against corum's commands.
 
-e2e/go.mod pins their version. docs/compatibility.md lists the expected failures with their
+e2e/go.mod pins their version. e2e/README.md lists the expected failures with their
 reasons. The output of each test is kept in .build/e2e/.
 """
 
@@ -33,8 +33,8 @@ def go(*words: str) -> str:
 
 
 def listed(heading: str) -> set[str]:
-    page = (REPOSITORY / "docs/compatibility.md").read_text()
-    return set(re.findall(r"`(Test\w+)`", page.split(f"### {heading}\n")[1].split("\n#")[0]))
+    page = (Path(__file__).with_name("e2e") / "README.md").read_text()
+    return set(re.findall(r"`(Test\w+)`", page.split(f"## {heading}\n")[1].split("\n#")[0]))
 
 
 def run(source: Path, name: str) -> str:

@@ -76,7 +76,7 @@ TROUBLES = [
 def labels_of(source: str) -> tuple[str, str]:
     """Return the labels of the members and of the agent, for "manual" or a release of the chart."""
     if source == "manual":
-        text = re.findall("```yaml(.*?)```", (FOLDER / "README.md").read_text(), re.S)[0]
+        text = re.findall("```yaml(.*?)```", FOLDER.with_suffix(".md").read_text(), re.S)[0]
         members, agent = (f'job="{j["job_name"]}"' for j in yaml.safe_load(text)["scrape_configs"])
         return members, agent
     values = "--set=serviceMonitor.enabled=true,backup.enabled=true,backup.claim=backups"

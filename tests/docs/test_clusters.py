@@ -1,4 +1,4 @@
-"""The examples of docs/clusters.md, from top to bottom, in one shell."""
+"""The examples of plain etcd and etcdctl in docs/operating/members.md, in one shell."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from support.scripts import printed
 from support.servers import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "clusters.md").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs/operating/members.md").read_text()
+SECTION = PAGE[PAGE.index("## With etcd and etcdctl alone") :]
 PORT = re.compile(r"\b[123]23[789][0-9]\b")
 
 
 def script() -> str:
     """All blocks, on free ports; what was started is stopped at the end."""
     ports: dict[str, str] = {}
-    blocks = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+    blocks = re.findall(r"```sh\n(.*?)```", SECTION, re.DOTALL)
     assert len(blocks) == 2
     text = PORT.sub(lambda m: ports.setdefault(m[0], str(free_port())), "\n".join(blocks))
     return f"set -eu\ntrap 'kill $(jobs -p) || true; wait' EXIT\n{text}"

@@ -37,7 +37,7 @@ def run_page(name: str) -> None:
                 getattr(end, "close", getattr(end, "stop", None))()
 
 
-@pytest.mark.parametrize("name", ["client.md", "client-v2.md", "recipes.md"])
+@pytest.mark.parametrize("name", ["client.md", "recipes.md"])
 def test_every_example_runs(name: str) -> None:
     """Every block of the page."""
     run_page(name)
@@ -50,19 +50,3 @@ def test_every_recipe_is_in_the_guide() -> None:
     for name in corum.recipes.__all__:
         if not name.startswith("Async") and not name.endswith("_async") and name not in given:
             assert re.search(rf"\b{name}\b", text), name
-
-
-@pytest.mark.parametrize("page", sorted(DOCS.rglob("*.md")), ids=lambda page: page.stem)
-def test_links_resolve(page: Path) -> None:
-    """Files are there, and so are the headings that links name."""
-    text = re.sub(r"```.*?```|`[^`\n]*`", "", page.read_text(), flags=re.DOTALL)
-    for link in re.findall(r"\]\(([^)\s]+)\)", text):
-        if "://" in link:
-            continue
-        file, _, anchor = link.partition("#")
-        target = page.parent / file if file else page
-        assert target.exists(), link
-        if anchor:
-            titles = re.findall(r"^#+ (.*)$", target.read_text(), re.M)
-            anchors = {re.sub(r"[^\w -]", "", t).lower().replace(" ", "-") for t in titles}
-            assert anchor in anchors, link

@@ -22,13 +22,14 @@ ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "docs" / "operating"
 PORT = re.compile(r"\b(?:2379|238[012]|1237[0-9]|1238[0-9])\b")
 GO_ETCD = "/usr/local/bin/etcd"
+OWN_CLUSTER = "## With etcd and etcdctl alone"  # test_clusters.py runs the rest of that page
 TIMEOUT_S = 500
 
 
 def script(names: Sequence[str]) -> str:
     """The blocks of all pages, on free ports; what was started is stopped at the end."""
     ports: dict[str, str] = {}
-    pages = "\n".join((FOLDER / name).read_text() for name in names)
+    pages = "\n".join((FOLDER / name).read_text().partition(OWN_CLUSTER)[0] for name in names)
     text = "\n".join(re.findall(r"```sh\n(.*?)```", pages, re.DOTALL))
     # It ends with 3 for warnings, and a machine that runs tests may have a busy disk.
     text = text.replace("corum doctor\n", "corum doctor || test $? = 3\n")
@@ -45,7 +46,7 @@ def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> No
 
     Each command of the last drill runs in a fresh shell.
     """
-    pages = script(["production.md", "members.md", "backup.md", "recovery.md"])
+    pages = script(["production.md", "members.md", "backup.md"])
     before, drill = pages.rsplit("\n\n", 1)
     assert len(drill.splitlines()) <= 5
     fresh = [f'env -i "PATH=$PATH" bash -c {shlex.quote(line)}' for line in drill.splitlines()]

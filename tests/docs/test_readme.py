@@ -59,11 +59,3 @@ def test_the_python_snippets_run() -> None:
         for snippet in snippets:
             exec(compile(snippet, "README.md", "exec"), {})
     assert "hello" in printed.getvalue()
-
-
-def test_links_resolve() -> None:
-    """Every file that the README names is there."""
-    root = Path(__file__).resolve().parents[2]
-    for link in re.findall(r"\]\(([^)#]+)\)", README):
-        if "://" not in link:
-            assert (root / link).exists(), link

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 import corum
-from corum.cli.corum import program
 from support.servers import free_port, plain_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -58,10 +57,3 @@ def test_the_examples_on_the_page_run(page: str, tool: str, tmp_path: Path) -> N
     assert shell.returncode == 0
     said = "".join(line[2:] for line in blocks.splitlines(keepends=True) if line.startswith("# "))
     assert "".join(printed.split()) == "".join(said.split())  # values end without a new line
-
-
-@pytest.mark.parametrize("page", ["dns", "metadata"])
-def test_the_page_names_every_option(page: str) -> None:
-    text = (DOCS / f"{page}.md").read_text()
-    for option in program.commands[page].params:
-        assert f"`{option.opts[0]}" in text or f"{option.opts[0]}`" in text, option.opts

@@ -13,8 +13,9 @@ PLUGIN = ("-p", "corum.pytest_plugin", "-p", "no:cacheprovider")
 
 @pytest.mark.process
 def test_the_examples_of_the_manual_pass(pytester: pytest.Pytester) -> None:
-    """Every example of docs/testing.md is a test file that passes, without a warning."""
-    examples = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.S)
+    """Each fixture's example in docs/testing.md is a test file that passes, without a warning."""
+    text = PAGE.read_text().partition("## Local clusters")[0]
+    examples = re.findall(r"```python\n(.*?)```", text, re.S)
     assert len(examples) >= 5
     for number, example in enumerate(examples):
         pytester.makepyfile(**{f"test_example_{number}": example})

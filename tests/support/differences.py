@@ -1,35 +1,28 @@
-"""docs/reference/differences.md: what comparisons with Go etcd may leave out, and nothing else."""
+"""What comparisons with Go etcd may leave out: only differences that the manual explains."""
 
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 from support.servers import REPOSITORY
 
 PAGE = REPOSITORY / "docs" / "reference" / "differences.md"
-
-
-def known() -> dict[str, str]:
-    """Reasons by difference."""
-    return {row[0]: row[4] for row in _rows(5)}
+EXCEPTIONS = REPOSITORY / "tests" / "compat" / "left_out.md"
 
 
 def left_out(program: str) -> list[str]:
     """The cases to leave out for `program`, each because of a difference that the page explains."""
-    reasons = known()
-    found = [(what, difference) for name, what, difference in _rows(3) if name == program]
-    unexplained = [what for what, difference in found if not reasons.get(difference)]
+    known = {row[0] for row in _rows(PAGE)}
+    found = [(what, difference) for name, what, difference in _rows(EXCEPTIONS) if name == program]
+    unexplained = [what for what, difference in found if difference not in known]
     assert not unexplained, f"{PAGE} gives no reason for {unexplained}"
-    assert found, f"{PAGE} does not name {program}"
+    assert found, f"{EXCEPTIONS} does not name {program}"
     return [what for what, _ in found]
 
 
-def _rows(width: int) -> Iterator[list[str]]:
-    """Rows of the page's table with so many columns, without its head."""
-    lines = PAGE.read_text().splitlines()
-    tables = [re.split(r"(?<!\\)\|", line.strip("|")) for line in lines if line.startswith("|")]
-    rows = [
-        [cell.strip().strip("`").replace("\\|", "|") for cell in row]
-        for row in tables
-        if len(row) == width
-    ]
-    yield from rows[2:]
+def _rows(page: Path) -> Iterator[list[str]]:
+    """Rows of the page's table, without its head."""
+    lines = [line for line in page.read_text().splitlines() if line.startswith("|")]
+    for line in lines[2:]:
+        cells = re.split(r"(?<!\\)\|", line.strip("|"))
+        yield [cell.strip().strip("`").replace("\\|", "|") for cell in cells]

@@ -2,7 +2,7 @@
 
 The copy gets new member and cluster ids, a placeholder as its only member, and none of the old
 configuration changes, so it can never join the original cluster. It keeps the source's backend
-format: LMDB for corum, bbolt for Go etcd. (etcdctl-v3.md §11)
+format: LMDB for corum, bbolt for Go etcd.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Runs clusters of complete members in one thread, with simulated time, disks and networks
-(docs/simulator.md).
+(tests/README.md).
 
 `environment` runs the members, `workloads` holds clients and faults, and `checkers` verifies the
 results. `simulation` (one member) and `cluster_simulation` combine the three into a run that one

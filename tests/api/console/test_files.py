@@ -103,13 +103,14 @@ def test_member_addresses_cannot_inject_into_the_content_policy() -> None:
 
 
 def test_the_guide_names_every_page_and_only_existing_flags() -> None:
-    """Compares docs/console.md with the console's menu and with etcd's flags."""
-    guide = (Path(__file__).resolve().parents[3] / "docs/console.md").read_text()
+    """Compares docs/operating/monitoring.md with the console's menu and with etcd's flags."""
+    guide = (Path(__file__).resolve().parents[3] / "docs/operating/monitoring.md").read_text()
+    guide = guide[guide.index("## The web console") :]
     menu = re.findall(r"^  \w+: \[\"([^\"]+)\"", (app.STATIC / "app.mjs").read_text(), re.M)
     assert len(menu) == 10
     for title in menu:
         assert f"\n| {title} |" in guide
-    assert set(re.findall(r"^\| `--([a-z-]+)", guide, re.M)) <= set(FLAGS)
+    assert set(re.findall(r"`--([a-z-]+)", guide)) <= set(FLAGS)
 
 
 def test_gzip_follows_accept_encoding() -> None:

@@ -1,4 +1,4 @@
-// Command chaos is the Go half of `make chaos` (docs/chaos.md). It runs on Linux only.
+// Command chaos is the Go half of `make chaos` (tests/README.md). It runs on Linux only.
 //
 //	chaos judge                  clients, checks and peer links; driven by tests/chaos
 //	chaos disk FILE COMMAND...   become COMMAND, with each sync delayed as FILE says

@@ -1,5 +1,5 @@
 // Command compare runs one shape of load with clientv3 and counts what its clients lose. It is the
-// Go half of the comparison run (docs/chaos.md), driven by tests/chaos/comparison.py.
+// Go half of the comparison run (tests/README.md), driven by tests/chaos/comparison.py.
 //
 // It reads its task as one line of JSON. It asks for a fault by printing a line and waits for a
 // line in answer. Its last line holds the counts.

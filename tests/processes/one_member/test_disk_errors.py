@@ -1,7 +1,7 @@
 """Every system call between an entry and the disk fails once, in a real member.
 
 Whatever the member does about it, the next start finds every acknowledged write, once. `GROUPS` is
-the table of docs/operating/disk-errors.md.
+the table of disk_errors.md.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-TABLE = servers.REPOSITORY / "docs" / "operating" / "disk-errors.md"
+TABLE = Path(__file__).with_name("disk_errors.md")
 SEGMENT_BYTES = 64_000_000
 LARGE = b"x" * 1_400_000
 PATIENCE_S = 2.0

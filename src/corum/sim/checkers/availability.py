@@ -1,6 +1,6 @@
 """Checks that writes resume within three election timeouts while a majority is healthy.
 
-docs/simulator.md defines a healthy majority and the allowance for split votes. The check reads the
+tests/README.md defines a healthy majority and the allowance for split votes. The check reads the
 state of the simulated faults, but observes progress only through client requests.
 """
 

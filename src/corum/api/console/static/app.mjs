@@ -138,7 +138,7 @@ window.addEventListener("unhandledrejection", (event) => {
   if (error?.name !== "AbortError") notify(error?.message ?? String(error), "bad");
 });
 
-/** Keyboard shortcuts; docs/console.md lists them. */
+/** Keyboard shortcuts; docs/operating/monitoring.md lists them. */
 window.addEventListener("keydown", (event) => {
   const isTyping = event.target.closest("input, textarea, select, dialog");
   if (event.key === "Escape" && isTyping && !event.target.closest("dialog")) event.target.blur();

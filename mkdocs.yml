@@ -1,0 +1,81 @@
+# `make site` builds the manual. Paths start at the repository's root (tools/site_files.py).
+site_name: corum
+site_dir: .build/site
+strict: true
+hooks: [tools/site_files.py]
+
+theme:
+  name: material
+  font: false # The site loads nothing from other servers.
+  features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default, primary: teal }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal }
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: { permalink: true }
+
+validation:
+  anchors: warn
+  absolute_links: warn
+  unrecognized_links: warn
+
+# Pages that their folder's index or another page leads to.
+not_in_nav: |
+  /docs/decisions/
+  /docs/reference/etcd/
+  /examples/
+  /tests/
+  /tools/
+
+nav:
+  - Start:
+      - Corum: README.md
+      - Contents: docs/README.md
+      - docs/tutorial.md
+      - docs/concepts.md
+      - docs/guarantees.md
+  - Python:
+      - docs/client.md
+      - docs/recipes.md
+      - Testing: docs/testing.md
+  - Operate:
+      - docs/operating/install.md
+      - docs/operating/production.md
+      - docs/operating/security.md
+      - docs/operating/kubernetes.md
+      - docs/operating/members.md
+      - docs/operating/backup.md
+      - Upgrade: docs/operating/upgrade.md
+      - docs/operating/capacity.md
+      - docs/operating/monitoring.md
+      - docs/operating/troubleshooting.md
+      - docs/operating/disks.md
+      - docs/operating/failed-entries.md
+  - Programs:
+      - docs/proxies.md
+      - docs/templating.md
+      - docs/dns.md
+      - docs/metadata.md
+      - docs/v2.md
+  - Look up:
+      - docs/reference/differences.md
+      - docs/known-limits.md
+      - docs/benchmarks.md
+      - docs/releases.md
+      - CHANGELOG.md
+      - docs/reference/commands.md
+      - Flags of etcd: docs/reference/flags.md
+      - docs/reference/errors.md
+      - docs/reference/metrics.md
+      - docs/reference/python.md
+      - docs/reference/backup-format.md
+  - Contribute:
+      - CONTRIBUTING.md
+      - SECURITY.md
+      - docs/ARCHITECTURE.md
+      - tests/README.md
+      - docs/decisions/README.md
+      - docs/reference/etcd/README.md

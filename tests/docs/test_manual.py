@@ -1,0 +1,75 @@
+"""The manual as a whole: its size, its links, and the tests, flags and pages that are named."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from support import differences
+
+ROOT = Path(__file__).resolve().parents[2]
+DOCS = ROOT / "docs"
+PAGES = sorted([*ROOT.glob("*.md"), ROOT / "tests/README.md", *DOCS.rglob("*.md")])
+WORDS_MAX = 35_000
+
+
+def hand_written() -> list[Path]:
+    """All pages except the generated ones and the descriptions of etcd's protocols."""
+    marked = re.findall(r"^(\S+) linguist-generated$", (ROOT / ".gitattributes").read_text(), re.M)
+    generated = {ROOT / name for name in marked}
+    return [p for p in PAGES if p not in generated and p.parent != DOCS / "reference/etcd"]
+
+
+def test_the_manual_stays_short() -> None:
+    """Words are counted as by `wc -w`, with code and tables."""
+    words = {str(page.relative_to(ROOT)): len(page.read_text().split()) for page in hand_written()}
+    assert sum(words.values()) <= WORDS_MAX, words
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_links_resolve(page: Path) -> None:
+    """Files are there, and so are the headings that links name."""
+    text = re.sub(r"```.*?```|`[^`\n]*`", "", page.read_text(), flags=re.DOTALL)
+    for link in re.findall(r"\]\(([^)\s]+)\)", text):
+        if "://" in link:
+            continue
+        file, _, anchor = link.partition("#")
+        target = page.parent / file if file else page
+        assert target.exists(), link
+        if anchor:
+            titles = re.findall(r"^#+ (.*)$", target.read_text(), re.M)
+            anchors = {re.sub(r"[^\w -]", "", t).lower().replace(" ", "-") for t in titles}
+            assert anchor in anchors, link
+
+
+def test_every_guarantee_names_a_test_that_exists() -> None:
+    guarantees = re.findall(r"^- .*$", (DOCS / "guarantees.md").read_text(), re.M)
+    assert len(guarantees) > 10
+    for guarantee in guarantees:
+        tests = re.findall(r"`([\w/]+\.py)::(\w+)`", guarantee)
+        assert tests, guarantee
+        for file, name in tests:
+            assert f"\ndef {name}(" in (ROOT / "tests" / file).read_text(), f"{file}::{name}"
+
+
+def test_the_flags_that_the_guides_name_exist() -> None:
+    """A flag is known if a generated page has it, or if it belongs to pytest or Kubernetes."""
+    reference = "".join((DOCS / "reference" / n).read_text() for n in ("commands.md", "flags.md"))
+    known = {"--help", "--version", *re.findall(r"--[a-z][\w-]+", reference)}
+    for page in hand_written():
+        if page.is_relative_to(DOCS) and page.name != "benchmarks.md":
+            named = set(re.findall(r"`(--(?!etcd-)[a-z][\w-]+)", page.read_text()))
+            assert named <= known, page
+
+
+def test_the_pages_that_the_source_names_exist() -> None:
+    for folder in ("src", "tests", "tools", "benchmarks", "deploy", "rust/src"):
+        for path in (ROOT / folder).rglob("*"):
+            if path.suffix in (".py", ".rs", ".go", ".mjs", ".yaml", ".txt"):
+                for name in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", path.read_text()):
+                    assert (ROOT / name).exists(), f"{path}: {name}"
+
+
+@pytest.mark.parametrize("program", ["differ", "differ with users", "badinput"])
+def test_comparisons_leave_out_only_listed_differences(program: str) -> None:
+    assert differences.left_out(program)

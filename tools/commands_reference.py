@@ -1,0 +1,109 @@
+"""The page `docs/reference/commands.md`: every command with its options, as its help has them."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Iterator, Sequence
+
+import click
+
+from corum.cli import corum, proxies
+from corum.cli.command import Command
+from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
+from corum.cli.etcdctl_v2 import commands as v2
+from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
+from corum.cli.flags import Flag
+
+_INTRODUCTION = """\
+Each command prints the same with `--help`. The daemon `etcd` has [its own page](flags.md).
+
+[`corum`](#corum) has what etcd lacks. [`etcdctl`](#etcdctl) is the client, [`etcdutl`](#etcdutl)
+works on files, and `etcd` also starts the [proxies](#the-proxies).
+"""
+
+
+def page(note: str) -> str:
+    """Return the whole page, with `note` below its title."""
+    blocks = ["# Commands", note + _INTRODUCTION, *_click_command(corum.program, ["corum"], None)]
+    for program in (ETCDCTL, ETCDUTL):
+        blocks += _command(program, [program.name])
+    blocks.append("## The proxies")
+    for name, (what, flags, _) in proxies.COMMANDS.items():
+        blocks += [f"### etcd {name} start", f"Start {what}.", _flags(flags)]
+    blocks += ["## The v2 commands of etcdctl", "`ETCDCTL_API=2` selects them."]
+    blocks.append(_flags(v2.GLOBAL_FLAGS))
+    for command in v2.PROGRAM.commands:
+        blocks += _command(command, ["ETCDCTL_API=2 etcdctl", command.name])
+    return "\n\n".join(block.rstrip() for block in blocks if block) + "\n"
+
+
+def _click_command(
+    command: click.Command, words: list[str], parent: click.Context | None
+) -> Iterator[str]:
+    context = click.Context(command, parent, words[-1], **command.context_settings)
+    yield _heading(words)
+    yield _code(" ".join([*words, *command.collect_usage_pieces(context)]))
+    yield from _paragraphs(command.help or "")
+    records = (parameter.get_help_record(context) for parameter in command.params)
+    yield _table(record for record in records if record and record[0] != "--version")
+    yield from _paragraphs(command.epilog or "")
+    if isinstance(command, click.Group):
+        for name, below in command.commands.items():
+            if not below.hidden:
+                yield from _click_command(below, [*words, name], context)
+
+
+def _command(command: Command, words: list[str]) -> Iterator[str]:
+    if command.hidden:
+        return
+    yield _heading(words)
+    if not command.commands:
+        yield _code(" ".join([*words[:-1], command.usage]))
+    yield _escaped(command.short[:1].upper() + command.short[1:].rstrip(".") + ".")
+    yield _code(command.long)
+    yield _flags([*command.flags, *command.sticky])
+    for below in command.commands:
+        yield from _command(below, [*words, below.name])
+
+
+def _heading(words: Sequence[str]) -> str:
+    return f"{'##' if len(words) == 1 else '###'} {' '.join(words)}"
+
+
+def _paragraphs(text: str) -> Iterator[str]:
+    """Click's paragraphs. One that begins with a backspace keeps its lines."""
+    for paragraph in inspect.cleandoc(text).split("\n\n"):
+        if paragraph.startswith("\b"):
+            yield _code(paragraph.removeprefix("\b\n"))
+        else:
+            yield _escaped(paragraph)
+
+
+def _flags(flags: Iterable[Flag]) -> str:
+    return _table(
+        (
+            f"-{flag.short}, --{flag.name}" if flag.short else f"--{flag.name}",
+            flag.help + (f" [default: {flag.shown(flag.default)}]" if flag.default else ""),
+        )
+        for flag in flags
+        if not flag.hidden
+    )
+
+
+def _table(options: Iterable[tuple[str, str]]) -> str:
+    rows = [
+        "| " + " | ".join(cell.replace("|", r"\|") for cell in (f"`{name}`", _escaped(text))) + " |"
+        for name, text in options
+    ]
+    return "\n".join(["| option | meaning |", "|---|---|", *rows]) if rows else ""
+
+
+def _code(text: str) -> str:
+    return f"```text\n{text.rstrip()}\n```" if text else ""
+
+
+def _escaped(text: str) -> str:
+    """Join the lines, and keep Markdown from reading `<name>` as a tag or `*` as emphasis."""
+    pieces = " ".join(text.split()).split("`")
+    pieces[::2] = [piece.replace("<", "&lt;").replace("*", r"\*") for piece in pieces[::2]]
+    return "`".join(pieces)

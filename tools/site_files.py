@@ -1,0 +1,35 @@
+"""A hook of MkDocs: the site has the repository's layout, so the same links work in both.
+
+MkDocs by itself takes only `docs/`, but the manual also links to the README, to examples and to
+files of the packages.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.files import File, Files
+
+ROOT = Path(__file__).resolve().parents[1]
+_LINK = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
+
+
+def on_files(files: Files, config: MkDocsConfig) -> Files:
+    """Return the pages of `docs/` and of the root, and every file that they lead to."""
+    waiting = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    found: set[Path] = set()
+    while waiting:
+        path = waiting.pop()
+        if path in found or not path.is_file():  # MkDocs reports the broken link
+            continue
+        found.add(path)
+        if path.suffix == ".md":
+            waiting += [(path.parent / link).resolve() for link in _LINK.findall(path.read_text())]
+    theme = [file for file in files if file.src_dir != config.docs_dir]
+    ours = [
+        File(str(path.relative_to(ROOT)), str(ROOT), config.site_dir, config.use_directory_urls)
+        for path in sorted(found)
+    ]
+    return Files([*theme, *ours])
