@@ -36,6 +36,20 @@ def test_long_functions_are_found(tidy: ModuleType) -> None:
     ]
 
 
+def test_wide_constructors_are_found(tidy: ModuleType) -> None:
+    """Eight arguments are fine, nine are not, also as a dataclass. A record may have more."""
+
+    def found(source: str) -> list[str]:
+        return list(tidy.wide_constructors("src/corum/server/a.py", source))
+
+    plain = "class A:\n    def __init__(self, a, b, c, d, e, f, g, *, h{}): ..."
+    assert found(plain.format("")) == []
+    assert found(plain.format(", i")) == ["src/corum/server/a.py:1: A takes 9 arguments, at most 8"]
+    record = "@dataclass\nclass A:\n" + "".join(f"    {name}: int\n" for name in "abcdefghi")
+    assert found(record) == []
+    assert found(record + "    def step(self): ...")
+
+
 @pytest.mark.parametrize("line", ["import time", "from os import path", "import socket as s"])
 def test_impure_imports_are_found_in_cores_only(tidy: ModuleType, line: str) -> None:
     """The same import is allowed in modules that do I/O."""

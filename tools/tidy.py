@@ -1,4 +1,4 @@
-"""Style that no linter knows: function lengths, impure imports in cores, TODOs, machine paths.
+"""Style that no linter knows: sizes, impure imports in cores, TODOs, machine paths.
 
 `python tools/tidy.py` prints what it finds, one per line, and ends with 1 if there is anything;
 `tests/test_tidy.py` runs the same checks.
@@ -16,6 +16,9 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 FUNCTION_LINES_MAX: Final = 60
+CONSTRUCTOR_ARGUMENTS_MAX: Final = 8
+MEMBER: Final = tuple(f"src/corum/{name}/" for name in ("server", "api", "peer", "daemon"))
+"""Where constructors are limited. Public classes elsewhere take their options as keywords."""
 
 CORES: Final = (
     *("raft", "mvcc", "auth", "v2store", "membership"),
@@ -76,6 +79,31 @@ def long_functions(name: str, source: str) -> Iterator[str]:
             yield f"{name}:{node.lineno}: {node.name} has {lines} lines, {limit}"
 
 
+def wide_constructors(name: str, source: str) -> Iterator[str]:
+    """Classes of a member that take too many arguments, which means that an object is missing."""
+    if not name.startswith(MEMBER):
+        return
+    for node in ast.walk(ast.parse(source)):
+        if (
+            isinstance(node, ast.ClassDef)
+            and (count := _arguments(node)) > CONSTRUCTOR_ARGUMENTS_MAX
+        ):
+            limit = f"at most {CONSTRUCTOR_ARGUMENTS_MAX}"
+            yield f"{name}:{node.lineno}: {node.name} takes {count} arguments, {limit}"
+
+
+def _arguments(node: ast.ClassDef) -> int:
+    """Count the arguments of `__init__`, or the fields of a dataclass that is not just a record."""
+    methods = [each for each in node.body if isinstance(each, ast.FunctionDef)]
+    for method in methods:
+        if method.name == "__init__":
+            return len([*method.args.posonlyargs, *method.args.args, *method.args.kwonlyargs]) - 1
+    is_dataclass = any("dataclass" in ast.unparse(each) for each in node.decorator_list)
+    if not is_dataclass or all(method.decorator_list for method in methods):
+        return 0
+    return sum(isinstance(each, ast.AnnAssign) for each in node.body)
+
+
 def impure_imports(name: str, source: str) -> Iterator[str]:
     """Imports of clocks, randomness, threads or I/O in a module that must be pure."""
     inside = name.removeprefix("src/corum/")
@@ -122,6 +150,7 @@ def findings(root: Path = ROOT) -> Iterator[str]:
             yield from bad_lines(name, source)
         if path.suffix == ".py":
             yield from impure_imports(name, source)
+            yield from wide_constructors(name, source)
             if not name.startswith("tests/"):
                 yield from long_functions(name, source)
 

@@ -27,24 +27,21 @@ class PeerEvents(Protocol):
     def event(self, event: TransportEvent, /) -> None: ...
     def closed(self, call: int, /) -> bool: ...
     def writable(self, call: int, /) -> bool: ...
+    def turn(self) -> None: ...
 
 
 class PeerPort(Protocol):
     """The peer port as the router sees it."""
 
     @property
-    def peer_listeners(self) -> frozenset[int]:
-        """Listeners for members only."""
-        ...
+    def listeners(self) -> frozenset[int]: ...
 
     @property
-    def peer_events(self) -> PeerEvents | None:
-        """The handler of peer events, or None until `meet_peers` is called."""
+    def links(self) -> PeerEvents | None:
+        """None until `open` is called."""
         ...
 
-    def meet_peers(self) -> PeerEvents:
-        """Create `peer_events` on first use."""
-        ...
+    def open(self) -> PeerEvents: ...
 
 
 class HttpPort(Protocol):
@@ -71,6 +68,7 @@ class HttpPort(Protocol):
         ...
 
     def closed(self, call: int, /) -> None: ...
+    def end_turn(self) -> None: ...
 
 
 class Router:
@@ -102,6 +100,13 @@ class Router:
         """Give every event to its handler, in order."""
         self._calls.dispatch(events, self._kinds)
 
+    def end_turn(self) -> None:
+        """Let both ports send what the turn has produced."""
+        self._http.end_turn()
+        peers = self._port.links
+        if peers is not None:
+            peers.turn()
+
     def _stream_open(self, event: TransportEvent) -> None:
         _, call, method, meta = event
         self._calls.open_stream(call, method, meta)
@@ -113,13 +118,13 @@ class Router:
         self._calls.end_stream(event[1])
 
     def _cancelled(self, event: TransportEvent) -> None:
-        call, peers = event[1], self._port.peer_events
+        call, peers = event[1], self._port.links
         if peers is None or not peers.closed(call):
             self._calls.hang_up(call)
             self._http.closed(call)
 
     def _writable(self, event: TransportEvent) -> None:
-        call, peers = event[1], self._port.peer_events
+        call, peers = event[1], self._port.links
         if peers is not None and peers.writable(call):
             return
         if not self._http.writable(call):
@@ -129,7 +134,7 @@ class Router:
         self._services.watch.pause_client(event[1], event[2])
 
     def _http_request(self, event: TransportEvent) -> None:
-        if event[2] in self._port.peer_listeners:
+        if event[2] in self._port.listeners:
             self._for_peers(event)
         else:
             self._http.request(*event[1:])
@@ -139,14 +144,14 @@ class Router:
             self._for_peers(event)
 
     def _for_peers(self, event: TransportEvent) -> None:
-        (self._port.peer_events or self._port.meet_peers()).event(event)
+        self._port.open().event(event)
 
     def _posted(self, event: TransportEvent) -> None:
         done, result = event[1]
         done(result)
 
     def _handshake_failed(self, event: TransportEvent) -> None:
-        port = "peer" if event[1] in self._port.peer_listeners else "client"
+        port = "peer" if event[1] in self._port.listeners else "client"
         handshakes.log_failure(self._services.logger, port, event)
 
     def _synced(self, event: TransportEvent) -> None:

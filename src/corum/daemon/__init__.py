@@ -1,6 +1,6 @@
 """A member in a process: threads, sockets and files around a `server.Node`.
 
-`life_cycle` starts, runs and stops the node, here and in the simulator. `runtime` gives it the loop
-thread, the transport and files; `process` adds signals, the service manager and exit codes; `embed`
-starts a member inside another program.
+`host` connects a node to its ports and `life_cycle` runs and stops it, here and in the simulator.
+`runtime` gives it the loop thread, the transport and files; `process` adds signals, the service
+manager and exit codes; `embed` starts a member inside another program.
 """

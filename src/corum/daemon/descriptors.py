@@ -17,7 +17,7 @@ from corum.telemetry.process_metrics import fd_limit
 
 RESERVED: Final = 150
 """Descriptors reserved for internal use, as in etcd."""
-LOOK_NS: Final = 5 * NS_PER_S
+CHECK_NS: Final = 5 * NS_PER_S
 
 
 class TooFew(OSError):
@@ -59,9 +59,9 @@ class Watch:
         self._errors = self._waits = 0
         self.due_ns = 0
 
-    def look(self, now_ns: int) -> None:
+    def check(self, now_ns: int) -> None:
         """Check descriptor usage. The loop calls this every 5 s."""
-        self.due_ns = now_ns + LOOK_NS
+        self.due_ns = now_ns + CHECK_NS
         used, limit = open_fds(), fd_limit()
         if limit > 0 and used >= limit // 5 * 4:
             fields: dict[str, object] = {"used": used, "limit": limit}

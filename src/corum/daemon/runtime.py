@@ -1,4 +1,4 @@
-"""The sockets, files, threads and clocks of a running member, around its `LifeCycle`.
+"""The sockets, files, threads and clocks of a running member, as a `Host`.
 
 The loop waits for events without the GIL. Everything else happens in the transport's thread, the
 log's thread or a worker, and comes back as an event.
@@ -26,10 +26,10 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.common import system, versions
 from corum.common.values import NS_PER_MS
 from corum.daemon import boot, descriptors, failures, notes, repairs
+from corum.daemon.host import Host
 from corum.daemon.host_names import belongs
 from corum.daemon.initial_members import first_list
 from corum.daemon.jobs import Jobs
-from corum.daemon.life_cycle import LifeCycle
 from corum.daemon.listeners import listen_all
 from corum.daemon.log_files import LogFiles
 from corum.daemon.memory_log import MemoryLog
@@ -55,7 +55,7 @@ many times per put, and each time waits up to this long for a busy worker to ret
 PURGE_NS: Final = 30_000 * NS_PER_MS
 
 
-class Runtime(LifeCycle[_transport.Transport]):
+class Runtime(Host[_transport.Transport]):
     """Runs one member. One thread creates and runs it, but any thread may call `stop`."""
 
     # Bind the built-in functions directly, because wrapper methods would slow down every turn.
@@ -302,7 +302,7 @@ class Runtime(LifeCycle[_transport.Transport]):
                 "info", "finished defragmenting", **{"current-db-size-bytes": backend.size}
             )
 
-    # ---- the environment of the life cycle
+    # ---- the environment of the host
 
     def logger(self, level: str, message: str, /, **fields: object) -> None:
         self._logger(level, message, **fields)
@@ -354,30 +354,31 @@ class Runtime(LifeCycle[_transport.Transport]):
             ),
         )
 
-    def _do_chores(self, now_ns: int) -> int:
-        next_ns = super()._do_chores(now_ns)
+    def do_chores(self, now_ns: int) -> int:
+        next_ns = super().do_chores(now_ns)
         if self._embedded:
             return next_ns
         if now_ns >= self._descriptors.due_ns:
-            self._descriptors.look(now_ns)
+            self._descriptors.check(now_ns)
         return min(next_ns, self._descriptors.due_ns)
 
     def _purge(self) -> list[Path]:
         settings, data = self.settings, self._data
         return data.purge(settings.max_snapshots, settings.max_wals) if data else []
 
-    def _refuse_new_calls(self) -> None:
+    def refuse_new_calls(self) -> None:
         self.transport.drain(self.settings.node.finish_ms)
 
-    def _has_client_calls(self) -> bool:
-        of_members = self.peer_events.readers if self.peer_events is not None else 0
+    def has_client_calls(self) -> bool:
+        links = self.peer_port.links
+        of_members = links.readers if links is not None else 0
         return self.transport.stats()["calls"] > of_members
 
     # ---- the loop
 
     def run(self) -> None:
         """Serve until `stop`; afterwards everything is closed."""
-        turns, poll = self.turns(), self.transport.poll
+        turns, poll = self.life.turns(), self.transport.poll
         if not self._embedded:
             gc.freeze()  # imported modules stay in memory, so the garbage collector can skip them
             gc.set_threshold(GC_THRESHOLD, 50, 1000)
@@ -407,7 +408,7 @@ class Runtime(LifeCycle[_transport.Transport]):
 
     def stop(self) -> None:
         """End the loop after its current turn; safe from any thread."""
-        self.transport.post((self._leave, None))
+        self.transport.post((self.life.leave, None))
 
     def close(self) -> None:
         """Free everything, last opened first. Idempotent."""

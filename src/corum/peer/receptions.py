@@ -6,7 +6,6 @@ corum. Only then does Raft get the snapshot, so installing it just swaps files.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corum.common.values import NS_PER_S, TransportEvent
@@ -94,18 +93,7 @@ class Incoming:
         if self._databases is None or len(self._receptions) >= RECEIVED_MAX:
             self._peers.reply(call, 500, "failed to save KV snapshot (busy)\n")
         else:
-            reception = Reception(
-                self._peers,
-                self._databases,
-                self._sink,
-                self._jobs,
-                self._durations,
-                call,
-                sender,
-                address,
-                self._over,
-            )
-            self._receptions[call] = reception
+            self._receptions[call] = Reception(self, self._databases, call, sender, address)
 
     def is_receiving(self, member: int) -> bool:
         """Whether a snapshot from this member is being received."""
@@ -146,27 +134,18 @@ class Reception:
     """Receives one snapshot."""
 
     def __init__(
-        self,
-        peers: Port,
-        databases: DatabaseStore,
-        sink: SnapshotSink,
-        jobs: Jobs,
-        durations: PeerDurations,
-        call: int,
-        sender: int,
-        address: str,
-        over: Callable[[int], None],
+        self, incoming: Incoming, databases: DatabaseStore, call: int, sender: int, address: str
     ) -> None:
         self.sender = sender
         """The member id that the sender claims."""
-        self._peers = peers
+        self._peers = incoming._peers
         self._databases = databases
-        self._sink = sink
-        self._jobs = jobs
-        self._durations = durations
+        self._sink = incoming._sink
+        self._jobs = incoming._jobs
+        self._durations = incoming._durations
         self._call = call
         self._address = address
-        self._over = over
+        self._over = incoming._over
         self._head = b""
         self._message: Message | None = None
         self._file: Any = None
@@ -180,7 +159,7 @@ class Reception:
         self._gone = False
         self._idle_ns = 0
         """How long no new data has arrived since all received data was written."""
-        self._began_ns = peers.now_ns
+        self._began_ns = self._peers.now_ns
         self._saved_ns = self._synced_ns = 0
 
     def waited(self, step_ns: int) -> None:

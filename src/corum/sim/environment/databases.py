@@ -68,7 +68,7 @@ class Files(Protocol):
 
 
 class Databases:
-    """A `receptions.DatabaseStore` and `life_cycle.ReceivedBackends` that can crash."""
+    """A `receptions.DatabaseStore` and `host.ReceivedBackends` that can crash."""
 
     def __init__(self, machine: Machine, files: Files) -> None:
         self._machine = machine

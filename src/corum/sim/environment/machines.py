@@ -163,7 +163,9 @@ class Machine(SimMember):
     @property
     def is_healthy(self) -> bool:
         """Whether the process runs, its disk works and it gets all messages in time."""
-        if not self.is_up or self._paused_until_ns or self._stop_wanted or self.disk.is_full:
+        if not self.is_up or self._paused_until_ns or self.life.is_stopping or self.disk.is_full:
+            return False
+        if self.failure is not None:
             return False
         if self.mangling.lost or self.mangling.late or self.world.now_ns < self.late_until_ns:
             return False
@@ -296,7 +298,9 @@ class Machine(SimMember):
         super()._check_turn()
 
     def _exited(self) -> None:
-        self._has_left = self.was_removed and self.node.cluster.handover.may_go(self.clock_ns())
+        self._has_left = self.life.was_removed and self.node.cluster.handover.may_go(
+            self.clock_ns()
+        )
         super()._exited()
 
     def crash(self, *, power: bool) -> None:

@@ -17,7 +17,7 @@ from corum.backend.backend import BackendError, BackendFull
 from corum.common.values import NS_PER_MS, TransportEvent, value
 from corum.common.versions import DEFAULT, EMULATED
 from corum.daemon import boot
-from corum.daemon.life_cycle import LifeCycle
+from corum.daemon.host import Host
 from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import consistent_index
 from corum.membership.bootstrap import FirstList
@@ -64,7 +64,7 @@ class Faults:
 NO_FAULTS: Final = Faults()
 
 
-class SimMember(LifeCycle[Network]):
+class SimMember(Host[Network]):
     """A machine, and the member's current process on it: each boot begins a new life cycle."""
 
     peer_listeners = frozenset((LISTENER,))
@@ -125,7 +125,7 @@ class SimMember(LifeCycle[Network]):
         self.is_up = self.is_powered = True
         try:
             self._boot()
-            self._turns = self.turns()
+            self._turns = self.life.turns()
             self._advance(None)
         except Crash:
             self._die()
@@ -219,7 +219,7 @@ class SimMember(LifeCycle[Network]):
         """Send SIGTERM. The member is started again a while after it has exited."""
         if self.is_up:
             self.logger("info", "told to stop")
-            self.deliver((POSTED, (self._leave, None)))
+            self.deliver((POSTED, (self.life.leave, None)))
 
     def _exited(self) -> None:
         self.crash(power=self.failure is not None and self.world.chance(self.faults.power))
@@ -321,7 +321,7 @@ class SimMember(LifeCycle[Network]):
             return 0
         return SYNC_ERRORS[self.crashes % len(SYNC_ERRORS)]
 
-    # ---- the environment of the life cycle
+    # ---- the environment of the host
 
     def _make_http(self) -> HttpRouter:
         transport, emulated = cast(Transport, self.network), EMULATED[DEFAULT]
@@ -337,10 +337,10 @@ class SimMember(LifeCycle[Network]):
         self.disk.purge(3, 3)
         return []
 
-    def _refuse_new_calls(self) -> None:
+    def refuse_new_calls(self) -> None:
         self.network.is_draining = True
 
-    def _has_client_calls(self) -> bool:
+    def has_client_calls(self) -> bool:
         return self.network.has_calls
 
     def logger(self, level: str, message: str, /, **fields: object) -> None:

@@ -1,0 +1,213 @@
+"""What a node runs on: its `Ports`, and the routes from the transport's events to the node.
+
+There is no I/O here. `runtime.Runtime` adds sockets, files and clocks, and the simulator adds
+simulated ones, so both run the same code.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
+
+from corum.api.grpc.dispatch import Calls
+from corum.api.http.routes import HttpRouter
+from corum.api.router import Router
+from corum.backend.backend import Backend, BackendCorrupt
+from corum.common.values import NS_PER_MS
+from corum.daemon import failures
+from corum.daemon.boot import Booted
+from corum.daemon.initial_members import check_version
+from corum.daemon.life_cycle import REMOVED, LifeCycle
+from corum.daemon.log_files import LogFiles
+from corum.daemon.memory_log import MemoryLog
+from corum.membership.bootstrap import FirstList, WasRemoved
+from corum.membership.members import Member
+from corum.raft import Config as RaftConfig
+from corum.raft import Message, RawNode, Snapshot
+from corum.server.assembly import services_of
+from corum.server.core.outbox import Answers
+from corum.server.core.peering import NoPeers, Peering
+from corum.server.core.ports import Jobs, NodeConfig
+from corum.server.node import Node
+from corum.telemetry.metrics import Metrics
+
+if TYPE_CHECKING:
+    from corum.api.audit import Audit
+    from corum.peer.peers import Peers
+
+T = TypeVar("T", bound=Answers)
+
+
+class ReceivedBackends(Protocol):
+    """The backends that came with a leader's snapshots."""
+
+    def install(self, backend: Any, snapshot: Snapshot, /) -> None: ...
+    def release(self, index: int, /) -> None: ...
+
+
+class PeerPort:
+    """Creates the peer links on first use. A single-member cluster does not need them."""
+
+    def __init__(self, listeners: frozenset[int], create: Callable[[], Peers]) -> None:
+        self.listeners = listeners
+        self.links: Peers | None = None
+        self._create = create
+
+    def open(self) -> Peers:
+        if self.links is None:
+            self.links = self._create()
+        return self.links
+
+
+class Host(ABC, Generic[T]):
+    """A subclass opens the attributes below, calls `_make_node` and `_serve`, then runs `life`."""
+
+    transport: T
+    jobs: Jobs
+    backend: Backend
+    log: LogFiles | MemoryLog
+    peer_listeners: frozenset[int]
+
+    def __init__(self, rng: Random, secrets: Random, *, purge_ns: int) -> None:
+        """`purge_ns` is the time between two deletions of old log and snapshot files."""
+        self.rng = rng
+        self.secrets = secrets
+        self.metrics = Metrics()
+        self.peers: Peering = NoPeers()
+        self.failure: BaseException | None = None
+        self._others: Sequence[Member] = ()
+        self._purge_ns = purge_ns
+        self._next_purge_ns = 0
+
+    # ---- the environment
+
+    @abstractmethod
+    def clock_ns(self) -> int: ...
+    @abstractmethod
+    def unix_time_ns(self) -> int: ...
+    @abstractmethod
+    def logger(self, level: str, message: str, /, **fields: object) -> None: ...
+    @abstractmethod
+    def _make_http(self) -> HttpRouter: ...
+    @abstractmethod
+    def _make_peers(self) -> Peers: ...
+    @abstractmethod
+    def _received_backends(self) -> ReceivedBackends: ...
+
+    @abstractmethod
+    def _purge(self) -> Sequence[object]:
+        """Delete old log and snapshot files and return their paths. Runs in a worker."""
+
+    @abstractmethod
+    def refuse_new_calls(self) -> None: ...
+    @abstractmethod
+    def has_client_calls(self) -> bool: ...
+
+    def _make_audit(self) -> Audit | None:
+        return None
+
+    # ---- start
+
+    def _join(self, first: FirstList) -> None:
+        """Register a running cluster's members, which are not in the empty log yet."""
+        self._others = [each for each in first.members if each.id != first.local]
+
+    def _make_node(self, config: NodeConfig, booted: Booted, *, pre_vote: bool) -> None:
+        """Create the node. Raises BootstrapError if this member was removed or is too old."""
+        members, storage = booted.members, booted.storage
+        if members.local in members.removed:
+            raise WasRemoved(REMOVED)
+        check_version(members.version, config.cluster_version)
+        raft_config = RaftConfig(
+            id=members.local,
+            rng=self.rng,
+            election_ticks=config.election_ticks,
+            pre_vote=pre_vote,
+            check_quorum_each_tick=True,
+            repeat_outdated_pre_vote=True,
+            async_storage_writes=True,
+        )
+        raft, start_ms = RawNode(raft_config, storage), self.unix_time_ns() // NS_PER_MS
+        self.node = Node(config, self, raft, storage, members, self.backend, start_ms=start_ms)
+
+    def _serve(self) -> None:
+        """Connect the node to the client port and the peer port."""
+        self.services = services_of(self.node)
+        self.calls = Calls(self.services, self.metrics, self._make_audit())
+        self.http = self._make_http()
+        self.peer_port = PeerPort(self.peer_listeners, self._meet_peers)
+        router = Router(self.services, self.calls, self.http, self.peer_port)
+        self.life = LifeCycle(self, self.node, router, self.calls)
+        self._next_purge_ns = self.clock_ns() + self._purge_ns
+        self.members_changed()
+
+    def _meet_peers(self) -> Peers:
+        self.peers = links = self._make_peers()
+        for member in self._others:
+            links.remember(member.id, member.peer_urls)
+        return links
+
+    # ---- old files
+
+    def do_chores(self, now_ns: int) -> int:
+        """Run the periodic tasks that are due, and return the time of the next check."""
+        if now_ns >= self._next_purge_ns:
+            self._next_purge_ns = now_ns + self._purge_ns
+            self.jobs.start(self._purge, self._purged)
+        return self._next_purge_ns
+
+    def _purged(self, result: object) -> None:
+        if isinstance(result, BaseException):
+            self.logger("warn", "failed to purge files", error=str(result))
+            return
+        for path in cast("Sequence[object]", result):
+            self.logger("info", "purged", path=str(path))
+
+    # ---- the node's ports, described in `server.core.ports`
+
+    @property
+    def snapshots(self) -> LogFiles | MemoryLog:
+        return self.log
+
+    def published(self) -> None:
+        members, config = self.node.members, self.node.context.config
+        urls = " ".join(config.client_urls)
+        fields = {
+            "local-member-id": f"{members.local:x}",
+            "local-member-attributes": f"{{Name:{config.name} ClientURLs:[{urls}]}}",
+            "cluster-id": f"{members.cluster:x}",
+            "publish-timeout": "7s",
+        }
+        self.logger("info", "published local member to cluster through raft", **fields)
+
+    def removed(self) -> None:
+        self.life.removed()
+
+    def bug(self, where: str, error: Exception) -> None:
+        if isinstance(error, BackendCorrupt):
+            raise error  # ends the loop, so that clients turn to another member
+        self.logger("error", "failed to handle a request", method=where, error=repr(error))
+
+    def send(self, messages: list[Message]) -> None:
+        self.peer_port.open().send(messages)
+
+    def members_changed(self) -> None:
+        if self.peer_port.links is not None:
+            self.peer_port.links.sync()
+        elif self._others or any(m.id != self.node.members.local for m in self.node.members):
+            self.peer_port.open()
+
+    def leaderless(self) -> None:
+        self.calls.no_leader()
+
+    def install(self, snapshot: Snapshot) -> None:
+        received = self._received_backends()
+        received.install(self.backend, snapshot)
+        self.jobs.start(partial(received.release, snapshot.index), lambda _: None)
+
+    def fatal(self, message: str, error: BaseException) -> None:
+        self.logger("fatal", message, **failures.fields(error))
+        self.failure = error
