@@ -13,8 +13,8 @@ from corum.pb import rpc
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket
+from corum.server.reads.range_stream import STREAM_BATCH_BYTES
 from corum.server.reads.ranges import SLICE_NS
-from corum.server.reads.streams import STREAM_BATCH_BYTES
 from support.lone_node import Lone
 
 FLOOD, OTHER = range(1_000, 1_030), 2_000

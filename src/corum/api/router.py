@@ -63,8 +63,8 @@ class HttpPort(Protocol):
         """Handle bytes received on a websocket. Return False for other calls."""
         ...
 
-    def writable(self, call: int, /) -> bool:
-        """Resume a blocked answer. Returns False if the call's service must be notified too."""
+    def writable(self, call: int, /) -> None:
+        """Resume the framing of a blocked websocket."""
         ...
 
     def closed(self, call: int, /) -> None: ...
@@ -125,9 +125,8 @@ class Router:
 
     def _writable(self, event: TransportEvent) -> None:
         call, peers = event[1], self._port.links
-        if peers is not None and peers.writable(call):
-            return
-        if not self._http.writable(call):
+        if peers is None or not peers.writable(call):
+            self._http.writable(call)
             self._services.streams.of(call).writable()
 
     def _full(self, event: TransportEvent) -> None:

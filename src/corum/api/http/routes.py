@@ -349,17 +349,13 @@ class HttpRouter:
         """See `router.HttpPort`."""
         return self._gateway.chunk(call, data)
 
-    def writable(self, call: int) -> bool:
+    def writable(self, call: int) -> None:
         """See `router.HttpPort`."""
-        if self._keys.writable(call):
-            return True
         self._gateway.writable(call)
-        return False  # the handler of the request must be notified, too
 
     def closed(self, call: int) -> None:
         """See `router.HttpPort`."""
         self._gateway.closed(call)
         self._origins.pop(call, None)
         self._out.converters.pop(call, None)
-        self._keys.closed(call)
         self._access.closed(call)

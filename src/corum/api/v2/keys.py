@@ -11,6 +11,7 @@ from corum.api.v2 import forms
 from corum.api.v2.access import ANONYMOUS, Access
 from corum.api.v2.callers import Caller
 from corum.server.admission import LIGHT_BYTES
+from corum.server.core.streams import Delegate
 from corum.server.services.interface import Services
 from corum.v2store import KEYS_PREFIX, Event, V2Error, Waiter, errors
 from corum.v2store.store import COMPONENTS_MAX
@@ -55,6 +56,7 @@ class Keys:
         self._access = access
         self._http = http
         self._streams = streams
+        self._owners = services.streams.owners
         self._waiters: dict[Waiter, int] = {}
         self._calls: dict[int, Waiter] = {}
         self._readers: dict[int, tuple[Caller, str, bool]] = {}
@@ -197,6 +199,7 @@ class Keys:
         )
         self._waiters[waiter] = call
         self._calls[call] = waiter
+        self._owners[call] = Delegate(call, self._writable, gone=self._gone)
         self._readers[call] = (caller, path, request.recursive)
         self._meter.v2_wait(call)
         headers = canonical(self._headers(waiter.start_index)) + self._http.cors(call)
@@ -218,7 +221,7 @@ class Keys:
         """
         caller, path, recursive = self._readers[call]
         if not self._access.may_still_read(caller, path, recursive):
-            self.closed(call)
+            self._gone(call)
             self._streams.http_finish(call)
             return
         if call not in self._blocked:
@@ -240,16 +243,11 @@ class Keys:
             self._last_line = (event, line)
         return self._last_line[1]
 
-    def writable(self, call: int) -> bool:
-        """Resume a blocked watch. Return False for other calls."""
-        waiter = self._calls.get(call)
-        if waiter is None:
-            return False
+    def _writable(self, call: int) -> None:
         self._blocked.discard(call)
-        self._drain(call, waiter)
-        return True
+        self._drain(call, self._calls[call])
 
-    def closed(self, call: int) -> None:
+    def _gone(self, call: int) -> None:
         """Cancel the watch of a client that disconnected."""
         waiter = self._calls.get(call)
         if waiter is not None:
@@ -259,6 +257,7 @@ class Keys:
     def _forget(self, call: int) -> None:
         del self._waiters[self._calls.pop(call)]
         del self._readers[call]
+        del self._owners[call]
         self._meter.close(call)
         self._blocked.discard(call)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 
 class Stream:
     """Owns one call. It is in `Streams.owners` until that call ends."""
@@ -22,11 +24,38 @@ class Stream:
         """Handle the shutdown of this member."""
 
 
+class Delegate(Stream):
+    """Passes a call's events to a part that keeps the state of many streams, such as a watch hub."""
+
+    def __init__(
+        self,
+        call: int,
+        writable: Callable[[int], None],
+        blocked: Callable[[int], None] | None = None,
+        gone: Callable[[int], None] | None = None,
+    ) -> None:
+        self._call = call
+        self._writable = writable
+        self._blocked = blocked
+        self._gone = gone
+
+    def blocked(self) -> None:
+        if self._blocked is not None:
+            self._blocked(self._call)
+
+    def writable(self) -> None:
+        self._writable(self._call)
+
+    def gone(self) -> None:
+        if self._gone is not None:
+            self._gone(self._call)
+
+
 _NOBODY = Stream()
 
 
 class Streams:
-    """Watches, range streams, snapshot downloads, locks and elections, by call id."""
+    """Watches (also of v2), range streams, snapshot downloads, locks and elections, by call id."""
 
     def __init__(self) -> None:
         self.owners: dict[int, Stream] = {}

@@ -36,7 +36,7 @@ from corum.server.reads.large_answers import (
     range_chunks,
     with_pauses,
 )
-from corum.server.reads.streams import RangeStream
+from corum.server.reads.range_stream import RangeStream
 from corum.server.writes.apply import range_body, range_tail, txn_body
 
 SMALL_KEYS: Final = 16

@@ -11,7 +11,7 @@ from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.open_readers import cancel_reason
 from corum.server.core.callers import PEER, Meta
 from corum.server.core.context import NodeContext
-from corum.server.reads.streams import WatchStream
+from corum.server.core.streams import Delegate
 from corum.server.services.calls import Rpc
 from corum.server.writes.apply import Applier
 
@@ -40,7 +40,7 @@ class WatchService:
         interval = self._config.watch_progress_ns
         jitter = int(interval * PROGRESS_JITTER * self._rng.random())
         self._hub.open(call, self._state.now_ns, interval + jitter, meta[PEER])
-        self._owners[call] = WatchStream(self._hub, call)
+        self._owners[call] = Delegate(call, self._hub.unblocked, self._hub.blocked)
 
     def pause_client(self, client: object, is_paused: bool) -> None:
         """Pause or resume all watches of a connection whose streams have too much unread."""

@@ -1,4 +1,4 @@
-"""The owners of the streams that send from the key space: watches and long ranges."""
+"""Sends the chunks of a RangeStream call as fast as its client reads them."""
 
 from __future__ import annotations
 
@@ -6,26 +6,11 @@ from collections import deque
 from typing import Final
 
 from corum.common.values import MIB
-from corum.mvcc.watch import WatchHub
 from corum.server.core.context import NodeContext
 from corum.server.core.streams import Stream
 
 STREAM_BATCH_BYTES: Final = 32 * MIB
 """A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
-
-
-class WatchStream(Stream):
-    """While it is blocked, its watchers get no events. They catch up from the store later."""
-
-    def __init__(self, hub: WatchHub, call: int) -> None:
-        self._hub = hub
-        self._call = call
-
-    def blocked(self) -> None:
-        self._hub.blocked(self._call)
-
-    def writable(self) -> None:
-        self._hub.unblocked(self._call)
 
 
 class RangeStream(Stream):
