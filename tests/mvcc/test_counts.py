@@ -66,7 +66,7 @@ def test_counts_are_exact(steps: list[tuple]) -> None:
             keys.change(counts, chosen, 1 if step == "create" else -1)
         elif step == "take back":
             if lent:
-                counts.take_back(lent.pop(0), failed=args[0])
+                counts.merge_worker_copy(lent.pop(0), failed=args[0])
         else:
             start, end = name(args[0]), None if args[1] is None else name(args[1])
             inside = [key for key in keys.keys if start <= key and (end is None or key < end)]
@@ -104,6 +104,6 @@ def test_a_journal_overflow_discards_a_workers_counts() -> None:
     assert keys.count(copy, b"01", b"45") == 44
     keys.change(counts, list(map(name, range(50, 95))), 1)
     assert not counts
-    counts.take_back(copy, failed=False)
+    counts.merge_worker_copy(copy, failed=False)
     assert not counts
     assert keys.count(counts, b"01", b"60") == 59

@@ -186,11 +186,11 @@ def _run(settings: Settings, onetime: bool, detailed_exitcode: bool, diff: bool)
 def _install_signal_handlers(agent: Agent) -> None:
     """Stop gracefully on SIGINT and SIGTERM, and reload conf.d on SIGHUP."""
 
-    def asked(number: int, frame: FrameType | None) -> None:
+    def on_signal(number: int, frame: FrameType | None) -> None:
         agent.ask("reload" if number == signal.SIGHUP else "end")
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, asked)
+        signal.signal(number, on_signal)
 
 
 def _log_to_stderr(level: str) -> None:

@@ -56,13 +56,13 @@ def doctor(
     Exit status: 0 no problems, or only notes; 3 warnings; 4 critical problems.
     """
     from corum.apps.doctor.data_rules import details
-    from corum.apps.doctor.facts import look
+    from corum.apps.doctor.facts import collect
     from corum.apps.doctor.findings import Shell
     from corum.apps.doctor.rules import examine
 
     shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
     try:
-        cluster = look(connection_of(options), metrics_port, peer_cacert)
+        cluster = collect(connection_of(options), metrics_port, peer_cacert)
     except (ValueError, click.ClickException) as error:
         raise click.UsageError(str(error)) from None
     if store:

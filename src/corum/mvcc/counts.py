@@ -7,7 +7,7 @@ Counting is lazy: at first the whole key space is one segment, and a segment is 
 that ends in it would scan too many rows. Writes keep the numbers up to date. A segment takes about
 100 bytes, and the number of rows bounds the number of segments.
 
-Owned by the loop. A worker that counts gets a copy, and its new segments are adopted (`take_back`).
+Owned by the loop. A worker counts on a copy, which `merge_worker_copy` takes back.
 """
 
 from __future__ import annotations
@@ -146,15 +146,18 @@ class KeyCounts:
     # ---- counting in a worker
 
     def lend(self) -> KeyCounts:
-        """Return a copy for a worker whose view was just made. Pass it to `take_back` later."""
+        """Return a copy for a worker whose view was just made; see `merge_worker_copy`."""
         copy = KeyCounts(self._thresholds)
         copy._fences, copy._live = self._fences.copy(), self._live.copy()
         if self._lent is None:
             self._lent = copy
         return copy
 
-    def take_back(self, copy: KeyCounts, *, failed: bool) -> None:
-        """Adopt the segments of the first lent copy, and apply the changes made since."""
+    def merge_worker_copy(self, copy: KeyCounts, *, failed: bool) -> None:
+        """Use the segments that a worker has counted, then replay the changes made meanwhile.
+
+        Only the first of several copies that are out at once is used.
+        """
         if copy is not self._lent:
             return
         journal, self._journal, self._journaled = self._journal, [], 0

@@ -35,7 +35,7 @@ Row = tuple[bytes, bytes]
 # main, `_`, sub (together the stored key), dead, create, version, lease, birth's main and sub.
 RECORD: Final = Struct(">QcQ?QQqQQ")
 """Layout of the record of a live key. A deleted key's record has its `STONE` in front of that."""
-# key of a history row: the birth (main, sub), then the inverted revision (main, sub)
+# key of a history row: the key's first revision (main, sub), then the inverted revision (main, sub)
 HISTORY: Final = Struct(">QQQQ")
 _INVERTED: Final = Struct(">QQ")
 LEASE: Final = Struct(">q")

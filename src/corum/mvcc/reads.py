@@ -301,7 +301,7 @@ class ReadView:
         rest: bytes | None,
         budget: int,
     ) -> int:
-        """Count the keys in [start, end), given that `found` of them come before `rest`."""
+        """Count the keys in [start, end). `found` keys before `rest` are already counted."""
         if rest is None:
             return found
         if at:

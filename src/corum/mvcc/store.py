@@ -208,7 +208,7 @@ class Store:
     def lend(self, *, counting: bool = True) -> tuple[View, ReadView]:
         """Return a view and a reader for a worker, which must close the view.
 
-        With `counting`, pass the reader's counts to `buckets.counts.take_back` afterwards.
+        With `counting`, pass the reader's counts to `buckets.counts.merge_worker_copy` afterwards.
         """
         if self.backend.own_pending > VIEW_PENDING_MAX:
             self.backend.flush_own()
@@ -218,7 +218,7 @@ class Store:
     def finish(self, job: RangeJob) -> RangeResult | None:
         """Return a job's result, or None if it failed or was abandoned. Call it once per job."""
         result = job.result
-        self.buckets.counts.take_back(job.counts, failed=result is None)
+        self.buckets.counts.merge_worker_copy(job.counts, failed=result is None)
         if result is not None:
             self._remember(job.key, job.end, job.options, result, job.next_key)
         return result

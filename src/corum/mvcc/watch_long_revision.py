@@ -24,7 +24,7 @@ class Events:
         self.count = 0
 
     def add(self, batch: wire.EventBatch, hits: list[int]) -> None:
-        self._pieces += batch.pieces(hits, self._form)
+        self._pieces += batch.encode_fragments(hits, self._form)
         self.count += len(hits)
 
     def bodies(self, batch: wire.EventBatch) -> list[wire.Body]:

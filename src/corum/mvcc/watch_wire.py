@@ -155,7 +155,7 @@ class EventBatch:
             bodies += self.bodies_of(run, form)
         return bodies
 
-    def pieces(self, hits: Sequence[int], form: int) -> list[bytes]:
+    def encode_fragments(self, hits: Sequence[int], form: int) -> list[bytes]:
         """Encode a part of one revision for `bodies_of`. Each piece fits into a fragment."""
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         events = [encode(at) for at in self._wanted(hits, form)]

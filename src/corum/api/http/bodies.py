@@ -1,7 +1,7 @@
 """Checks the size and complexity of the gateway's JSON before it is parsed. Pure.
 
-A body may be `JSON_SHARE` times as long as the message that it becomes, and hold `ITEMS_MAX`
-values, or `TXN_ITEMS` for each operation that a transaction may have.
+The body is at most `JSON_SHARE` times the size of its protobuf message. It has at most `ITEMS_MAX`
+values, or `TXN_ITEMS` per allowed operation in a transaction.
 """
 
 from __future__ import annotations

@@ -342,7 +342,7 @@ class Access:
 
     # ---- answers
 
-    def reply(self, call: int, status: int, text: str) -> None:
+    def answer(self, call: int, status: int, text: str) -> None:
         """Send a JSON response."""
         self._http.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
 

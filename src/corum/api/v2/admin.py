@@ -57,11 +57,11 @@ class Admin:
             return False
         return True
 
-    def _reply(self, call: int, status: int, text: str) -> None:
+    def _answer(self, call: int, status: int, text: str) -> None:
         self._http.answer(call, Answer(status, (JSON, self._cluster_id), text.encode()))
 
     def _error(self, call: int, status: int, message: str) -> None:
-        self._reply(call, status, _dumps({"message": message}))
+        self._answer(call, status, _dumps({"message": message}))
 
     # ---- members
 
@@ -84,13 +84,13 @@ class Admin:
     def _list(self, call: int, rest: str) -> None:
         if not rest:
             listed = [_as_json(member) for member in self._cluster.members()]
-            self._reply(call, 200, _dumps({"members": listed}) + "\n")
+            self._answer(call, 200, _dumps({"members": listed}) + "\n")
         elif rest == "leader":
             leader = self._cluster.leader()
             if leader is None:
                 self._error(call, 503, "During election")
             else:
-                self._reply(call, 200, _dumps(_as_json(leader)) + "\n")
+                self._answer(call, 200, _dumps(_as_json(leader)) + "\n")
         else:
             self._error(call, 404, "Not found")
 
@@ -110,7 +110,7 @@ class Admin:
 
     def _add(self, call: int, headers: dict[str, str], body: bytes) -> None:
         member = self._cluster.new_member(self._urls(headers, body))
-        done = partial(self._reply, call, 201, _dumps(_as_json(member)) + "\n")
+        done = partial(self._answer, call, 201, _dumps(_as_json(member)) + "\n")
         change = _Change(done, partial(self._refuse, call))
         self._cluster.add(member, change, change.answer)
 

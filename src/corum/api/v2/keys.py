@@ -147,7 +147,7 @@ class Keys:
     def _read(self, call: int, wanted: forms.Wanted) -> None:
         request = wanted.request
         event = self._v2.get(request.path, recursive=request.recursive, ordered=request.sorted)
-        self._reply(call, event, wanted.no_value)
+        self._answer(call, event, wanted.no_value)
 
     def _read_latest(self, pending: Pending, wanted: forms.Wanted) -> None:
         """Serve a quorum read whose read index has been applied."""
@@ -161,9 +161,9 @@ class Keys:
         if isinstance(result, V2Error):
             self._refuse(pending.call, result)
         else:
-            self._reply(pending.call, result, pending.no_value)
+            self._answer(pending.call, result, pending.no_value)
 
-    def _reply(self, call: int, event: Event, no_value: bool) -> None:
+    def _answer(self, call: int, event: Event, no_value: bool) -> None:
         body = event.to_json(KEYS_PREFIX, no_value=no_value).encode("utf-8", "replace") + b"\n"
         lines = b"%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
             self._fixed, event.etcd_index, self._v2.raft_index, self._v2.raft_term

@@ -88,14 +88,14 @@ class Security:
         def handle(call: int) -> None:
             enabled = self._access.permissions.enabled
             if verb == "GET":
-                self._access.reply(call, 200, permissions.dumps({"enabled": enabled}) + "\n")
+                self._access.answer(call, 200, permissions.dumps({"enabled": enabled}) + "\n")
             elif verb == "PUT":
                 self._enable(call)
             elif not enabled:
                 raise wrong(409, "already disabled")
             else:
                 change = Request("PUT", AUTH_PREFIX + "/enabled", "false", prev_exist=True)
-                self._change(call, [(change, False)], lambda: self._access.reply(call, 200, ""))
+                self._change(call, [(change, False)], lambda: self._access.answer(call, 200, ""))
 
         return handle
 
@@ -111,7 +111,7 @@ class Security:
                 "roles", permissions.GUEST, permissions.role_json(permissions.GUEST_ROLE)
             )
         changes.append((Request("PUT", AUTH_PREFIX + "/enabled", "true", prev_exist=True), False))
-        self._change(call, changes, lambda: self._access.reply(call, 200, ""))
+        self._change(call, changes, lambda: self._access.answer(call, 200, ""))
 
     def _listed(self, kind: str) -> Callable[[int], None]:
         def handle(call: int) -> None:
@@ -122,7 +122,7 @@ class Security:
                 ]
             else:
                 found = [self._shown(now, now.user(name)) for name in sorted(now.users)] or None
-            self._access.reply(call, 200, permissions.dumps({kind: found}) + "\n")
+            self._access.answer(call, 200, permissions.dumps({kind: found}) + "\n")
 
         return handle
 
@@ -137,7 +137,7 @@ class Security:
     def _one(self, kind: str, name: str, verb: str, body: bytes) -> Callable[[int], None]:
         """Return the handler for a request about one user or role."""
         handlers: dict[tuple[str, str], Callable[[int], None]] = {
-            ("roles", "GET"): lambda call: self._access.reply(
+            ("roles", "GET"): lambda call: self._access.answer(
                 call, 200, permissions.role_json(self._access.permissions.role(name)) + "\n"
             ),
             ("roles", "PUT"): lambda call: self._put_role(call, name, body),
@@ -163,7 +163,7 @@ class Security:
             changes = self._create("roles", name, answer)
             exists = wrong(409, f"Role {name} already exists.")
             self._change(
-                call, changes, lambda: self._access.reply(call, 201, answer + "\n"), exists
+                call, changes, lambda: self._access.answer(call, 201, answer + "\n"), exists
             )
             return
         old = self._access.permissions.roles.get(name)
@@ -174,13 +174,13 @@ class Security:
             raise wrong(400, "Role not updated. Use grant/revoke to update the role.")
         answer = permissions.role_json(new)
         change = Request("PUT", f"{AUTH_PREFIX}/roles/{name}", answer, prev_exist=True)
-        self._change(call, [(change, False)], lambda: self._access.reply(call, 200, answer + "\n"))
+        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, answer + "\n"))
 
     def _delete_role(self, call: int, name: str) -> None:
         self._not_root(name)
         missing = wrong(404, f"Role {name} doesn't exist.")
         change = Request("DELETE", f"{AUTH_PREFIX}/roles/{name}")
-        self._change(call, [(change, False)], lambda: self._access.reply(call, 200, ""), missing)
+        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, ""), missing)
 
     def _not_root(self, name: str) -> None:
         if name == ROOT:
@@ -191,7 +191,7 @@ class Security:
     def _get_user(self, call: int, name: str) -> None:
         now = self._access.permissions
         shown = self._shown(now, now.user(name), strict=True)
-        self._access.reply(call, 200, permissions.dumps(shown) + "\n")
+        self._access.answer(call, 200, permissions.dumps(shown) + "\n")
 
     def _put_user(self, call: int, name: str, body: bytes) -> None:
         asked = permissions.parse_user(body)
@@ -234,7 +234,9 @@ class Security:
         changes = self._create("users", name, permissions.user_json(user))
         exists = wrong(409, f"User {name} already exists.")
         answer = permissions.user_json({**user, "password": ""})
-        self._change(call, changes, lambda: self._access.reply(call, status, answer + "\n"), exists)
+        self._change(
+            call, changes, lambda: self._access.answer(call, status, answer + "\n"), exists
+        )
 
     def _update_user(self, call: int, name: str, asked: Document) -> None:
         old = self._access.permissions.user(name)
@@ -246,14 +248,14 @@ class Security:
             "PUT", f"{AUTH_PREFIX}/users/{name}", permissions.user_json(new), prev_exist=True
         )
         answer = permissions.user_json({**new, "password": ""})
-        self._change(call, [(change, False)], lambda: self._access.reply(call, 200, answer + "\n"))
+        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, answer + "\n"))
 
     def _delete_user(self, call: int, name: str) -> None:
         if self._access.permissions.enabled and name == ROOT:
             raise wrong(403, "Cannot delete root user while auth is enabled.")
         missing = wrong(404, f"User {name} does not exist")
         change = Request("DELETE", f"{AUTH_PREFIX}/users/{name}")
-        self._change(call, [(change, False)], lambda: self._access.reply(call, 200, ""), missing)
+        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, ""), missing)
 
     # ---- the store
 

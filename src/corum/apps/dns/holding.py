@@ -54,7 +54,7 @@ class Holder:
         try:
             while True:
                 try:
-                    self._look()
+                    self._register()
                     if is_new:
                         held()
                         is_new = False
@@ -72,7 +72,7 @@ class Holder:
                 with contextlib.suppress(ClientError):  # the lease expires anyway
                     self._lease.revoke(timeout_s=CALL_S)
 
-    def _look(self) -> None:
+    def _register(self) -> None:
         lease = self._lease
         if lease is not None and not lease.lost:
             write = put(self._key, self._value, lease=lease.lease_id)

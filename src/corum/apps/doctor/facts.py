@@ -122,7 +122,7 @@ class Cluster:
         return printable(found) or answer.endpoint
 
 
-def look(
+def collect(
     options: Options, metrics_port: int | None = None, peer_ca_file: str | None = None
 ) -> Cluster:
     """Ask the endpoints in `options`, then all other members.

@@ -126,7 +126,7 @@ class Api:
         if not values.boolean("no-sync"):
             self._sync()
 
-    def begin_again(self) -> None:
+    def reset_total_timeout(self) -> None:
         """Restart --total-timeout for the next round of a repeating command."""
         self._end = monotonic() + self._total_s
 

@@ -122,7 +122,7 @@ def health(run: Run) -> int:
         print()
         sys.stdout.flush()
         sleep(HEALTH_PERIOD_S)
-        run.api.begin_again()
+        run.api.reset_total_timeout()
 
 
 def _unlisted(failure: Failure) -> int:

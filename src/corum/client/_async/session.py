@@ -386,7 +386,7 @@ class Session:
             return failure
         return None
 
-    def why(self) -> str:
+    def stream_failure_reason(self) -> str:
         """Return the reason why streams are failing."""
         return str(self.trouble) or f"{', '.join(self.endpoints)}: {NO_ANSWER}"
 

@@ -149,7 +149,7 @@ class Watch:
         except ClientError:
             raise
         except TimeoutError:
-            why = self._session.why()
+            why = self._session.stream_failure_reason()
             raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why) from None
 
     def _nothing(self, timeout_s: Seconds | None) -> str:

@@ -165,7 +165,7 @@ class AsyncLeaders:
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
         while not self._pending and not self._closed:
             if self._watch is None:
-                await self._look(deadline.call_s(self._client))
+                await self._watch_leader(deadline.call_s(self._client))
                 continue
             try:
                 with deadline:
@@ -195,7 +195,7 @@ class AsyncLeaders:
         if watch is not None:
             await watch.aclose()
 
-    async def _look(self, timeout_s: Seconds | None) -> None:
+    async def _watch_leader(self, timeout_s: Seconds | None) -> None:
         """Find the leader and watch its key; without a leader, watch all keys."""
         found = await _oldest(self._client, self._prefix, timeout_s)
         self._of_leader = bool(found.kvs)

@@ -166,7 +166,7 @@ class Leaders:
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
         while not self._pending and not self._closed:
             if self._watch is None:
-                self._look(deadline.call_s(self._client))
+                self._watch_leader(deadline.call_s(self._client))
                 continue
             try:
                 with deadline:
@@ -196,7 +196,7 @@ class Leaders:
         if watch is not None:
             watch.close()
 
-    def _look(self, timeout_s: Seconds | None) -> None:
+    def _watch_leader(self, timeout_s: Seconds | None) -> None:
         """Find the leader and watch its key; without a leader, watch all keys."""
         found = _oldest(self._client, self._prefix, timeout_s)
         self._of_leader = bool(found.kvs)

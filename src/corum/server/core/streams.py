@@ -25,7 +25,7 @@ class Stream:
 
 
 class Delegate(Stream):
-    """Passes a call's events to a part that keeps the state of many streams, such as a watch hub."""
+    """Passes a call's events to a part that keeps the state of many streams."""
 
     def __init__(
         self,

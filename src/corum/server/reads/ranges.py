@@ -312,7 +312,7 @@ class Ranges:
         header = self._headers.at(store.revision)
         if ticket.kind == TXN:
             view, reads = store.lend()
-            finish = partial(store.buckets.counts.take_back, reads.counts, failed=False)
+            finish = partial(store.buckets.counts.merge_worker_copy, reads.counts, failed=False)
             return partial(big_txn_body, view, reads, header, ticket), finish
         job = store.range_job(request.key, request.range_end, range_options(request))
         build = big_stream if ticket.kind == STREAM else big_body

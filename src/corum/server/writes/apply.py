@@ -341,7 +341,7 @@ def delete_body(result: DeleteResult) -> bytes:
     return body
 
 
-def put_response(revision: int) -> bytes:
+def put_body(revision: int) -> bytes:
     """Encode the TxnResponse field for a put whose response holds only the revision."""
     header = revision_only(revision)
     size = len(header)
@@ -355,7 +355,7 @@ def txn_body(result: TxnResult) -> bytes:
     for one in result.responses:
         if type(one) is PutResult and one.prev is None:
             if one.revision != revision:  # all puts of a transaction have the same revision
-                revision, bare = one.revision, put_response(one.revision)
+                revision, bare = one.revision, put_body(one.revision)
             parts.append(bare)
             continue
         if one is None:

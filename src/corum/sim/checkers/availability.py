@@ -22,7 +22,7 @@ PROMISED_TIMEOUTS: Final = 3
 SPLIT_VOTE_TIMEOUTS: Final = 2
 """The allowance for each split vote: the longest that a candidate waits before campaigning
 again."""
-LOOK_NS: Final = 100 * NS_PER_MS
+CHECK_NS: Final = 100 * NS_PER_MS
 PROBE_AFTER_NS: Final = 500 * NS_PER_MS
 PROBE: Final = rpc.DeleteRangeRequest(key=b"probe")
 """A write that goes through the log, but changes nothing and is allowed under NOSPACE."""
@@ -42,16 +42,16 @@ class Availability:
     def start(self) -> None:
         # Without pre-vote, a member that receives no messages deposes every leader.
         if self._cluster.pre_vote:
-            self._look()
+            self._check_progress()
 
     def stop(self) -> None:
         self._is_stopped = True
 
-    def _look(self) -> None:
+    def _check_progress(self) -> None:
         if self._is_stopped:
             return
         world, cluster = self._world, self._cluster
-        world.after(LOOK_NS, self._look)
+        world.after(CHECK_NS, self._check_progress)
         healthy = [each for each in cluster.up if each.is_healthy]
         majority = self._in_a_majority(healthy)
         situation = (

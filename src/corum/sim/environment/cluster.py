@@ -157,7 +157,7 @@ class Cluster:
         """Return the latest wall time that any member has read."""
         return max(each.latest_unix_ns for each in self.machines)
 
-    # ---- what must hold
+    # ---- invariants
 
     def compare_hashes(self, history: History) -> int:
         """Compare the members' HashKV at their newest common revision. Raises Violation.

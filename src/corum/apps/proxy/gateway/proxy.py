@@ -48,7 +48,7 @@ def look_up(host: str, port: int) -> Addresses:
     return [(family, (str(where[0]), port)) for family, _, _, _, where in found]
 
 
-class End:
+class ProxiedSocket:
     """One socket of a connection. Its input is forwarded to `other`."""
 
     __slots__ = ("_backlog", "_gateway", "_interest", "_is_finished", "_sock", "other")
@@ -59,7 +59,7 @@ class End:
         self._interest = 0
         self._backlog = b""  # data waiting to be written to this socket
         self._is_finished = False  # EOF was read from this socket
-        self.other: End | None = None  # None once closed
+        self.other: ProxiedSocket | None = None  # None once closed
 
     def ready(self, events: int) -> None:
         """Handle a selector event, which may arrive after this end was closed."""
@@ -68,7 +68,7 @@ class End:
         if events & READ and self.other is not None:
             self._read(self.other)
 
-    def _read(self, other: End) -> None:
+    def _read(self, other: ProxiedSocket) -> None:
         buffer = self._gateway.buffer
         try:
             size = self._sock.recv_into(buffer)
@@ -215,7 +215,7 @@ class TcpGateway:
         self._is_full = False  # out of descriptors: accepting is paused until the next tick
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         self._is_stopped = False
-        self.ends: set[End] = set()
+        self.ends: set[ProxiedSocket] = set()
         """Ends of open connections, two for each."""
         self.buffer = memoryview(bytearray(PIECE_BYTES))
         """The shared read buffer. Its content is forwarded before the next read."""
@@ -258,7 +258,7 @@ class TcpGateway:
             dial.target.is_active = True
             self._logger("info", "activated", address=dial.target.address)
             return
-        near, far = End(self, dial.client), End(self, sock)
+        near, far = ProxiedSocket(self, dial.client), ProxiedSocket(self, sock)
         near.other, far.other = far, near
         self.ends |= {near, far}
         for one in (sock, dial.client):
