@@ -1,13 +1,102 @@
-"""One node: a turn loop that processes batches of calls and produces batches of answers.
+"""One node of a cluster, and its theory of operation.
 
-`turn_loop` is the loop, `drive` carries out what Raft asks for, and `node` builds the parts.
-`ports` defines a node's access to the outside, which lets the simulator run the same code. Then:
+One thread owns all state; workers read immutable views. It never waits in a handler: a call that
+cannot be answered at once goes into a queue, and a later turn takes it out. The disk, the network,
+clocks and worker threads are `core.ports`, so the simulator runs the same code.
 
-- `admission`, `policies`, `readiness`: the checks that every request of a client passes.
-- `services/`: KV, Watch, Lease, Auth, Cluster and Maintenance, the interface for `corum.api`.
-- `writes/`: proposals, applying committed entries, and backend commits.
-- `reads/`: linearizable reads, ranges, and calls that wait for a key to change.
-- `cluster/`: members, their versions, hand-over of leadership, a leader's snapshot.
-- `upkeep/`: compaction, quota, hashes, defragmentation, snapshots of the log.
-- `auth/`, `leases`, `v2`: users, tokens and permissions; leases; the v2 store.
+A turn
+------
+The daemon waits for events, for at most `TurnLoop.wait_ms`, and then runs one turn:
+
+    1. begin     The clock is read once. `Admission` notes whether the member can serve and write.
+    2. dispatch  `corum.api` passes requests to the services, which queue proposals and reads.
+                 `Inbox` passes other members' messages to Raft. Log writes and workers report.
+    3. tick      Once per heartbeat interval: Raft's timers and all timeouts (`Ticks`).
+    4. prepare   Postponed calls are repeated, leases expire, and one read index is requested for
+                 all queued reads (`Batches`).
+    5. drive     Raft gets all proposals as one batch. `Driver` sends its messages, starts a log
+                 write, and has `CommittedEntries` apply what is committed.
+    6. read      Reads whose index is applied are served (`Ranges`).
+    7. upkeep    Watchers get their events. Commits, compaction and snapshots advance (`Upkeep`).
+    8. flush     The transport gets all answers of the turn from the `Outbox`.
+
+Only one log write is in flight, and what arrives meanwhile forms the next batch. So batches grow
+with the load, and the cost of a sync per request falls.
+
+The life of a call
+------------------
+
+    arrives -> admitted -> decoded -> authorized -+-> proposed -> committed -> applied -+-> answered
+       ^          |                       |       +-> read index -> applied -> served --+
+       +----------+------ postponed ------+       +-> served at once (serializable) ----+
+
+A call is postponed while the member catches up after its start, or while its token's entry is not
+applied here. An `EtcdError` at any step is the call's answer. A proposal is found again by the
+request id in its entry; a member that does not find it applies the entry and answers nobody.
+
+A timeout or a cancellation does not withdraw a proposal that Raft has, so its outcome is unknown to
+the client. Permissions can change while a call waits. They are therefore checked again when a write
+is applied, and a read that waits is checked when it is served.
+
+The life of a stream
+--------------------
+A watch, a range stream, a snapshot download, and a lock or election call each put a `Stream` into
+`Streams.owners`, and remove it when they end. Every event for the call goes to that owner:
+
+                 blocked: its send queue is over the high-water mark
+        sending  -------------------------------------------------->  paused
+                 <--------------------------------------------------
+                 writable: the client has read enough
+
+    gone        the client has cancelled or disconnected; a lock deletes its key
+    leaderless  no leader for several election timeouts; an observer that requires one ends
+    stopped     the member shuts down; locks and elections end with STOPPED
+
+A paused watch queues nothing, and catches up from the store. A paused download produces no chunks.
+The request side of a watch or keep-alive stream belongs to `api.grpc.dispatch`, which also ends
+these streams without a leader and at shutdown.
+
+What waits where
+----------------
+A constant is in the module of its row. A call beyond a limit gets TOO_MANY_REQUESTS, unless the row
+names another outcome. The request timeout is 5 s plus two election timeouts.
+
+    what             waits for        in                      limit
+    ---------------  ---------------  ----------------------  --------------------------------------
+    call at a start  catching up      readiness               WAITING_MAX, WAITING_BYTES_MAX: the
+                                                              oldest times out
+    early token      its log entry    auth.authenticator      EARLY_MAX: the token counts as
+                                                              invalid; request timeout
+    login            a worker         auth.logins             CHECKS_MAX
+    write            its entry        core.proposals          PENDING_MAX, APPLY_GAP_MAX; request
+                                                              timeout
+    forwarded write  the next batch   core.proposals          FORWARDED_BYTES_MAX: goes to Raft
+                                                              without waiting
+    log batch        the disk         drive                   BACKLOG_MAX: new entries are dropped
+                                                              and sent again; AHEAD_BYTES_MAX
+    read             its read index   core.linearizable       WAITING_MAX; request timeout
+    larger read      its turn         reads.fair_queue        Thresholds.waiting_reads_max
+    renewal          the leader       leases.renewals         WAITING_MAX; request timeout
+    TTL, promotion   the leader       cluster.leader_queries  WAITING_MAX; request timeout
+    v2 write         peers' versions  v2.guard                HELD_MAX, HOLD_NS: a v2 refusal
+    lock, campaign   an older key     services.multi_step     CALLS_MAX
+    observed value   a slow client    services.multi_step     UNSENT_MAX: the call ends
+    hash, download   a worker         upkeep.maintenance      HASHES_MAX, DOWNLOADS_MAX
+    usage report     a worker         services.usage          WAITING_MAX
+
+Layers
+------
+Each line imports only from the lines below it. Read `core.context`, `turn_loop` and `node` first.
+
+    assembly, node              build the services and the parts
+    turn_loop, services/        run the turns; the interface for `corum.api`
+    traffic/                    accounts for the clients' load
+    admission, ticks, timeouts  decide whether a call may start, and when it has waited too long
+    policies, readiness         what each method requires; holds calls after a start
+    upkeep/                     compaction, snapshots, free space, checks for damage
+    reads/                      ranges
+    writes/                     applies committed entries and commits the backend
+    v2/, leases/                the v2 store; lease expiry and renewal
+    auth/, cluster/, drive      users; members and leadership; Raft's output
+    core/                       the context, the stores, and the queues that all parts use
 """

@@ -1,2 +1,9 @@
-"""Cluster management: the member list, the cluster version, leadership transfer (also when a disk
-is bad), queries to the leader, and installing snapshots."""
+"""The members of the cluster, and which of them leads. `management` builds the main parts.
+
+- Members: `reconfiguration` adds and removes them, `self_promotion` promotes this learner,
+  `cluster_version` proposes names and versions, `cluster_info` applies them, and `v2_members`
+  copies the list into the v2 store.
+- The leader: `leadership` announces a new one, `handover` transfers the role, and `disk_health`
+  starts a transfer when a disk is bad. `leader_queries` asks the leader, `first_election` shortens
+  a start, and `heartbeats` keeps the role during a long write.
+"""

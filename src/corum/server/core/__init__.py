@@ -1,6 +1,12 @@
 """The records and queues that every other folder of the server uses.
 
-Start with `ports` and `peering` (the outside), `state`, `callers` and `outbox`. `proposals` and
-`linearizable` hold the calls that wait for Raft; `operations`, `entries` and `compatibility`
-describe the log's entries; `space` holds the quota and the alarms.
+Start with `context`, which leads to `ports` and `peering` (the outside), `state`, `outbox` and
+`streams`. Then:
+
+- `stores` holds the state machines. `space` and `alarm_requests` guard the quota, and `key_waiters`
+  reports changed keys to locks and elections.
+- `proposals`, `linearizable` and `deadlines` hold waiting calls; `callers` describes their clients.
+- `operations`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log entries, and
+  `headers` begins each answer.
+- `auto_compaction`, `commit_race` and `slowness` are rules about time.
 """

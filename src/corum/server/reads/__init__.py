@@ -1,2 +1,5 @@
-"""Reads: `linearizable` waits for Raft's read index, `ranges` answers from the store in the order
-of `fair_queue`, and `key_waiters` tells locks and elections about changed keys."""
+"""Answers reads. Start with `ranges`, which sorts them by size.
+
+`fair_queue` orders those that must wait, `large_answers` encodes them in a worker, and
+`range_stream` sends chunks. `lease_list` encodes the list of all leases.
+"""

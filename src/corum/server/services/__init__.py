@@ -1,7 +1,7 @@
-"""The node's interface for `corum.api`. Start with `interface`, which lists the services.
+"""The node's interface for `corum.api`. Start with `interface` and `calls`.
 
 `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance` and `concurrency` (with `multi_step`) are
-etcd's gRPC services; `v2` and `monitoring` serve the HTTP routes. They take requests that
-`Admission` has admitted, put their answers into the outbox, and raise EtcdError to refuse a call.
-`assembly` builds them from the parts of a node.
+etcd's gRPC services. `v2`, `usage` and `monitoring` (with `node_metrics`) serve the HTTP routes.
+They leave the checks to `Admission`, put their answers into the outbox, and raise EtcdError to
+refuse a call. `server.assembly` builds them from the parts of a node.
 """

@@ -1,6 +1,8 @@
-"""Work on the whole store. `each_turn` runs what is due in a turn; the rest runs at ticks.
+"""Work on the whole store. Start with `each_turn`, which runs a slice of what is due.
 
-History: `compactions`, `auto_compaction`. Space: `space`, `space_recovery`, `disk_space`,
-`alarm_requests`. Copies: `log_snapshots`, `maintenance`, `snapshot_stream`. Checks: `scrub` (this
-member's disk), `corruption` and `compaction_hashes` (against the other members).
+- History: `compactions` deletes old revisions, and `log_snapshots` old log entries.
+- Copies: `maintenance` defragments, hashes and starts downloads, `snapshot_stream` sends one, and
+  `snapshot_install` takes a leader's.
+- Space: `space_recovery` watches the quota, and `disk_space` the disk.
+- Damage: `scrub` checks this member's disk, and `corruption` compares it with the other members.
 """

@@ -1,2 +1,6 @@
-"""The write path: `proposals` queues requests for the log, `apply` applies committed entries, and
-`backend_commits` saves the resulting state."""
+"""What happens to a committed entry.
+
+`committed` takes entries in order and answers their callers, `apply` changes keys, leases and
+alarms, and `backend_commits` saves the result. `skipped_entries` leaves out an entry that cannot be
+applied, `compaction_hashes` hashes the keys at each compaction, and `durations` measures.
+"""
