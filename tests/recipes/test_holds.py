@@ -110,6 +110,23 @@ def test_a_release_outlasts_a_broken_connection_before_the_program_exits(
     assert keys(client, name) == []
 
 
+def test_a_block_uses_the_methods_of_a_subclass(client: Client, name: str) -> None:
+    calls: list[object] = []
+
+    class Traced(Mutex):
+        def acquire(self, timeout_s: Any = None) -> int:
+            calls.append("acquire")
+            return super().acquire(WAIT_S)
+
+        def release(self, token: int | None = None) -> None:
+            calls.append(token)
+            super().release(token)
+
+    with Session(client) as session, Traced(session, name) as token:
+        pass
+    assert calls == ["acquire", token]
+
+
 def test_a_holder_that_polls_notices_a_deletion(client: Client, name: str) -> None:
     def is_lost() -> bool:
         with contextlib.suppress(TimeoutError):

@@ -96,7 +96,7 @@ class AsyncNamedLock:
 
     async def __aenter__(self) -> int:
         frame = sys._getframe(1)
-        hold = await self.hold()
+        hold = self._require(await self.acquire())  # a subclass may override `acquire`
         with self._guard:
             self._blocks[hold] = frame
         return hold.token
@@ -114,7 +114,7 @@ class AsyncNamedLock:
                 hold = _newest_own([one for one in self._open_holds() if one not in self._blocks])
         if hold is None:
             raise NotHeld("released without being held")
-        await hold.release()
+        await self.release(hold.token)
 
     async def _enter(self, timeout_s: Seconds | None, *, waits: bool) -> AsyncHold | None:
         deadline = Deadline(timeout_s, f"the lock {shown(self._line.own)}")

@@ -97,7 +97,7 @@ class NamedLock:
 
     def __enter__(self) -> int:
         frame = sys._getframe(1)
-        hold = self.hold()
+        hold = self._require(self.acquire())  # a subclass may override `acquire`
         with self._guard:
             self._blocks[hold] = frame
         return hold.token
@@ -115,7 +115,7 @@ class NamedLock:
                 hold = _newest_own([one for one in self._open_holds() if one not in self._blocks])
         if hold is None:
             raise NotHeld("released without being held")
-        hold.release()
+        self.release(hold.token)
 
     def _enter(self, timeout_s: Seconds | None, *, waits: bool) -> Hold | None:
         deadline = Deadline(timeout_s, f"the lock {shown(self._line.own)}")
