@@ -101,4 +101,4 @@ def test_a_watch_repeats_a_first_login_that_was_refused_as_too_many() -> None:
         for _ in range(2):
             with pytest.raises(ClientError, match="too many requests"):
                 next(watch)
-        assert len(logins) == 2
+        assert len(logins) == 3  # one when the watch starts, and one for each read
