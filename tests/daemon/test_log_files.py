@@ -2,13 +2,17 @@
 
 import errno
 import os
+import threading
 from collections.abc import Callable
 from pathlib import Path
+from queue import SimpleQueue
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from corum import _transport
+from corum.daemon.jobs import Jobs
 from corum.daemon.log_files import QUICK_NS, RETRY_NS, LogFiles
 from corum.raft import Entry, HardState, Snapshot
 from corum.telemetry.metrics import Disk
@@ -217,3 +221,23 @@ def test_writes_during_a_segment_cut_follow_it_in_order(tmp_path: Path) -> None:
     found = replay(segments_from(tmp_path / "wal", 50), WalSnapshot(50, 1))
     assert [one.index for one in found.entries] == [51]
     assert found.hard_state.commit == 51
+
+
+def test_a_segment_cut_does_not_wait_for_a_slow_commit_of_the_backend(tmp_path: Path) -> None:
+    """Otherwise the log would count as stalled, and the leader would hand over."""
+    wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
+    posted, committed = SimpleQueue(), threading.Event()
+    jobs = Jobs(SimpleNamespace(post=posted.put), "test")
+    log = LogFiles(wal, Saved(), Writer(), jobs, fatal)
+    try:
+        jobs.start_urgent(committed.wait, lambda result: None)
+        log.write(1, HardState(1, 1, 0), [entry(1, SEGMENT)], True)
+        log.synced(1, None, 0)
+        assert not log.ready
+        while not log.ready:
+            done, result = posted.get(timeout=30)
+            done(result)
+    finally:
+        committed.set()
+        jobs.close()
+        log.close()

@@ -11,8 +11,8 @@ from typing import Final, Protocol, TypeAlias
 from corum.backend import BackendCorrupt
 from corum.common import system
 
-WORKERS: Final = 3
-"""One worker is reserved for commits, so they never wait behind a large read."""
+WORKERS: Final = 2
+"""The general-purpose workers. Commits and the log's rotation each have another one."""
 LOGIN_WORKERS: Final = 2
 LOGIN_NICENESS: Final = 10
 """bcrypt is CPU-bound, so its threads run at a lower priority than the loop."""
@@ -44,11 +44,12 @@ class Jobs:
         self._name = name
         self._queue: Queue = SimpleQueue()
         self._urgent: Queue = SimpleQueue()
+        self._log: Queue = SimpleQueue()
         self._logins: Queue = SimpleQueue()
         self._login_threads: list[threading.Thread] = []
         self._threads = [
             threading.Thread(target=self._work, args=(queue,), name=f"{name}-{n}", daemon=True)
-            for n, queue in enumerate([self._urgent] + [self._queue] * (WORKERS - 1))
+            for n, queue in enumerate([self._urgent, self._log] + [self._queue] * WORKERS)
         ]
         for thread in self._threads:
             thread.start()
@@ -58,8 +59,12 @@ class Jobs:
         self._queue.put((run, done))
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Queue `run` on the thread kept for commits and log files."""
+        """Queue `run` on the thread kept for commits and received snapshots."""
         self._urgent.put((run, done))
+
+    def start_log(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
+        """Queue `run` on the thread kept for rotating the log."""
+        self._log.put((run, done))
 
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` for the password workers, starting them on first use. Call it on the loop."""
@@ -87,13 +92,14 @@ class Jobs:
             del job, run, done, result  # an idle worker must not keep a large answer alive
 
     def close(self) -> None:
-        """Finish running and urgent jobs, drop the rest, and join the threads. Idempotent."""
+        """Finish running, urgent and log jobs, drop the rest, and join the threads. Idempotent."""
         for queue in (self._queue, self._logins):
             with suppress(Empty):
                 while True:
                     queue.get_nowait()
         self._urgent.put(None)
-        for _ in range(WORKERS - 1):
+        self._log.put(None)
+        for _ in range(WORKERS):
             self._queue.put(None)
         for _ in self._login_threads:
             self._logins.put(None)

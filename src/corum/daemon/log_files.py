@@ -250,7 +250,7 @@ class LogFiles:
         self._retry_ns = now_ns + RETRY_NS
         if self._stuck_cut is not None:
             cut, self._stuck_cut = self._stuck_cut, None
-            self._jobs.start_urgent(cut.run, lambda result: self._cut_done(cut, result))
+            self._jobs.start_log(cut.run, lambda result: self._cut_done(cut, result))
             return
         again, self._failed = self._failed, {}
         self._writer.clear_error()
@@ -275,7 +275,7 @@ class LogFiles:
         if not self._in_flight and not self._cutting and self.wal.cut_due:
             self._cutting = True
             cut = self.wal.begin_cut()
-            self._jobs.start_urgent(cut.run, lambda result: self._cut_done(cut, result))
+            self._jobs.start_log(cut.run, lambda result: self._cut_done(cut, result))
 
     def _cut_done(self, cut: Cut, result: object) -> None:
         if isinstance(result, OSError) and result.filename is None:

@@ -125,6 +125,10 @@ class Jobs(Protocol):
         """Like `start`, on a thread that never waits behind big reads."""
         ...
 
+    def start_log(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
+        """Like `start`, for work that all writes wait for. It never waits behind a commit."""
+        ...
+
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Like `start`, but on dedicated threads, so that password checks delay no other work."""
         ...
