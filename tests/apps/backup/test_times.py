@@ -50,6 +50,11 @@ def test_periods_are_counted_back_from_now(text: str, seconds: int) -> None:
     assert before_ns <= parse_time(f"{text} ago") + seconds * NS_PER_S <= time.time_ns()
 
 
+def test_a_bare_duration_is_counted_back_as_by_kubectl() -> None:
+    before_ns = time.time_ns()
+    assert before_ns <= parse_time("1h30m") + 5400 * NS_PER_S <= time.time_ns()
+
+
 def test_a_time_of_day_is_of_today_or_yesterday() -> None:
     assert format_time(parse_time("14:30 UTC")).endswith("T14:30:00.000Z")
     age_s = time.time() - parse_time("yesterday 0:00 UTC") / NS_PER_S

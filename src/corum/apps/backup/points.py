@@ -140,7 +140,7 @@ def _check_known(log: Log, point: Point, is_strict: bool) -> None:
     unknown_ns = point.time_ns - known_ns
     if next_ns and unknown_ns > (POLLED_NS if is_strict else QUIET_NS):
         raise BackupError(
-            f"the agent did not see the cluster from {format_time(known_ns)} to "
+            f"the backup was interrupted from {format_time(known_ns)} to "
             f"{format_time(next_ns)}, so the changes between them have no times. Give one of "
             "these two times, or a revision from `corum history --store`"
         )

@@ -46,7 +46,7 @@ def parse_time(text: str) -> int:
     text = " ".join(text.upper().split())
     if text == "NOW":
         return time.time_ns()
-    if text.endswith(" AGO"):
+    if text.endswith(" AGO") or re.fullmatch(r"(\d+[SMHDW])+", text):  # as in --since 10m
         return time.time_ns() - parse_period(text.removesuffix(" AGO"))
     if re.fullmatch(r"@\d+(\.\d+)?|\d{10}(\.\d+)?", text):  # date +%s
         return round(float(text.removeprefix("@")) * 1_000_000) * 1000
