@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 
 import click
 
@@ -24,7 +25,7 @@ works on files, and `etcd` also starts the [proxies](#the-proxies).
 
 def page(note: str) -> str:
     """Return the whole page, with `note` below its title."""
-    blocks = ["# Commands", note + _INTRODUCTION, *_click_command(corum.program, ["corum"], None)]
+    blocks = ["# Commands", note + _INTRODUCTION, *_click_command(corum.program, ["corum"])]
     for program in (ETCDCTL, ETCDUTL):
         blocks += _command(program, [program.name])
     blocks.append("## The proxies")
@@ -37,20 +38,41 @@ def page(note: str) -> str:
     return "\n\n".join(block.rstrip() for block in blocks if block) + "\n"
 
 
-def _click_command(
-    command: click.Command, words: list[str], parent: click.Context | None
-) -> Iterator[str]:
-    context = click.Context(command, parent, words[-1], **command.context_settings)
+def _click_command(command: click.Command, words: list[str]) -> Iterator[str]:
+    """Read the parameters themselves, because click's own texts differ between its versions."""
+    arguments = [_argument(one) for one in command.params if isinstance(one, click.Argument)]
+    options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
     yield _heading(words)
-    yield _code(" ".join([*words, *command.collect_usage_pieces(context)]))
+    if not isinstance(command, click.Group) or command.invoke_without_command:
+        yield _code(" ".join([*words, "[OPTIONS]", *arguments]))
     yield from _paragraphs(command.help or "")
-    records = (parameter.get_help_record(context) for parameter in command.params)
-    yield _table(record for record in records if record and record[0] != "--version")
+    yield _table(_option(one) for one in options if "--version" not in one.opts)
     yield from _paragraphs(command.epilog or "")
     if isinstance(command, click.Group):
         for name, below in command.commands.items():
             if not below.hidden:
-                yield from _click_command(below, [*words, name], context)
+                yield from _click_command(below, [*words, name])
+
+
+def _argument(argument: click.Argument) -> str:
+    name = str(argument.name).upper()
+    shown = name if argument.required else f"[{name}]"
+    return argument.metavar or shown + ("..." if argument.nargs == -1 else "")
+
+
+def _option(option: click.Option) -> tuple[str, str]:
+    name = ", ".join([*option.opts, *option.secondary_opts])
+    if isinstance(option.type, click.Choice):
+        name += " " + "|".join(option.type.choices)
+    elif not option.is_flag:
+        name += " " + (option.metavar or option.type.name.split()[0].upper())
+    default = None if option.is_flag else option.default
+    if isinstance(option.show_default, str):
+        default = option.show_default
+    elif isinstance(default, list | tuple):
+        default = ", ".join(map(str, default))
+    has_default = default and isinstance(default, str | int | float | Path)
+    return name, (option.help or "") + (f" [default: {default}]" if has_default else "")
 
 
 def _command(command: Command, words: list[str]) -> Iterator[str]:

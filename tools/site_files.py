@@ -11,8 +11,10 @@ from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).resolve().parents[1]
+_NOT_SEARCHED = ("docs/reference/etcd/", "tests/compat/")
 _LINK = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
 
 
@@ -33,3 +35,10 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         for path in sorted(found)
     ]
     return Files([*theme, *ours])
+
+
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
+    """Keep etcd's protocols and the tables of tests from hiding the guides in a search."""
+    if page.file.src_uri.startswith(_NOT_SEARCHED):
+        page.meta["search"] = {"exclude": True}
+    return markdown
