@@ -90,7 +90,7 @@ def _switch(name: str, help: str, *others: str) -> Any:
 @click.option("--log-level", help="debug, info, warn, error  [default: info]")
 @_switch("basic-auth", "accepted for compatibility with confd; --username is enough")
 @click.option("--username", help="user that reads the keys")
-@click.option("--password")
+@click.option("--password", help="password of --username")
 @click.option("--user", metavar="NAME:PASSWORD", help="user name and password")
 @click.option("--client-cert", "--cert", "client_cert", help="certificate of this client (PEM)")
 @click.option("--client-key", "--key", "client_key", help="key of this client (PEM)")

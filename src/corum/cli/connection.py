@@ -43,7 +43,9 @@ def cluster_options(command: F) -> F:
                 envvar="ETCDCTL_ENDPOINTS",
                 help="client URLs of members, separated by commas",
             ),
-            click.option("--user", envvar="ETCDCTL_USER", metavar="NAME:PASSWORD"),
+            click.option(
+                "--user", envvar="ETCDCTL_USER", metavar="NAME:PASSWORD", help="the login"
+            ),
             click.option(
                 "--password",
                 envvar="ETCDCTL_PASSWORD",

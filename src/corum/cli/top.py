@@ -28,7 +28,10 @@ _AMOUNTS: Final = "{:>10} {:>9} {:>9} {:>9} {:>8}  "
 @click.command(context_settings={"show_default": True})
 @click.option("--by", default="user,address,prefix", help=f"columns, of {', '.join(_COLUMNS)}")
 @click.option(
-    "--sort", type=click.Choice(("requests", "bytes", "time", "watchers")), default="requests"
+    "--sort",
+    type=click.Choice(("requests", "bytes", "time", "watchers")),
+    default="requests",
+    help="column to sort by",
 )
 @click.option("--depth", type=click.IntRange(1, 3), default=2, help="directories in a prefix")
 @click.option("--limit", type=click.IntRange(1), default=20, help="number of rows")
