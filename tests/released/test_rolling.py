@@ -9,18 +9,12 @@ from corum.backend.lmdb_read import check_database
 from support import servers
 from support.clusters import Cluster
 from support.moving import Load, add, same_hash
+from support.releases import released
 from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--strict-reconfig-check=false")
-
-
-def released(commit: str) -> servers.Program:
-    built = servers.REPOSITORY / ".build" / "releases" / commit / ".venv" / "bin" / "etcd"
-    if not built.exists():
-        pytest.skip(f"release {commit} is not built; `make chaos` builds it")
-    return servers.Program(commit, (str(built),))
 
 
 def database(member: servers.Server) -> Path:
@@ -73,8 +67,7 @@ def test_a_new_member_gets_the_database_of_the_other_release(
     leader = cluster.add(first, "a", *FLAGS)
     cluster.start("a")
     with Load(cluster) as load:
-        write(load)
-        write(load)
+        until(lambda: "compacted Raft logs" in leader.log())
     joined = add(cluster, second, "b", *FLAGS)
     same_hash(cluster)
     load.check(joined)
