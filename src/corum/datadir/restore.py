@@ -132,8 +132,8 @@ def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision:
     index = len(first.members)
     conf_state = ConfState(voters=tuple(member.id for member in first.members))
     SnapshotFiles(data.snap).save(Snapshot(index, TERM, conf_state, v2_members(first)))
-    data.link_database()
     _write_backend(data, first, snapshot, bump_revision)
+    data.link_database()
     Wal.create(
         data.wal,
         codec.encode_metadata(first.local, first.cluster),
