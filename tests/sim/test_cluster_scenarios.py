@@ -524,7 +524,7 @@ def test_diverged_members_are_detected() -> None:
     scene = ClusterScene()
     scene.put(b"k", b"v")
     odd = scene.followers[0].node
-    write = odd.store.begin()
+    write = odd.stores.kv.begin()
     write.put(b"only here", b"", 0)
     write.end()
 
