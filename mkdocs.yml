@@ -47,6 +47,7 @@ nav:
       - docs/operating/security.md
       - docs/operating/kubernetes.md
       - docs/operating/members.md
+      - docs/operating/replicas.md
       - docs/operating/backup.md
       - Upgrade: docs/operating/upgrade.md
       - docs/operating/capacity.md

@@ -1,6 +1,11 @@
 # Number of members. Before lowering it, remove members: see docs/operating/kubernetes.md.
 replicas: 3
 
+# Members that serve clients but do not vote, behind a Service of their own. Keep maxLearners above
+# their number, and raise it in an earlier upgrade: see docs/operating/replicas.md.
+readReplicas: 0
+maxLearners: 1
+
 # Set this to false once the cluster runs. If all volumes are lost after that, the pods wait for a
 # restore instead of starting an empty cluster.
 bootstrap: true

@@ -75,10 +75,13 @@ def equal_state(cluster: Cluster) -> None:
         values = {name: parts[part] for name, parts in found.items()}
         if any(value != expected for value in values.values()):
             raise Finding(f"divergence: the members differ in {part}: {values}")
+    for replica in cluster.replicas:
+        if not cluster.retry(replica.root.status).is_learner:
+            raise Finding(f"operations: the read replica {replica.name} votes")
 
 
 def watches_catch_up(cluster: Cluster) -> None:
-    revision, names = cluster.write(), [member.name for member in cluster.members]
+    revision, names = cluster.write(), [member.name for member in cluster.serving]
     cluster.wait(
         f"each member's watch delivers revision {revision}",
         lambda: cluster.judge.call("watched", names=names)["watched"] >= revision,
@@ -103,7 +106,7 @@ def database_file(member: Member) -> Path:
 def resources(cluster: Cluster) -> None:
     """Check the memory, descriptors, files and logs of the build under test."""
     cluster.poll()
-    for member in cluster.members:
+    for member in cluster.serving:
         if member.program.name != TESTED:
             continue
         status = dict(re.findall(r"(\w+):\s+(\d+)", Path(f"/proc/{member.pid}/status").read_text()))

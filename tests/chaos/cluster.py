@@ -39,6 +39,8 @@ class Cluster:
             for number, build in enumerate([*setup.builds, setup.builds[0]], 1)
         ]
         self.members = self.machines[:-1]  # the remaining machine is a spare
+        self.replicas: list[Member] = []
+        self.machines += [self._machine(f"r{n + 1}", TESTED) for n in range(setup.replicas)]
         self.faulty: list[Member] = []
         self._first_revision = 0
         self._delay = SchedulingDelay(
@@ -75,10 +77,21 @@ class Cluster:
                 self.retry(root.auth.grant_role, user, user)
             self.retry(root.auth.permit, "app", "readwrite", "/app/", prefix=True)
             self.wait("authentication is enabled", self._enable_auth)
+        for replica in self.machines[len(self.members) + 1 :]:
+            self._add_replica(replica)
         self._first_revision = self.write()
         self.await_members()
-        for member in self.members:
+        for member in self.serving:
             self.attach_clients(member)
+
+    def _add_replica(self, replica: Member) -> None:
+        root = self.members[0].root
+        self.retry(root.add_member, [replica.peer_url], learner=True, done="exists")
+        self.await_members()
+        self.replicas.append(replica)
+        replica.flags = [*replica.flags, "--read-replica"]
+        replica.initial_cluster, replica.initial_state = self.peer_urls(), "existing"
+        replica.launch()
 
     def _enable_auth(self) -> bool:
         for member in self.members:
@@ -124,8 +137,13 @@ class Cluster:
     # ---- state
 
     @property
+    def serving(self) -> list[Member]:
+        """The voting members, then the read replicas."""
+        return [*self.members, *self.replicas]
+
+    @property
     def healthy(self) -> list[Member]:
-        return [member for member in self.members if member not in self.faulty]
+        return [member for member in self.serving if member not in self.faulty]
 
     @property
     def is_uniform(self) -> bool:
@@ -133,7 +151,7 @@ class Cluster:
         return all(member.program.name == TESTED for member in self.members)
 
     def peer_urls(self) -> str:
-        return ",".join(f"{member.name}={member.peer_url}" for member in self.members)
+        return ",".join(f"{member.name}={member.peer_url}" for member in self.serving)
 
     def leader(self) -> Member:
         def agreed() -> Member | None:

@@ -113,6 +113,7 @@ class Member(Server):
             "--watch-progress-notify-interval=300ms",
             "--max-txn-ops=500",
             "--bcrypt-cost=4",
+            f"--max-learners={1 + self.setup.replicas}",
             *(rotation if self.program.name == TESTED else ()),
         ]
 

@@ -88,7 +88,7 @@ def _leader_or_any(cluster: Cluster, rng: Random) -> Member:
 
 def add_remove(cluster: Cluster, rng: Random) -> None:
     """Add the spare machine with the build of the first member, then remove a member."""
-    (spare,) = (machine for machine in cluster.machines if machine not in cluster.members)
+    (spare,) = (machine for machine in cluster.machines if machine not in cluster.serving)
     spare.program = cluster.program(cluster.setup.builds[0])
     cluster.attach_clients(spare)
     _add(cluster, rng, spare)
@@ -199,7 +199,7 @@ def damage(cluster: Cluster, rng: Random) -> None:
 
 def wipe_and_run(cluster: Cluster, rng: Random) -> None:
     """Wipe a member, and let `corum member run` bring it back, even if that is killed once."""
-    member = _leader_or_any(cluster, rng)
+    member = rng.choice([_leader_or_any(cluster, rng), *cluster.replicas[:1]])
     cluster.note(f"  wipe {member.name}")
     old_id = cluster.retry(member.root.status).header.member_id
     member.kill()
@@ -210,9 +210,12 @@ def wipe_and_run(cluster: Cluster, rng: Random) -> None:
         member.kill()
         cluster.poll()
         member.launch()
-    _await_vote(cluster, member)
+    if member in cluster.replicas:
+        cluster.await_members()
+    else:
+        _await_vote(cluster, member)
     if cluster.retry(member.root.status).header.member_id == old_id:
-        raise Finding(f"operations: the wiped {member.name} votes under its old id")
+        raise Finding(f"operations: the wiped {member.name} runs under its old id")
     member.program, member.environment = cluster.program(TESTED), {}
 
 
@@ -236,9 +239,9 @@ def move_leader(cluster: Cluster, rng: Random) -> None:
 
 
 def kill_all(cluster: Cluster, rng: Random) -> None:
-    for member in cluster.members:
+    for member in cluster.serving:
         member.kill()
     cluster.poll()
-    for member in rng.sample(cluster.members, len(cluster.members)):
+    for member in rng.sample(cluster.serving, len(cluster.serving)):
         member.launch()
         cluster.run_for(rng.random())

@@ -111,7 +111,7 @@ def _free_space(cluster: Cluster) -> None:
         return
 
     def recovered() -> bool:
-        for member in cluster.members:
+        for member in cluster.serving:
             member.root.defragment(timeout_s=60)
         root.disarm()
         return _has_recovered(cluster)
@@ -120,7 +120,7 @@ def _free_space(cluster: Cluster) -> None:
 
 
 def _has_recovered(cluster: Cluster) -> bool:
-    for member in cluster.members:
+    for member in cluster.serving:
         member.root.put("/operator", "")
         if member.root.status().db_size_in_use > cluster.setup.quota_bytes * 0.6:
             return False

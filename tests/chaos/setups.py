@@ -27,6 +27,8 @@ class Setup:
     """Stands between the Python clients and the members."""
     restores: int = 100
     """Revisions at which the backup is compared with the cluster."""
+    replicas: int = 0
+    """Read replicas of the build under test. They have clients and faults like the members."""
 
 
 def draw_setup(seed: int, releases: Sequence[str], mix: str | None = None) -> Setup:
@@ -43,4 +45,5 @@ def draw_setup(seed: int, releases: Sequence[str], mix: str | None = None) -> Se
         quota_bytes=rng.choice((SMALL_QUOTA_BYTES, SMALL_QUOTA_BYTES, 2**31)),
         snapshot_count=rng.choice((20, 200, 10_000)),
         balancer=rng.choice(("haproxy-tcp", None) if has_tls else KINDS[:2]),
+        replicas=0 if mix == ALL_GO else rng.choice((0, 0, 1, 2)),
     )

@@ -89,6 +89,7 @@ def _choose_faulty(cluster: Cluster, rng: Random, fault: str) -> None:
     if fault == "hanging_disk" and leader.program.name != TESTED:
         candidates.remove(leader)  # other builds may keep leading
     cluster.faulty = candidates[: rng.randint(1, len(cluster.members) // 2)]
+    cluster.faulty += [replica for replica in cluster.replicas if rng.random() < 0.5]
     cluster.note(f"  faulty: {[m.name for m in cluster.faulty]}, leader: {leader.name}")
 
 

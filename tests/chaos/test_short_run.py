@@ -23,7 +23,13 @@ RUNS = {
     ),
     "beside-go": (
         Setup(
-            GO, (TESTED, TESTED, GO), has_tls=False, login="password", balancer="nginx", restores=10
+            GO,
+            (TESTED, TESTED, GO),
+            has_tls=False,
+            login="password",
+            balancer="nginx",
+            restores=10,
+            replicas=1,
         ),
         ["partition+permissions", "kill_all"],
     ),

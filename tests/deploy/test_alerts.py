@@ -45,6 +45,13 @@ def vanished(*targets: object) -> dict[str, str]:
 
 
 SCALED_DOWN = vanished(2) | {name: GONE for name in HEALTHY if name.endswith('Remote="2"')}
+REPLICAS = {
+    **{f"{r} {name}": "1x20" for r in (3, 4) for name in ("up", "etcd_server_is_learner")},
+    **{f'0 etcd_network_known_peers Remote="{r}"': "1x20" for r in (3, 4)},
+    "0 corum_learners": "2x20",
+    "3 corum_is_read_replica": "1x20",
+}
+REPLICAS_DOWN = {name: "1 0x19" if "up" in name else GONE for name in REPLICAS if name[0] != "0"}
 IN_USE = "0 etcd_mvcc_db_total_size_in_use_in_bytes"
 TROUBLES = [
     ({}, ""),
@@ -53,6 +60,11 @@ TROUBLES = [
     (vanished(2), "MemberMissing QuorumAtRisk"),
     (vanished(0, 1, 2), "MemberMissing QuorumAtRisk"),
     ({"0 etcd_server_has_leader": "0x20"}, "NoLeader"),
+    (REPLICAS, ""),
+    (REPLICAS | REPLICAS_DOWN, "MemberDown"),
+    (REPLICAS | vanished(2) | {"2 up": "1 0x19"}, "MemberDown QuorumAtRisk"),
+    (REPLICAS | {"3 corum_replica_behind": "1x20"}, "ReplicaBehind"),
+    (REPLICAS | {"3 etcd_server_has_leader": "0x20"}, "ReplicaBehind"),
     ({"0 etcd_server_leader_changes_seen_total": "0+1x20"}, "ManyLeaderChanges"),
     ({"0 etcd_server_proposals_failed_total": "0+9x20"}, "FailedProposals"),
     ({"0 corum_disk_write_pending_seconds": "0+60x20"}, "DiskStalled"),

@@ -123,8 +123,14 @@ def test_the_chart_installs_and_its_pods_meet_the_restricted_standard(api: ApiSe
         done = helm("upgrade", *words, kubeconfig=api.kubeconfig)
         assert done.returncode == 0, done.stderr
         assert "PodSecurity" not in done.stderr
+    both = "maxLearners=3,readReplicas=2"
+    for value, complaint in ((both, "an upgrade of its own"), ("maxLearners=3", ""), (both, "")):
+        words = ("--no-hooks", "--reuse-values", "corum", CHART, f"--set={value}")
+        done = helm("upgrade", *words, kubeconfig=api.kubeconfig)
+        assert complaint in done.stderr if complaint else not done.returncode, done.stderr
     with corum.Client(api.store.endpoint) as client:
         assert client.get("/registry/statefulsets/store/corum") is not None
+        assert client.get("/registry/statefulsets/store/corum-read") is not None
 
     manifests = render(*EVERYTHING)
     api.create("/apis/batch/v1/namespaces/store/jobs", manifests["Job/corum-enable-auth"])

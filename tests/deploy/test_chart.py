@@ -18,6 +18,7 @@ def test_the_chart_is_valid_and_names_this_version() -> None:
     ("value", "complaint"),
     [
         ("replicas=0", "replicas"),
+        ("readReplicas=1", "maxLearners must be higher"),
         ("replicaCount=5", "replicaCount"),
         ("tls.enabled=true", "enabled"),
         ("backup.enabled=true", "either backup.store or backup.claim"),
@@ -31,19 +32,26 @@ def test_bad_values_are_refused(value: str, complaint: str) -> None:
 
 
 def test_scaling_restarts_no_member() -> None:
-    before, after = render(), render("replicas=5", "bootstrap=false")
+    before, after = (
+        render("maxLearners=3"),
+        render("maxLearners=3,readReplicas=2", "replicas=5", "bootstrap=false"),
+    )
     key = "StatefulSet/corum"
     assert before[key]["spec"]["template"] == after[key]["spec"]["template"]
 
 
 def test_services_select_their_own_pods_which_run_as_the_images_user() -> None:
-    manifests = render(*SECURE, "backup.enabled=true", "backup.claim=backups")
+    manifests = render(
+        *SECURE, "backup.enabled=true", "backup.claim=backups", "readReplicas=2,maxLearners=3"
+    )
     pods = {
         k: m["spec"]["template"] for k, m in manifests.items() if "template" in m.get("spec", ())
     }
     for service, owner in (
         ("corum", "StatefulSet/corum"),
         ("corum-peers", "StatefulSet/corum"),
+        ("corum-read", "StatefulSet/corum-read"),
+        ("corum-read-peers", "StatefulSet/corum-read"),
         ("corum-backup", "Deployment/corum-backup"),
     ):
         wanted = manifests[f"Service/{service}"]["spec"]["selector"].items()

@@ -26,7 +26,8 @@ def node(tmp_path: Path) -> Iterator[Node]:
         (tmp_path / secret).mkdir()
     for secret in ("client", "peer"):
         authority = Authority(tmp_path / secret, "ca")
-        authority.issue("tls", secret, f"*.corum-peers.{DOMAIN}", f"corum.{DOMAIN}", address="")
+        names = (f"{name}.{DOMAIN}" for name in ("*.corum-peers", "*.corum-read-peers", "corum"))
+        authority.issue("tls", secret, *names, address="")
         shutil.copy(authority.file, tmp_path / secret / "ca.crt")
     (tmp_path / "root/password").write_text("with space:and $ign")
     with closing(Node(tmp_path)) as running:
@@ -61,6 +62,21 @@ def enable_auth(node: Node, *values: str) -> None:
     job = node.start(render(*values), "Job/corum-enable-auth", "job")
     assert job.process.wait(2 * WAIT_S) == 0, job.log.read_text()
     node.delete("job")
+
+
+def test_read_replicas_start_with_the_cluster_and_survive_a_lost_volume(node: Node) -> None:
+    values = (*SECURE, "readReplicas=2", "maxLearners=3")
+    manifests, names = render("replicas=1", *values), ("corum-read-0", "corum-read-1")
+    replicas = [node.start(manifests, "StatefulSet/corum-read", name) for name in names]
+    scale_up(node, 1, *values)
+    for pod in replicas:
+        node.wait(pod, "readiness")
+    enable_auth(node, *values)
+    etcdctl(replicas[0], "put key kept")
+    node.delete(names[1])
+    shutil.rmtree(node.folder / f"data-{names[1]}")
+    node.wait(node.start(manifests, "StatefulSet/corum-read", names[1]), "readiness")
+    assert list(voters(node)) == ["corum-0"]
 
 
 def test_pods_survive_a_lost_volume_new_addresses_and_scaling(node: Node) -> None:

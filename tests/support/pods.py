@@ -177,7 +177,10 @@ class Node:
         return f"192.0.2.{number}", enter
 
     def _write_hosts(self) -> None:
-        lines = [f"{pod.address} {name}.corum-peers.{DOMAIN}" for name, pod in self.pods.items()]
+        lines = [
+            f"{pod.address} {name}.{name.rpartition('-')[0] or 'corum'}-peers.{DOMAIN}"
+            for name, pod in self.pods.items()
+        ]
         if "corum-0" in self.pods:
             lines.append(f"{self.pods['corum-0'].address} corum.{DOMAIN}")
         (self.folder / "hosts").write_text("\n".join(["127.0.0.1 localhost", *lines, ""]))

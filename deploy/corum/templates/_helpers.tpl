@@ -3,6 +3,10 @@
 {{- $name | trunc 50 | trimSuffix "-" -}}
 {{- end -}}
 
+{{- define "corum.readName" -}}
+{{ include "corum.name" . | trunc 47 | trimSuffix "-" }}-read
+{{- end -}}
+
 {{- define "corum.domain" -}}
 {{ include "corum.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
@@ -24,6 +28,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: member
 {{- end -}}
 
+{{- define "corum.readLabels" -}}
+{{ include "corum.labels" . }}
+app.kubernetes.io/component: read-replica
+{{- end -}}
+
 {{- define "corum.backupLabels" -}}
 {{ include "corum.labels" . }}
 app.kubernetes.io/component: backup
@@ -34,6 +43,22 @@ update strategy, so the upgrade only holds the rolling update, and the Job chang
 {{- define "corum.hasRollingUpdate" -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
 {{- if dig "spec" "updateStrategy" "rollingUpdate" "" $installed }}yes{{ end }}
+{{- end -}}
+
+{{/* Members with different limits would disagree on which learners exist. So the installed members
+must have the places already: they restart only after new replicas have started. */}}
+{{- define "corum.checkReadReplicas" -}}
+{{- $count := int (.Values.readReplicas | default 0) }}
+{{- if ge $count (int (.Values.maxLearners | default 1)) }}
+{{- fail "maxLearners must be higher than readReplicas, so that a member can rejoin" }}
+{{- end }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
+{{- if and $count $installed }}
+{{- $flag := regexFind "--max-learners=[0-9]+" (toJson $installed.spec.template) }}
+{{- if ge $count (atoi (trimPrefix "--max-learners=" $flag)) }}
+{{- fail "raise maxLearners in an upgrade of its own, and readReplicas when that has finished" }}
+{{- end }}
+{{- end }}
 {{- end -}}
 
 {{/* Settings of every pod. Service links could define ETCD_* variables. */}}

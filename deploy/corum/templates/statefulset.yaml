@@ -2,7 +2,8 @@
 {{- $domain := include "corum.domain" . }}
 {{- $client := include "corum.clientScheme" . }}
 {{- $peer := include "corum.peerScheme" . }}
-{{- $restore := .Values.restore | default dict }}
+{{- $learners := int (.Values.maxLearners | default 1) }}
+{{- include "corum.checkReadReplicas" . }}
 {{- $members := list }}
 {{- range until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $peer $name . $domain) }}
@@ -16,28 +17,37 @@ metadata:
 data:
   ETCD_INITIAL_CLUSTER: {{ join "," $members | quote }}
   ETCD_INITIAL_CLUSTER_STATE: {{ ternary "new" "existing" .Values.bootstrap }}
+{{- /* One StatefulSet for the voting members, and one for the read replicas. */}}
+{{- range $isReplica := ternary (list false) (list false true) (empty .Values.readReplicas) }}
+{{- with $ }}
+{{- $set := ternary (include "corum.readName" .) $name $isReplica }}
+{{- $domain := printf "%s-peers.%s.svc.%s" $set .Release.Namespace .Values.clusterDomain }}
+{{- $labels := ternary "corum.readLabels" "corum.memberLabels" $isReplica }}
+{{- $restore := ternary dict (.Values.restore | default dict) $isReplica }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  labels: {{- include "corum.memberLabels" . | nindent 4 }}
+  name: {{ $set }}
+  labels: {{- include $labels . | nindent 4 }}
 spec:
-  serviceName: {{ $name }}-peers
-  replicas: {{ .Values.replicas }}
+  serviceName: {{ $set }}-peers
+  replicas: {{ ternary .Values.readReplicas .Values.replicas $isReplica }}
   podManagementPolicy: Parallel  # no member is ready until the others run
   minReadySeconds: 5
-  # A rolling update would stop a member while another is missing. See restart-members.yaml.
-  {{- if include "corum.hasRollingUpdate" . }}
+  # A rolling update would stop a voter while another is missing. See restart-members.yaml.
+  {{- if $isReplica }}
+  updateStrategy: {type: RollingUpdate}
+  {{- else if include "corum.hasRollingUpdate" . }}
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ .Values.replicas }}}}
   {{- else }}
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   {{- end }}
   selector:
-    matchLabels: {{- include "corum.memberLabels" . | nindent 6 }}
+    matchLabels: {{- include $labels . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "corum.memberLabels" . | nindent 8 }}
+      labels: {{- include $labels . | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -50,14 +60,14 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {{- include "corum.memberLabels" . | nindent 18 }}
+                matchLabels: {{- include $labels . | nindent 18 }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: {{ eq .Values.spread "required" | ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {{- include "corum.memberLabels" . | nindent 14 }}
+            matchLabels: {{- include $labels . | nindent 14 }}
       containers:
         - name: etcd
           {{- include "corum.container" . | nindent 10 }}
@@ -70,6 +80,12 @@ spec:
             - --advertise-client-urls={{ $client }}://$(POD_NAME).{{ $domain }}:2379
             - --initial-advertise-peer-urls={{ $peer }}://$(POD_NAME).{{ $domain }}:2380
             - --auto-compaction-retention=1h
+            {{- if gt $learners 1 }}
+            - --max-learners={{ $learners }}
+            {{- end }}
+            {{- if $isReplica }}
+            - --read-replica
+            {{- end }}
             {{- if .Values.tls.clientSecret }}
             - --client-cert-auth
             - --trusted-ca-file=/etc/corum/client/ca.crt
@@ -160,6 +176,8 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ .Values.persistence.size }}}
+{{- end }}
+{{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -19,6 +19,12 @@ groups:
           max by (job, namespace) (count by (job, namespace, instance) (etcd_network_known_peers))
           or max_over_time(min_over_time(etcd:targets:count[2m])[1d:1m])
 
+      # Learners and read replicas do not vote. Members of Go etcd do not report their number.
+      - record: etcd:voters:count
+        expr: >
+          etcd:members:count - (max by (job, namespace) (corum_learners)
+          or sum by (job, namespace) (etcd_server_is_learner) or 0 * etcd:members:count)
+
       - alert: EtcdMemberDown
         expr: etcd:member:up == 0
         for: 3m
@@ -39,8 +45,8 @@ groups:
 
       - alert: EtcdQuorumAtRisk
         expr: >
-          (sum by (job, namespace) (etcd:member:up) or 0 * etcd:members:count)
-          <= floor(etcd:members:count / 2) + 1 < etcd:members:count
+          (sum by (job, namespace) (etcd:member:up unless etcd_server_is_learner == 1)
+          or 0 * etcd:voters:count) <= floor(etcd:voters:count / 2) + 1 < etcd:voters:count
         for: 3m
         labels:
           severity: critical
@@ -49,13 +55,22 @@ groups:
           action: "Run `corum doctor`, and start the members that are down."
 
       - alert: EtcdNoLeader
-        expr: etcd_server_has_leader == 0
+        expr: etcd_server_has_leader == 0 unless corum_is_read_replica == 1
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} knows no leader, so it refuses writes."
           action: "Run `corum doctor`. Check the network between the members."
+
+      - alert: EtcdReplicaBehind
+        expr: corum_replica_behind == 1 or (corum_is_read_replica == 1 and etcd_server_has_leader == 0)
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The read replica {{ $labels.instance }} lags or is cut off, so it turns clients away."
+          action: "Run `corum doctor`. Look at its disk, its CPU and its network."
 
       - alert: EtcdManyLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[1h]) >= 4

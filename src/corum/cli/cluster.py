@@ -28,6 +28,8 @@ from corum.cluster.process import ClusterError, LocalMember, own_etcd
 
 COLOURS: Final = ("cyan", "yellow", "green", "magenta", "blue", "red")
 OWN_LABEL: Final = "corum"
+OWN_FLAGS: Final = ("--log-format=console", "--max-learners=16")
+"""For a cluster without other programs. The limit leaves places for read replicas."""
 CLIENT_PORTS: Final = (2379, 22379, 32379)
 PEER_PORTS: Final = (2380, 22380, 32380)
 """The ports of the three members in etcd's own example."""
@@ -91,7 +93,7 @@ def _run(directory: Path, options: Mapping[str, Any]) -> None:
         directory=directory,
         binary={name: [(for_all or [""])[-1]] for name in members if for_all}
         | {name: [paths[-1]] for name, paths in binaries.items()},
-        flags=[*(["--log-format=console"] if all_corum else []), *common],
+        flags=[*(OWN_FLAGS if all_corum else ()), *common],
         member_flags=flags,
         client_ports=_ports(options, "client_ports", directory, CLIENT_PORTS, len(members)),
         peer_ports=_ports(options, "peer_ports", directory, PEER_PORTS, len(members)),

@@ -65,6 +65,7 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     With good data, the member starts. Without data, it bootstraps a new cluster if all members of
     --initial-cluster are new, too. If the cluster exists, it sets damaged files aside, removes its
     old identity, joins as a learner and is promoted. In all other cases it waits and logs why.
+    With etcd's --read-replica, it never bootstraps and is not promoted.
     A member that finds damage while it runs begins this command again.
 
     ETCD_* variables and --config-file work as they do for etcd. The options below log in to the
@@ -127,7 +128,7 @@ def _become_etcd(
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
         logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
         return 1
-    promotes &= "auto-promote" not in config.given
+    promotes &= "auto-promote" not in config.given and not config.read_replica
     login = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("ETCDCTL_")}
     faults.offer_restart([sys.executable, *sys.orig_argv[1:]], login)
     if not config.config_file:

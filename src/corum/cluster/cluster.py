@@ -84,6 +84,7 @@ class LocalCluster:
                 given = [ports[number : number + 1] for ports in (client_ports, peer_ports)]
                 ports = [one[0] if one else 0 for one in given]
                 self._make(name, *(ports if any(ports) else known.get(name, ports)))
+            self._resume_replicas(known)
             self._remember()
         except BaseException:
             self.close()
@@ -98,18 +99,26 @@ class LocalCluster:
         file = self.directory / STATE_FILE
         if not file.exists():
             return {}
-        known: dict[str, list[int]] = json.loads(file.read_text())["members"]
+        saved = json.loads(file.read_text())
+        known: dict[str, list[int]] = saved["members"]
         if list(known) != names:
             raise ClusterError(
                 f"{self.directory} holds a cluster with other members: {', '.join(known)}"
             )
-        return known
+        return known | saved.get("replicas", {})
+
+    def _resume_replicas(self, known: Mapping[str, list[int]]) -> None:
+        for name in [name for name in known if name not in self.members]:
+            self._make(name, *known[name]).flags.append("--read-replica")
 
     def _remember(self) -> None:
         """Save the ports: a member must restart at the address that its peers have stored."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        ports = {m.name: [m.client_port, m.peer_port] for m in self.members.values()}
-        (self.directory / STATE_FILE).write_text(json.dumps({"members": ports}) + "\n")
+        saved: dict[str, dict[str, list[int]]] = {"members": {}, "replicas": {}}
+        for one in self.members.values():
+            kind = "replicas" if one.is_replica else "members"
+            saved[kind][one.name] = [one.client_port, one.peer_port]
+        (self.directory / STATE_FILE).write_text(json.dumps(saved) + "\n")
 
     def _make(self, name: str, client_port: int, peer_port: int) -> LocalMember:
         if not name or set(name) & set("/=, "):
@@ -263,9 +272,9 @@ class LocalCluster:
             time.sleep(0.02)
 
     def followers(self) -> list[str]:
-        """Return all members but the leader, running or not."""
+        """Return all members but the leader and the read replicas, running or not."""
         leader = self.leader()
-        return [name for name in self.members if name != leader]
+        return [m.name for m in self.members.values() if m.name != leader and not m.is_replica]
 
     # ---- partitions
 
@@ -321,15 +330,22 @@ class LocalCluster:
         binary: Binary | None = None,
         flags: Sequence[str] = (),
         learner: bool = False,
+        replica: bool = False,
         wait: bool = True,
     ) -> LocalMember:
-        """Add a member to the cluster and start it. `flags` are appended to the common flags."""
+        """Add a member to the cluster and start it. `flags` are appended to the common flags.
+
+        A `replica` is a learner that serves clients. For more than one learner, the cluster's
+        common flags need --max-learners.
+        """
         if name in self.members:
             raise ClusterError(f"a member {name} already exists")
         member = self._make(name, 0, 0)
         member.binary, member.flags = self._binary_of(name, binary), [*self._flags, *flags]
+        member.flags += ["--read-replica"] * replica
+        request = {"peerURLs": [member.peer_url], "isLearner": learner or replica}
         try:
-            self._ask("cluster/member/add", {"peerURLs": [member.peer_url], "isLearner": learner})
+            self._ask("cluster/member/add", request)
         except BaseException:
             self._forget(name)
             raise

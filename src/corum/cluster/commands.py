@@ -22,7 +22,7 @@ partition NAMES [NAMES]   cut the network between groups of members (names separ
                           members not named form one more group: `partition m1` isolates m1
 cut FROM TO               cut one direction: messages of FROM no longer reach TO
 heal                      restore all connections
-add NAME [learner]        add a member
+add NAME [KIND]           add a voting member, or with KIND a `learner` or a read `replica`
 remove NAME               remove a member
 quit                      stop all members and exit"""
 
@@ -66,7 +66,8 @@ def _status(cluster: LocalCluster, rest: list[str]) -> str:
         words = [f"{name:8}", member.endpoint, member.state]
         if status:
             leader = names.get(status.get("leader"), "a member that does not answer")
-            role = f"{'learner' if status.get('isLearner') else 'follower'} of {leader}"
+            learner = "read replica" if member.is_replica else "learner"
+            role = f"{learner if status.get('isLearner') else 'follower'} of {leader}"
             if leader == name:
                 role = "leader"
             if status.get("leader", "0") == "0":
@@ -94,9 +95,10 @@ def _heal(cluster: LocalCluster, rest: list[str]) -> str:
 
 
 def _add(cluster: LocalCluster, rest: list[str]) -> str:
-    if rest[1:] not in ([], ["learner"]):
-        raise ClusterError("usage: add NAME [learner]")
-    return cluster.add(rest[0], learner=len(rest) > 1, wait=False).endpoint
+    if rest[1:] not in ([], ["learner"], ["replica"]):
+        raise ClusterError("usage: add NAME [learner|replica]")
+    is_replica = rest[1:] == ["replica"]
+    return cluster.add(rest[0], learner=len(rest) > 1, replica=is_replica, wait=False).endpoint
 
 
 def _remove(cluster: LocalCluster, rest: list[str]) -> str:

@@ -122,6 +122,11 @@ class LocalMember:
         return f"http://{LOOPBACK}:{self.peer_port}"
 
     @property
+    def is_replica(self) -> bool:
+        """Whether the member is a read replica."""
+        return "--read-replica" in self.flags
+
+    @property
     def data_dir(self) -> Path:
         """The member's `--data-dir`."""
         return self.folder / "data"

@@ -166,7 +166,7 @@ class Config:
     warning_apply_duration: int = _member(100 * NS_PER_MS, DURATION, "Log a warning when applying an entry takes longer than this.")
     warning_unary_request_duration: int = _member(300 * NS_PER_MS, DURATION, "Log a warning when a request takes longer than this.")
     watch_progress_notify_interval: int = _member(10 * _MINUTE, DURATION, "Time between progress notifications to watchers that request them.")
-    max_learners: int = _member(1, INT, "Maximum number of learners in the cluster.")
+    max_learners: int = _member(1, INT, "Maximum number of learners in the cluster, including read replicas. It must be the same on all members.")
 
     initial_advertise_peer_urls: tuple[str, ...] = _cluster((PEER_URL,), URLS, "Peer URLs by which other members reach this one.")
     initial_cluster: str = _cluster(f"default={PEER_URL}", TEXT, "All members of a new cluster as name=url,name=url. Repeat the name for each URL of a member.")
@@ -268,6 +268,7 @@ class Config:
     unsafe_skip_entry: tuple[str, ...] = _own((), ENTRIES, "Entries to skip because no member can apply them, as the members' logs name them. Set it on every member.")
     enable_console: bool = _own(True, BOOL, "Serve the web console under /console/.")
     auto_promote: bool = _own(False, BOOL, "If this member is a learner, promote it to a voting member as soon as it has caught up.")
+    read_replica: bool = _own(False, BOOL, "If this member is a learner, serve all calls of clients, except while it lags or is cut off.")
     space_recovery: str = _own("auto", choice("auto", "on", "off"), "End the NOSPACE alarm when enough space is free, unless the cluster has members of Go's etcd. auto is the same as on.")
     scrub_interval: int = _own(24 * 60 * _MINUTE, DURATION, "Time between checks of the whole database on the disk; 0: never.")
     emulate_version: str = _own("3.7", choice("3.4", "3.5", "3.6", "3.7"), "Version of etcd to report to clients. Formats of JSON answers follow it.")

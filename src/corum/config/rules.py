@@ -40,6 +40,8 @@ def check(config: Config) -> None:
     if "enable-v2" in config.given and config.enable_v2 and not config.serves_v2:
         stage = config.v2_deprecation
         raise ConfigError(f"--enable-v2 and --v2-deprecation={stage} are mutually exclusive")
+    if config.read_replica and config.auto_promote:
+        raise ConfigError("--read-replica and --auto-promote are mutually exclusive")
     _features(config)
     _tls(config)
 

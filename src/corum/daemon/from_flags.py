@@ -81,6 +81,7 @@ def node_config_of(config: Config) -> NodeConfig:
         ),
         scrub_ns=config.scrub_interval,
         promotes_itself=config.auto_promote,
+        is_replica=config.read_replica,
         strict_reconfig=config.strict_reconfig_check,
         server_version=emulated.server,
         cluster_version=emulated.cluster,

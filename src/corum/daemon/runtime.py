@@ -35,7 +35,7 @@ from corum.daemon.log_files import LogFiles
 from corum.daemon.memory_log import MemoryLog
 from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
-from corum.membership.bootstrap import FirstList
+from corum.membership.bootstrap import BootstrapError, FirstList
 from corum.server.cluster.leader_queries import CONNECTIONS_MAX
 from corum.server.core.callers import METADATA_KEYS
 from corum.server.core.ports import NodeConfig
@@ -222,6 +222,12 @@ class Runtime(Host[_transport.Transport]):
     def _first_list(self) -> FirstList:
         settings = self.settings
         first = first_list(settings, self._dial_tls, self._logger)
+        is_listed_learner = any(m.id == first.local and m.is_learner for m in first.members)
+        if settings.node.is_replica and not is_listed_learner:
+            raise BootstrapError(
+                "a read replica must join a running cluster as a learner: use `corum member run`, "
+                "or `etcdctl member add --learner` and --initial-cluster-state=existing"
+            )
         if settings.initial_cluster_state == "existing":
             self._join(first)
         return first

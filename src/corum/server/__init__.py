@@ -34,6 +34,9 @@ A call is postponed while the member catches up after its start, or while its to
 applied here. An `EtcdError` at any step is the call's answer. A proposal is found again by the
 request id in its entry; a member that does not find it applies the entry and answers nobody.
 
+A learner refuses most calls. A read replica is a learner that admits them all, except while
+`cluster.read_replica` finds that it lags.
+
 A timeout or a cancellation does not withdraw a proposal that Raft has, so its outcome is unknown to
 the client. Permissions can change while a call waits. They are therefore checked again when a write
 is applied, and a read that waits is checked when it is served.

@@ -20,12 +20,13 @@ from corum.mvcc.requests import Plan
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.logins import address_of
+from corum.server.cluster.read_replica import REPLICA_BEHIND
 from corum.server.core.callers import HAS_LEADER, PEER, Again, Meta, Postponed
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.space import PUT_COST, Alarms, Space
-from corum.server.policies import Policy
+from corum.server.policies import LEASE, Policy
 from corum.server.readiness import NotReady, Readiness
 
 LIGHT_BYTES: Final = 4_096
@@ -49,6 +50,7 @@ class Admission:
         self._members = context.members
         self.readiness = Readiness(context.state, context.members)
         self._auth = auth
+        self._is_replica = context.config.is_replica
         self._serves_all = False
         self._state = context.state
         self._alarms = alarms
@@ -64,8 +66,9 @@ class Admission:
         self._writable = not (
             state.stopping or state.log_full or state.backend_full or self._alarms.corrupt
         ) and (state.committed - state.applied_index <= APPLY_GAP_MAX)
+        is_limited = self._members.is_learner and not self._is_replica
         self._serves_all = state.published and not (
-            state.stopping or not state.leader or self._members.is_learner
+            state.stopping or not state.leader or is_limited
         )
         self._free_bytes = self._space.free_bytes()
 
@@ -74,7 +77,7 @@ class Admission:
 
         For a stream, `message` is empty.
         """
-        if not self._serves_all:
+        if not self._serves_all or self._state.is_behind:
             self._check_member(policy, message, meta)
         self.admit_message(policy, message, meta)
 
@@ -84,13 +87,29 @@ class Admission:
             self.check_user(policy, meta)
 
     def _check_member(self, policy: Policy, message: bytes, meta: Meta) -> None:
-        if self._members.is_learner and not _learner_serves(policy, message):
+        is_limited = self._members.is_learner and not self._is_replica
+        if is_limited and not _learner_serves(policy, message):
             raise errors.NOT_SUPPORTED_FOR_LEARNER()
         self.check_open(meta)
+        if self._state.is_behind and not _learner_serves(policy, message):
+            self._check_lagging_replica(policy)
         if not self.readiness.is_ready(policy.is_local):
             if policy.writes and (self._state.log_full or self._state.backend_full):
                 raise errors.NO_SPACE()
             raise NotReady(policy.is_local)
+
+    def _check_lagging_replica(self, policy: Policy) -> None:
+        """Refuse a call in the way that makes clients repeat it at another member.
+
+        A learner's error does that even for writes, but it would end a watch for good, and a
+        client behind a load balancer would not repeat a read.
+        """
+        if policy.method == LEASE + "LeaseKeepAlive" and self._state.leader:
+            return  # the leader renews leases, so lag must not cost any
+        if policy.is_repeatable:
+            raise errors.EtcdError(errors.UNAVAILABLE, REPLICA_BEHIND)
+        if not policy.is_local:
+            raise errors.NOT_SUPPORTED_FOR_LEARNER()
 
     def check_user(self, policy: Policy, meta: Meta) -> None:
         """Refuse unauthenticated clients before a long request is decoded for them."""

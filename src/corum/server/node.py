@@ -18,6 +18,7 @@ from corum.server.cluster.first_election import FirstElection
 from corum.server.cluster.heartbeats import Heartbeats
 from corum.server.cluster.leadership import Leadership
 from corum.server.cluster.management import ClusterManagement
+from corum.server.cluster.read_replica import ReadReplica
 from corum.server.cluster.self_promotion import SelfPromotion
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.compatibility import Compatibility
@@ -192,6 +193,7 @@ class Node:
             *(slowness, self.maintenance.compactions),
             SpaceRecovery(context, self.space, alarms, requests, upkeep.commits),
             SelfPromotion(context, self.reads, cluster.reconfiguration),
+            ReadReplica(context, self.reads),
             *(upkeep, self.deadlines, upkeep.commits),
             Scrub(context.backend, config.scrub_ns, ports, ports.metrics.scrubs),
         )

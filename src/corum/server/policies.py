@@ -39,6 +39,7 @@ class Policy:
         self.is_public = method in _PUBLIC
         self.is_cheap = self.is_public or method in _CHEAP
         self.learner_serves = method in _LEARNER
+        self.is_repeatable = method in _REPEATABLE
 
 
 def _anyone(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
@@ -127,6 +128,11 @@ _CHEAP: Final = _paths(KV, "Put Range")
 """Methods whose messages are quick to decode at any length."""
 _LEARNER: Final = [*_paths(MAINTENANCE, "Status Snapshot"), "/v2", "/v2/stats"]
 """A learner serves these and serializable ranges, as in etcd."""
+_REPEATABLE: Final = [
+    *_paths(KV, "Range RangeStream"), WATCH + "Watch", AUTH + "Authenticate", *_HEALTH,
+    *_paths(LEASE, "LeaseKeepAlive LeaseTimeToLive LeaseLeases"),
+]  # fmt: skip
+"""Methods that clients repeat after the code Unavailable."""
 
 _WRITES: Final[list[tuple[Permission, list[str]]]] = [
     (_by_key, _paths(KV, "Put DeleteRange")),

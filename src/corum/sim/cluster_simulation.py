@@ -121,7 +121,11 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             members,
             segment_bytes=rng.choice((1_024, 4_096, 65_536)),
             faults=random_faults(self.world),
-            conditions=replace(random_conditions(self.world), lmdb=self.features.lmdb),
+            conditions=replace(
+                random_conditions(self.world),
+                lmdb=self.features.lmdb,
+                learners_max=1 + self.features.replicas,
+            ),
             pre_vote=rng.random() < 0.8,
             meta=ROOTS_META if self.features.auth else META,
         )
@@ -147,6 +151,8 @@ class ClusterSimulation(Phases[ClusterWorkload]):
     def _run(self) -> None:
         workload = self.workload
         self.cluster.start()
+        if self.features.replicas:
+            self._until("no read replica can be added", workload.add_replicas)
         for process in workload.processes():
             spawn(process)
         spawn(self._compare())
@@ -189,6 +195,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         if self.features.downgrades:
             self._end_downgrades()
         self._converge()
+        self._await_replicas()
         self._survive_minority()
         self.let_leases_expire()
         if self.features.quota_bytes:
@@ -216,6 +223,17 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             complaint = "who waits for v2 events does not get them"
             self.run_phase(self.workload.v2.caught_up, complaint, CONVERGED_NS)
         return after.revision
+
+    def _await_replicas(self) -> None:
+        """Check that each read replica is still a learner, and returns into rotation."""
+        nodes = [each.node for each in self._listed() if each.config.is_replica]
+        if any(node.members.local in node.state.conf_state.voters for node in nodes):
+            raise Violation("a read replica votes")
+
+        def all_serve() -> bool:
+            return not any(each.node.state.is_behind for each in self._listed())
+
+        self.run_phase(all_serve, "a read replica stays out of rotation", CONVERGED_NS)
 
     def _survive_minority(self) -> None:
         """Check availability while a minority fails.

@@ -125,6 +125,12 @@ class Server:
         self.quota_used_ratio = r.gauge(
             "corum_quota_used_ratio", "Used fraction of the database quota, from 0 to 1."
         )
+        self.is_read_replica = r.gauge("corum_is_read_replica", "1 on a read replica, else 0.")
+        self.replica_behind = r.gauge(
+            "corum_replica_behind", "1 while this read replica lags or is cut off, else 0."
+        )
+        self.learners = r.gauge("corum_learners", "Learners in the cluster, with read replicas.")
+        self.learners_max = r.gauge("corum_learners_max", "This member's --max-learners.")
         self.reads_waiting = r.gauges("corum_reads_waiting", "Queued reads.", "size")
         self.read_answer_bytes = r.gauges(
             "corum_read_answer_bytes", "Bytes of unfinished or unread responses.", "size"

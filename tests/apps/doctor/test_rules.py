@@ -61,6 +61,24 @@ def test_a_healthy_cluster_has_no_findings() -> None:
     assert findings(answer(1), answer(2), answer(3)) == []
 
 
+def test_a_read_replica_is_reported_only_if_it_lags_or_leaves_no_place() -> None:
+    def cluster(limit: int, behind: int = 0) -> list[Finding]:
+        metrics = f"{QUIET}corum_learners_max {limit}\n"
+        own = f"{metrics}corum_is_read_replica 1\ncorum_replica_behind {behind}\n"
+        answers = [*(answer(n, metrics) for n in (1, 2, 3)), answer(4, own, learner=True)]
+        return findings(*answers, members=(*map(member, (1, 2, 3)), member(4, learner=True)))
+
+    assert cluster(limit=2) == []
+    assert [one.fact for one in cluster(limit=2, behind=1)] == ["is a read replica that lags"]
+    assert [one.fact for one in cluster(limit=1)] == ["--max-learners is below 2 on m1, m2, m3, m4"]
+
+
+def test_differing_limits_of_learners_are_reported() -> None:
+    go = answer(2, arguments=("etcd", "--max-learners", "2"))
+    found = only(answer(1, f"{QUIET}corum_learners_max 3\n"), go, answer(3))
+    assert found.fact == "--max-learners is below 3 on m2"
+
+
 def test_a_lost_quorum_is_critical_and_comes_first() -> None:
     lost = Answer("m2:2379", None, (), Page(), "connection refused")
     found = findings(answer(1, leader=0), lost, answer(3, leader=0, ahead_s=-60))

@@ -237,6 +237,14 @@ class Calls:
         for owner in self._services.streams.all():
             owner.leaderless()
 
+    def admit_again(self) -> None:
+        """End the open streams that would now be refused. Clients continue at another member."""
+        for call, stream in list(self._open.items()):
+            try:
+                self._admission.admit(self._policies[stream.method], b"", stream.meta)
+            except errors.EtcdError as error:
+                self._fail(stream.method, call, error)
+
     def end_streams(self) -> None:
         """End all streams because the member stops. Clients continue at another member."""
         for call, stream in list(self._open.items()):

@@ -183,9 +183,9 @@ def _ask_endpoint(options: Options, metrics_port: int | None, endpoint: str) -> 
     try:
         with Client.from_options(options) as client:
             status = client.status()
-            if status.is_learner:
+            if status.is_learner and not page.is_replica:
                 return Answer(endpoint, status, (), page)
-            if status.leader:
+            if status.leader and not status.is_learner:
                 with suppress(Unavailable, DeadlineExceeded):
                     return Answer(endpoint, status, tuple(client.members()), page, has_quorum=True)
             listed = client.session.call(methods.MEMBER_LIST, rpc.MemberListRequest()).members

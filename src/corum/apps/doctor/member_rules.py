@@ -195,6 +195,13 @@ def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
                 "Its serializable reads are old, and it may need a whole snapshot to catch up.",
                 ("# Look at its disk, CPU and network.",),
             )  # fmt: skip
+        elif answer.page.is_replica:
+            if status.leader and answer.metrics.total("corum_replica_behind"):
+                yield Finding(
+                    "warning", "lag", name, "is a read replica that lags",
+                    "It sends its clients to other members until it has caught up.",
+                    ("# Look at its disk, CPU and network.",),
+                )  # fmt: skip
         elif status.is_learner and status.leader and not cluster.members:
             yield Finding(
                 "warning", "members", name, "is a learner, which does not list the members",
@@ -206,6 +213,20 @@ def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
                 "It does not vote, so it adds nothing to the quorum.",
                 (shell.etcdctl(cluster.serving[:1], f"member promote {answer.member_id:x}"),),
             )  # fmt: skip
+
+
+def learner_places(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a --max-learners that differs between members, or that read replicas use up."""
+    answers = [answer for answer, _ in cluster.statuses]
+    limits = {cluster.name_of(a): a.page.learners_max for a in answers if a.page.learners_max}
+    replicas = sum(answer.page.is_replica for answer in answers)
+    wanted = max([replicas + 1, *limits.values()])
+    if low := sorted(name for name, limit in limits.items() if limit < wanted):
+        yield Finding(
+            "warning", "members", "", f"--max-learners is below {wanted} on {', '.join(low)}",
+            "They ignore a further learner, so a member that loses its data may not rejoin.",
+            (f"# Restart them with --max-learners={wanted}, one at a time.",),
+        )  # fmt: skip
 
 
 def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:

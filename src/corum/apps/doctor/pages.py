@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
@@ -34,6 +35,17 @@ class Page:
     def active_peers(self) -> set[int]:
         """The ids of the members that it is connected to."""
         return self.metrics.ids("etcd_network_active_peers", "Remote") if self.metrics else set()
+
+    @property
+    def is_replica(self) -> bool:
+        return bool(self.metrics and self.metrics.total("corum_is_read_replica"))
+
+    @property
+    def learners_max(self) -> int:
+        """The member's --max-learners, or 0 if neither metrics nor command line show it."""
+        shown = self.metrics.total("corum_learners_max") if self.metrics else 0
+        given = re.findall(r"-max-learners[= ](\d+)", " ".join(self.arguments))
+        return int(shown or (given[-1] if given else 0))
 
 
 def read_page(endpoint: str, tls: Tls | None, metrics_port: int | None = None) -> Page:

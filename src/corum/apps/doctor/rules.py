@@ -17,7 +17,8 @@ ALWAYS: Final = (
 )
 FOR_ONE_CLUSTER: Final = (
     *(members.lost_quorum, members.cut_off, members.reserve, members.corruption, space.quota),
-    *(members.not_started, members.lagging, machines.leader_changes, machines.network),
+    *(members.not_started, members.lagging, members.learner_places),
+    *(machines.leader_changes, machines.network),
     *(machines.clocks, space.history, space.free_pages, members.versions, machines.descriptors),
     *(machines.idle_flags, machines.blind),
 )

@@ -16,13 +16,17 @@ from corum.client.options import Options
 from corum.client.results import Member, Status
 from corum.client.sockets import connect_error
 from corum.common.values import value
-from corum.errors import NOT_SUPPORTED_FOR_LEARNER
+from corum.errors import NOT_SUPPORTED_FOR_LEARNER, TOO_MANY_LEARNERS
 
 POLL_S: Final = 0.5
 CHANGE_TIMEOUT_S: Final = 10.0
 ASKED_AT_ONCE: Final = 8
 ENTRIES_BEHIND: Final = 1_000
 """A learner counts as caught up when it is at most this many entries behind the leader."""
+NO_PLACE: Final = (
+    f"{TOO_MANY_LEARNERS.text}: if no other member is joining, remove or promote a learner, "
+    "or raise --max-learners on all members"
+)
 
 
 class Blocked(Exception):
@@ -112,7 +116,16 @@ class Admin:
         with self._leader(view) as client:
             client.auth.roles()
 
+    def learner_limits(self, view: View) -> list[int]:
+        """Return --max-learners of the members that show it."""
+        pages = (read_page(url, self._options.tls) for url in view.endpoints.values())
+        return [page.learners_max for page in pages if page.learners_max]
+
     def add_learner(self, view: View, peer_urls: Sequence[str]) -> Member:
+        """Add a learner, unless a member would ignore it because its own limit is lower."""
+        learners = sum(m.is_learner and m != view.at(peer_urls) for m in view.members)
+        if learners and any(limit <= learners for limit in self.learner_limits(view)):
+            raise Blocked(NO_PLACE)
         with self._leader(view) as client:
             return client.add_member(peer_urls, learner=True)
 

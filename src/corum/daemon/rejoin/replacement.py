@@ -167,9 +167,9 @@ class Replacement:
         down = [member for member in view.voters if not view.serves(member)]
         if old in down and not self._admin.is_connected(view, old):
             self._check_rest(view)
-            learner = next((member for member in view.members if member.is_learner), None)
-            if learner is not None:
-                raise Blocked(f"first promote or remove the learner {label(learner)}")
+            learners = [member for member in view.members if member.is_learner]
+            if learners and len(learners) >= min(self._admin.learner_limits(view), default=1):
+                raise Blocked(f"first promote or remove the learner {label(learners[0])}")
             return True
         if down and len(view.voters) - len(down) <= (len(view.voters) + 1) // 2:
             raise Blocked(f"first repair {', '.join(map(label, down))}, which does not serve")

@@ -21,7 +21,7 @@ from corum.common.values import ClusterId, MemberId
 from corum.config import Config
 from corum.daemon import failures, repairs
 from corum.daemon.joining import Running
-from corum.daemon.rejoin.admin import Blocked, View, label
+from corum.daemon.rejoin.admin import NO_PLACE, Blocked, View, label
 from corum.daemon.rejoin.beacon import Beacon, State, Waiting
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import Examined, LocalData
@@ -101,9 +101,13 @@ class Start:
             raise BootstrapError("--force-new-cluster needs good data: use it on a survivor")
         is_new = is_unused and config.initial_cluster_state == "new" and not repair_only
         is_listed = config.name in config.members and not has_discovery
+        if founding.replaces_data and config.read_replica:
+            raise BootstrapError("a read replica cannot restore a cluster: remove --restore-from")
         if founding.replaces_data and not is_listed:
             raise BootstrapError("--restore-from needs all members in --initial-cluster")
-        self._may_found = is_listed and (is_new or founding.replaces_data)
+        self._may_found = (
+            is_listed and not config.read_replica and (is_new or founding.replaces_data)
+        )
         return False
 
     def _recall_members(self) -> None:
@@ -115,7 +119,7 @@ class Start:
         if members:
             self._is_sole_voter = all(member.is_learner for member in others)
         else:
-            is_new = self._config.initial_cluster_state == "new"
+            is_new = self._config.initial_cluster_state == "new" and not self._config.read_replica
             self._is_sole_voter = is_new and not self._others and not self._foreign_endpoints()
 
     def _votes_alone(self) -> bool:
@@ -244,6 +248,8 @@ class Start:
         old = self._old_identity(view)
         if old is not None:
             self._require_stopped(view, old, beacon)
+        if sum(m.is_learner and m != old for m in view.members) >= self._config.max_learners:
+            raise Blocked(NO_PLACE)
         if self._unusable and data.rejoins_too_often():
             raise Blocked(
                 f"this member has rejoined {repairs.TIMES_MAX} times within an hour: replace its "

@@ -14,7 +14,7 @@ from corum.client.options import Options
 from corum.config import Config
 from corum.daemon import repairs, tls
 from corum.daemon.from_flags import settings_of
-from corum.daemon.rejoin.admin import POLL_S, Blocked
+from corum.daemon.rejoin.admin import NO_PLACE, POLL_S, Blocked
 from corum.daemon.rejoin.beacon import Beacon
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import LocalData
@@ -86,8 +86,8 @@ def _repeat(start: Start, beacon: Beacon) -> None:
         except (AUTH_FAILED, AUTH_PERMISSION_DENIED, USER_EMPTY) as error:
             reason = f"{error}: log in as root, with --user or with --cert and --key"
             pause_s = LOGIN_PAUSE_S
-        except TOO_MANY_LEARNERS as error:
-            reason = f"{error}: if no other member is joining, remove or promote a learner"
+        except TOO_MANY_LEARNERS:
+            reason = NO_PLACE
         except (Blocked, ClientError) as error:
             reason = str(error)
         if reason != reported or time.monotonic() > remind_s:

@@ -2,7 +2,7 @@
 
 - Members: `reconfiguration` adds and removes them, `self_promotion` promotes this learner,
   `cluster_version` proposes names and versions, `cluster_info` applies them, and `v2_members`
-  copies the list into the v2 store.
+  copies the list into the v2 store. `read_replica` decides whether this replica serves.
 - The leader: `leadership` announces a new one, `handover` transfers the role, and `disk_health`
   starts a transfer when a disk is bad. `leader_queries` asks the leader, `first_election` shortens
   a start, and `heartbeats` keeps the role during a long write.

@@ -69,7 +69,7 @@ class Leadership:
         state = self._state
         silent = state.log_full or state.backend_full
         known = self._raft.raft.soft_state()
-        if silent and len(state.conf_state.voters) > 1:
+        if silent and not state.votes_alone:
             known = SoftState(0, Role.FOLLOWER)
         if (known.leader, known.role) != (state.leader, state.role):
             self.changed(known)

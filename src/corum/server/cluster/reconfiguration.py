@@ -211,6 +211,9 @@ class Reconfiguration:
                 writes = self._change(change)
         except errors.EtcdError as refused:
             error, writes, target = refused, [], 0
+            if isinstance(refused, errors.TOO_MANY_LEARNERS):
+                text = "ignored a new learner; --max-learners must be the same on all members"
+                self._logger("warn", text, limit=self._members.learners_max)
         raft_change = ConfChange(ConfChangeType(change.type), target, change.context, change.id)
         self._state.conf_state = self._raft.apply_conf_change(raft_change)
         if not replayed:

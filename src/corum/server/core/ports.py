@@ -51,6 +51,8 @@ class NodeConfig:
     strict_reconfig: bool = True
     promotes_itself: bool = False
     """A learner asks to be promoted once it has caught up."""
+    is_replica: bool = False
+    """As a learner, this member serves all calls."""
     recovers_space: bool = False
     """Whether free database pages count as free space, and NOSPACE is cleared automatically."""
     server_version: str = "3.7.0"
@@ -258,6 +260,10 @@ class Ports(Clock, Protocol):
 
     def leaderless(self) -> None:
         """End the streams that require a leader, after several election timeouts without one."""
+        ...
+
+    def fell_behind(self) -> None:
+        """End the streams that a read replica no longer admits."""
         ...
 
     def bug(self, where: str, error: Exception) -> None:

@@ -28,6 +28,7 @@ class NodeState:
         "consistent_index",
         "consistent_term",
         "first_commit",
+        "is_behind",
         "is_leader",
         "leader",
         "leader_since_ns",
@@ -50,6 +51,8 @@ class NodeState:
 
         If so, all earlier entries are applied, and the users and members are up to date.
         """
+        self.is_behind = False
+        """Whether this is a read replica that lags or is cut off (`cluster.read_replica`)."""
         self.log_full = False
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False
@@ -81,6 +84,11 @@ class NodeState:
     def term(self) -> int:
         """Raft's current term."""
         return self._raft.raft.term
+
+    @property
+    def votes_alone(self) -> bool:
+        """Whether no other member votes."""
+        return all(voter == self._raft.raft.id for voter in self.conf_state.voters)
 
     @property
     def backend_position(self) -> tuple[int, int]:

@@ -12,6 +12,7 @@ from corum.common.values import JsonObject, value
 from corum.common.versions import Emulated
 from corum.raft import Role
 from corum.server.cluster.leadership import Leadership
+from corum.server.cluster.read_replica import REPLICA_BEHIND
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.peering import Appends
@@ -36,7 +37,7 @@ class Facts:
 
     alarms: tuple[str, ...]  # "NOSPACE", "CORRUPT"
     has_leader: bool
-    is_learner: bool
+    is_learner: bool  # False for a read replica
 
 
 class Monitoring:
@@ -66,7 +67,8 @@ class Monitoring:
         alarms = tuple(_ALARMS.get(alarm, "UNKNOWN") for _, alarm in self._stores.alarms.get(0, 0))
         # A joining member may turn out to be a learner while a probe waits for its read.
         is_learner = context.members.is_learner or context.members.me is None
-        return Facts(alarms, context.state.leader != 0, is_learner)
+        is_limited = is_learner and not context.config.is_replica
+        return Facts(alarms, context.state.leader != 0, is_limited)
 
     def read(self, serializable: bool, then: Callable[[str | None], None]) -> None:
         """Probe the read path, and call `then(None)` or `then(error text)`."""
@@ -86,6 +88,8 @@ class Monitoring:
 
         if serializable:
             read_store()
+        elif self._context.state.is_behind:
+            then(REPLICA_BEHIND)
         else:
             self._reads.confirm(read_store, failed)
 

@@ -56,6 +56,10 @@ def export_consensus(
     server.has_leader.set(state.leader != 0)
     server.is_leader.set(state.is_leader)
     server.is_learner.set(context.members.is_learner)
+    server.is_read_replica.set(context.config.is_replica and context.members.is_learner)
+    server.replica_behind.set(state.is_behind)
+    server.learners.set(len(state.conf_state.learners))
+    server.learners_max.set(context.members.learners_max)
     server.leader_changes_seen_total.value = leadership.changes_total
     server.proposals_committed_total.set(state.committed)
     server.proposals_applied_total.set(state.applied_index)

@@ -51,7 +51,7 @@ class DiskSpace:
             self._fatal("failed to commit to the backend", error)
             return
         self._logger("error", "failed to commit to the backend", error=str(error))
-        if len(self._state.conf_state.voters) > 1:
+        if not self._state.votes_alone:
             # Raise no alarm: it would also stop writes on members whose disks have free space.
             self._state.backend_full = True
             self._leadership.disk_changed()

@@ -22,6 +22,8 @@ from corum.sim.environment.wire import Fabric
 from corum.sim.environment.world import Violation, World
 
 TOKEN: Final = "sim"
+REPLICA: Final = "r"
+"""A machine whose name starts with this runs with --read-replica."""
 
 
 @value
@@ -34,6 +36,7 @@ class Conditions:
     """The fraction by which clocks may run fast or slow."""
     lmdb: bool = False
     """Whether the backends are real files, which `Cluster.close` deletes."""
+    learners_max: int = 1
 
 
 CALM: Final = Conditions()
@@ -78,6 +81,8 @@ class Cluster:
 
     def _new(self, name: str, first: FirstList, *, joins: bool) -> Machine:
         config = replace(self.config, name=name, client_urls=(f"http://{name}:2379",))
+        if name.startswith(REPLICA):
+            config = replace(config, is_replica=True, promotes_itself=False)
         machine = Machine(
             self.world,
             config,
@@ -94,16 +99,17 @@ class Cluster:
         machine.network.meta = self.meta
         conditions = self.conditions
         machine.wake_ns, machine.restart_ns = conditions.wake_ns, conditions.restart_ns
+        machine.learners_max = conditions.learners_max
         if conditions.skew:
             machine.pace = self.world.rng.uniform(1 - conditions.skew, 1 + conditions.skew)
             self.world.trace(f"{name}: its clock runs {machine.pace:.3f} times as fast")
         self.machines.append(machine)
         return machine
 
-    def next_name(self) -> str:
+    def next_name(self, prefix: str = "m") -> str:
         """Return an unused machine name."""
         self._named += 1
-        return f"m{self._named}"
+        return f"{prefix}{self._named}"
 
     def join(self, name: str, cluster: int, listed: Sequence[Any], member: int) -> Machine:
         """Start the machine of an added member; `listed` are rpc.Member."""
@@ -137,6 +143,11 @@ class Cluster:
     def up(self) -> list[Machine]:
         """The running machines."""
         return [each for each in self.members if each.is_up]
+
+    @property
+    def replicas(self) -> list[Machine]:
+        """The read replicas that were not removed."""
+        return [each for each in self.members if each.config.is_replica]
 
     @property
     def leader(self) -> Machine | None:

@@ -103,6 +103,7 @@ class SimMember(Host[Network]):
         self.pace = 1.0
         """How fast its monotonic clock runs."""
         self.wake_ns = WAKE_NS
+        self.learners_max = 1
         self.restart_ns = RESTART_NS
         self.is_powered = True
         """Whether the machine has power.
@@ -161,6 +162,7 @@ class SimMember(Host[Network]):
         assert booted.wal is not None
         self.log = self._open_log(booted.wal)
         self._checked_index = booted.storage.snapshot().index
+        booted.members.learners_max = self.learners_max
         self._make_node(self.config, booted, pre_vote=self.pre_vote)
         self._serve()
 

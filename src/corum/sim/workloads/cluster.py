@@ -9,7 +9,7 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import authpb, rpc
 from corum.sim.checkers.v2_model import V2Record
 from corum.sim.environment.calls import Calls
-from corum.sim.environment.cluster import Balancer, Cluster, url_of
+from corum.sim.environment.cluster import REPLICA, Balancer, Cluster, url_of
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import World
 from corum.sim.workloads.auth import AuthWorkload
@@ -226,10 +226,16 @@ class ClusterWorkload(Workload):
 
     def _add(self, client: Client) -> Process:
         """Add a machine as a learner or a voter."""
-        if len(self.cluster.members) >= MEMBERS_MAX:
-            return
-        name = self.cluster.next_name()
-        request = rpc.MemberAddRequest(peerURLs=[url_of(name)], isLearner=self.world.chance(0.6))
+        if len(self.cluster.members) - len(self.cluster.replicas) < MEMBERS_MAX:
+            yield from self._add_machine(client, self.cluster.next_name(), self.world.chance(0.6))
+
+    def add_replicas(self, client: Client) -> Steps[bool]:
+        """Add a read replica. Returns whether the run has as many as it should."""
+        yield from self._add_machine(client, self.cluster.next_name(REPLICA), is_learner=True)
+        return len(self.cluster.replicas) >= self.features.replicas
+
+    def _add_machine(self, client: Client, name: str, is_learner: bool) -> Process:
+        request = rpc.MemberAddRequest(peerURLs=[url_of(name)], isLearner=is_learner)
         added: Operation = yield client.ask("Cluster/MemberAdd", request, 10 * NS_PER_S)
         if added.succeeded:
             self._join(name, added.response.header.cluster_id, added.response.members)
@@ -273,7 +279,7 @@ class ClusterWorkload(Workload):
     def _promote(self, client: Client) -> Process:
         """Try to promote a learner, which succeeds only if it has caught up."""
         for machine in self.cluster.up:
-            if machine.node.members.is_learner:
+            if machine.node.members.is_learner and not machine.config.is_replica:
                 request = rpc.MemberPromoteRequest(ID=machine.node.members.local)
                 done = yield client.ask("Cluster/MemberPromote", request, 10 * NS_PER_S)
                 self.world.counts["members promoted"] += done.succeeded

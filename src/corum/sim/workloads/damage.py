@@ -77,6 +77,7 @@ class MemberRun:
         listed = ",".join(f"{each.name}={url_of(each.name)}" for each in cluster.members)
         flags = [f"--name={machine.name}", f"--initial-cluster={listed}"]
         flags.append(f"--initial-advertise-peer-urls={url_of(machine.name)}")
+        flags.append(f"--max-learners={cluster.conditions.learners_max}")
         self._config = config.parse(flags, {})
 
     def run(self, attempts: int = ATTEMPTS_MAX) -> str:
@@ -213,7 +214,7 @@ def damage_and_repair(cluster: Cluster) -> None:
     world, leader = cluster.world, cluster.leader
     assert leader is not None
     state = leader.node.state.conf_state
-    if len(state.voters) < 3 or state.learners:  # a learner would take the only place of one
+    if len(state.voters) < 3 or len(state.learners) >= cluster.conditions.learners_max:
         return
     machine = world.rng.choice(
         [one for one in cluster.up if one.node.members.local in state.voters]

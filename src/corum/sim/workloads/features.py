@@ -46,6 +46,8 @@ class Features:
     """Whether members end their NOSPACE alarms themselves."""
     impatient: bool = False
     """Whether a cluster also has the clients of `impatient`, and faults for longer."""
+    replicas: int = 0
+    """The number of read replicas that a cluster has before its clients start."""
 
     @property
     def crowded(self) -> bool:
@@ -76,6 +78,7 @@ def random_features(seed: int) -> Features:
         recovers_space=rng.random() < 0.5,
         thresholds=_random_thresholds(rng),
         impatient=rng.random() < 0.6,
+        replicas=rng.choice((0, 0, 0, 0, 1, 2)),
     )
 
 

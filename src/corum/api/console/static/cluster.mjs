@@ -1,6 +1,7 @@
 // Reads the members, their status, metrics and alarms.
 
 import { ROOT, call, errorOf, fetchFrom } from "./api.mjs";
+import { sums } from "./numbers.mjs";
 
 const STATUS_MS = 3_000;
 
@@ -33,7 +34,10 @@ export async function cluster(signal) {
       try {
         const options = { root: member.root, signal, timeout: STATUS_MS };
         const status = await call("maintenance/status", {}, options);
-        return { ...member, status, isLeader: hasLeader(status) && status.leader === member.ID };
+        const isLeader = hasLeader(status) && status.leader === member.ID;
+        const text = member.isLearner ? await metrics(member.root, signal).catch(() => "") : "";
+        const { corum_is_read_replica: replica, corum_replica_behind: behind } = sums(text);
+        return { ...member, status, isLeader, isReplica: replica > 0, isBehind: behind > 0 };
       } catch (error) {
         if (signal?.aborted) throw error;
         return { ...member, problem: error.message };

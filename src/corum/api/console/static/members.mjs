@@ -36,7 +36,7 @@ function tableOf(found, draw) {
       lines(member.peerURLs),
       lines(member.clientURLs),
       [
-        member.isLearner && button("Promote…", () => promote(member.ID, draw)),
+        member.isLearner && !member.isReplica && button("Promote…", () => promote(member.ID, draw)),
         !member.isLearner &&
           member.status &&
           !member.isLeader &&
@@ -87,21 +87,22 @@ async function add(draw, joining) {
         options: [
           ["learner", "Learner, promoted later"],
           ["voter", "Voting member"],
+          ["replica", "Read replica"],
         ],
       },
     ],
     action: "Add",
     run: async ({ name, urls, kind }) => {
       const peerURLs = urlsOf(urls);
-      const answer = await call("cluster/member/add", { peerURLs, isLearner: kind === "learner" });
-      joining.replaceChildren(howToStart(name, answer));
+      const answer = await call("cluster/member/add", { peerURLs, isLearner: kind !== "voter" });
+      joining.replaceChildren(howToStart(name, kind, answer));
       await draw();
     },
   });
 }
 
 /** The same lines that `etcdctl member add` prints. */
-function howToStart(name, { member, members }) {
+function howToStart(name, kind, { member, members }) {
   const nameOf = (one) => (one.ID === member.ID ? name : one.name);
   const initial = members.flatMap((one) => one.peerURLs.map((url) => `${nameOf(one)}=${url}`));
   const text = [
@@ -109,6 +110,7 @@ function howToStart(name, { member, members }) {
     `ETCD_INITIAL_CLUSTER="${initial.join(",")}"`,
     `ETCD_INITIAL_ADVERTISE_PEER_URLS="${member.peerURLs.join(",")}"`,
     'ETCD_INITIAL_CLUSTER_STATE="existing"',
+    ...(kind === "replica" ? ['ETCD_READ_REPLICA="true"'] : []),
   ].join("\n");
   const copy = async () => {
     await navigator.clipboard.writeText(text);

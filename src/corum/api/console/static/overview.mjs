@@ -127,6 +127,8 @@ export function roleOf(member) {
   if (!member.root) return badge("not started", "warn");
   if (member.problem) return badge("unreachable", "bad");
   if (member.isLeader) return badge("leader", "good");
+  if (member.isBehind) return badge("read replica, behind", "warn");
+  if (member.isReplica) return badge("read replica");
   return member.isLearner ? badge("learner", "warn") : badge("follower");
 }
 

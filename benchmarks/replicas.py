@@ -1,0 +1,121 @@
+"""Measure what read replicas cost the leader of three members.
+
+    python benchmarks/replicas.py                  1, 2 and 4 replicas; needs strace
+    python benchmarks/replicas.py --replicas 1 --seconds 1
+
+The first form writes its tables into docs/benchmarks.md.
+"""
+
+import argparse
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import clusters
+import corum
+import sections
+from corum.cluster.process import LocalMember
+from large_store import FOLDER
+from loads import OURS, Load, Scene
+from measure import Figures, cpu_s, generate
+from run import machine, programs
+from support.slow_syncs import slow_syncs
+
+PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
+INTRODUCTION = """\
+## Read replicas
+
+    python benchmarks/replicas.py
+
+Three members and their [read replicas](operating/replicas.md) share one machine. The figures are \
+CPU time per request, with 100 writers at the leader or 200 linearizable readers at each replica."""
+READERS = 200
+KEYS = "-keys 10000"
+SLOW_MS = 200
+
+
+class Bench:
+    def __init__(self, cluster: corum.LocalCluster, seconds: float) -> None:
+        self.cluster = cluster
+        self.leader = cluster.members[cluster.leader()]
+        self.replicas: list[LocalMember] = []
+        self._seconds = seconds
+
+    def run(self, words: str, at: list[LocalMember]) -> Figures:
+        """Run a load. `cpu_us` is that of the members `at`, and `leader_us` the leader's."""
+        load = Load("", "", f"{words} {KEYS} -pinned -seconds {self._seconds} -warmup 0.5")
+        pids = [member.pid for member in at]
+        before = {pid: cpu_s(pid) for pid in (*pids, self.leader.pid)}
+        found = generate(",".join(member.endpoint for member in at), pids, load, quick=False)
+        spent = {pid: cpu_s(pid) - earlier for pid, earlier in before.items()}
+        if self.cluster.leader() != self.leader.name:
+            sys.exit("the leader has changed: run this on a quiet machine")
+        share = spent[self.leader.pid] / sum(spent[pid] for pid in pids)
+        return found | {"leader_us": found["cpu_us"] * share}
+
+    def puts(self) -> Figures:
+        return self.run("-load put -clients 100 -connections 4", [self.leader])
+
+    def reads(self, at: list[LocalMember]) -> Figures:
+        return self.run(f"-load range -clients {READERS * len(at)} -connections {4 * len(at)}", at)
+
+
+def costs(bench: Bench, counts: list[int]) -> Iterator[str]:
+    yield "| replicas | leader, per put | for each replica | replica, per read | leader, per replica read | share |"  # noqa: E501
+    yield "|---|---|---|---|---|---|"
+    alone_us = bench.puts()["cpu_us"]
+    yield f"| 0 | {alone_us:.1f} µs | | | | |"
+    for count in counts:
+        while len(bench.replicas) < count:
+            bench.replicas.append(bench.cluster.add(f"r{len(bench.replicas) + 1}", replica=True))
+        put_us = bench.puts()["cpu_us"]
+        bench.cluster.wait_ready()
+        read = bench.reads(bench.replicas)
+        figures_us = (put_us, (put_us - alone_us) / count, read["cpu_us"], read["leader_us"])
+        cells = " | ".join(f"{us:.1f} µs" for us in figures_us)
+        yield f"| {count} | {cells} | {read['leader_us'] / read['cpu_us']:.0%} |"
+
+
+def faults(bench: Bench) -> Iterator[str]:
+    def row(state: str) -> str:
+        found = bench.puts()
+        waits = " | ".join(f"{found[name] / 1_000:.1f} ms" for name in ("p50_us", "p99_us"))
+        return f"| {state} | {found['rate']:,.0f} | {waits} | {found['cpu_us']:.1f} µs |"
+
+    cluster, victim = bench.cluster, bench.replicas[0]
+    yield f"| one of {len(bench.replicas)} replicas | puts per second | median | p99 | leader |"
+    yield "|---|---|---|---|---|"
+    yield row("is healthy")
+    with slow_syncs(victim.pid, SLOW_MS):
+        yield row(f"takes {SLOW_MS} ms per sync")
+    cluster.wait_ready()
+    cluster.pause(victim.name)
+    yield row("is frozen")
+    cluster.kill(victim.name)
+    yield row("is dead")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--replicas", type=int, nargs="+", default=[1, 2, 4])
+    parser.add_argument("--seconds", type=float, default=5)
+    options = parser.parse_args()
+    flags = (f"--max-learners={max(options.replicas)}", "--quota-backend-bytes=8589934592")
+    (program,) = programs([OURS])
+    lines = ["Measured on {date}: {cpu}, {memory} memory.".format(**machine())]
+    with clusters.fresh(program, Scene("replicas", (), flags, members=3), FOLDER) as cluster:
+        bench = Bench(cluster, options.seconds)
+        bench.run("-load fill", [bench.leader])
+        for table in (costs(bench, sorted(options.replicas)), faults(bench)):
+            lines.append("")
+            for line in table:
+                lines.append(line)
+                print(line, flush=True)
+    if len(sys.argv) == 1:
+        sections.write(PAGE, "replicas", lines, INTRODUCTION)
+
+
+if __name__ == "__main__":
+    main()

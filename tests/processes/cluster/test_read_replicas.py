@@ -1,0 +1,92 @@
+"""Read replicas as processes, beside corum and Go etcd."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from corum import Client, LocalCluster, errors
+from corum.apps.doctor.facts import collect
+from corum.apps.doctor.findings import Shell
+from corum.apps.doctor.rules import examine
+from corum.client.options import Options
+from corum.cluster.commands import execute
+from support.clusters import Cluster
+from support.servers import Program
+from support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+PLACES = "--max-learners=3"
+
+
+@pytest.mark.parametrize("kind", ["our_program", "newest"])
+def test_replicas_join_by_member_run_and_serve_users(
+    kind: str, request: pytest.FixtureRequest, cluster: Cluster, our_program: Program
+) -> None:
+    voter = cluster.add(request.getfixturevalue(kind), "a", PLACES)
+    cluster.start(["a"])
+    with Client(voter.endpoint) as client:
+        client.auth.add_user("root", "secret")
+        client.auth.grant_role("root", "root")
+        client.auth.enable()
+    corum = str(Path(sys.executable).with_name("corum"))
+    run = Program("corum", (corum, "member", "run", "--user=root:secret", "--"))
+    replicas = [cluster.add(run, name, PLACES, "--read-replica") for name in ("r1", "r2")]
+    for replica in replicas:
+        cluster.spawn(replica.name)
+    for replica in replicas:
+        replica.wait_ready(timeout_s=90)
+    first, second = (Client(one.endpoint, user="root", password="secret") for one in replicas)
+    with first, second, second.watch("k") as watch:
+        lease = first.lease(60)
+        first.put("k", "v", lease=lease)
+        assert second.get_text("k") == "v"
+        assert next(iter(watch)).value == b"v"
+        assert second.renew(lease) == 60
+        roles = {member.name: member.is_learner for member in second.members()}
+        assert roles == {"a": False, "r1": True, "r2": True}
+    with Client(replicas[0].endpoint) as nobody, pytest.raises(errors.USER_EMPTY):
+        nobody.get("k")
+    found = collect(Options(replicas[0].endpoint, user="root", password="secret"))
+    assert len(found.statuses) == 3
+    assert not [one for one in examine(found, Shell({}, ())) if one.topic in ("members", "lag")]
+
+
+def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program) -> None:
+    with LocalCluster(1, directory=tmp_path) as cluster:
+        execute(cluster, ["add", "r", "replica"])
+        cluster.wait_ready()
+        assert "read replica of m1" in execute(cluster, ["status"])
+        assert cluster.followers() == []
+        replica = cluster.members["r"]
+        with Client(cluster.endpoints[::-1]) as client, client.watch("k") as watch:
+            assert client.status().is_learner
+            cluster.partition(["r"])
+            with Client(cluster.endpoints[0]) as other:
+                other.put("k", "v")
+            assert next(iter(watch)).value == b"v"
+        assert not replica.is_healthy()
+        etcdctl = [Path(newest.argv[0]).with_name("etcdctl"), "--command-timeout=30s"]
+        etcdctl.append(f"--endpoints={','.join(cluster.endpoints[::-1])}")
+        for words in ("put k w", "get k") * 3:
+            subprocess.run([*etcdctl, *words.split()], check=True, capture_output=True)
+        cluster.heal()
+        until(replica.is_healthy)
+    with LocalCluster(1, directory=tmp_path) as again, Client(again.endpoints[1]) as client:
+        assert client.get_text("k") == "w"
+
+
+@pytest.mark.parametrize(
+    ("flags", "complaint"),
+    [((), "must join a running cluster"), (("--auto-promote",), "mutually exclusive")],
+)
+def test_a_replica_never_starts_as_a_voter(
+    flags: tuple[str, ...], complaint: str, cluster: Cluster, our_program: Program
+) -> None:
+    replica = cluster.add(our_program, "r", "--read-replica", *flags)
+    cluster.spawn("r")
+    assert replica.wait() != 0
+    assert complaint in replica.log()

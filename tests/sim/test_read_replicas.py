@@ -1,0 +1,122 @@
+"""A read replica serves like a follower, never holds up a write, and turns clients away if it
+lags."""
+
+from __future__ import annotations
+
+import pytest
+
+from corum import errors
+from corum.api.grpc.methods import METHODS
+from corum.backend.backend import BackendFull
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.pb import rpc
+from corum.sim.cluster_simulation import ClusterSimulation
+from corum.sim.environment.cluster import REPLICA, url_of
+from corum.sim.environment.machines import Machine
+from corum.sim.workloads.features import Features
+
+from .cluster_scenes import ClusterScene
+from .test_availability import Fault, backend_hangs, is_cut_off, is_paused, log_hangs
+
+READ = rpc.RangeRequest(key=b"k")
+
+
+def with_replica(members: int = 3) -> tuple[ClusterScene, Machine]:
+    scene = ClusterScene(members=members, segment_bytes=MIB)
+    name = scene.cluster.next_name(REPLICA)
+    request = rpc.MemberAddRequest(peerURLs=[url_of(name)], isLearner=True)
+    added = scene.ask(scene.leader, "Cluster/MemberAdd", request).response
+    replica = scene.cluster.join(name, added.header.cluster_id, added.members, added.member.ID)
+    replica.has_sync_spikes = False
+    scene.until(lambda: replica.is_up and replica.node.state.published, "it does not start")
+    return scene, replica
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_a_replica_reads_what_was_just_written_and_forwards_writes(members: int) -> None:
+    scene, replica = with_replica(members)
+    replica.sync_ns = 200 * NS_PER_MS
+    for value in (b"1", b"2", b"3"):
+        scene.put(b"k", value)
+        assert scene.get(b"k", at=replica) == value
+    scene.put(b"k", b"4", at=replica)
+    assert scene.get(b"k") == b"4"
+    assert replica.node.members.is_learner
+
+
+@pytest.mark.parametrize("fault", [log_hangs, is_cut_off])
+def test_a_replica_leaves_rotation_and_returns(fault: Fault) -> None:
+    scene, replica = with_replica()
+    ended: list[int] = []
+    watch(scene, replica, ended)
+    fault(scene, replica)
+    scene.put(b"k", b"new")
+    scene.until(lambda: bool(ended), "the watch is left without events", within_s=4)
+    assert ended == [errors.UNAVAILABLE]
+    for name, request, code in (
+        ("KV/Range", READ, errors.UNAVAILABLE),
+        ("KV/Put", rpc.PutRequest(key=b"k"), errors.FAILED_PRECONDITION),
+    ):
+        refused = scene.ask(replica, name, request, within_s=1)
+        assert refused.code == code
+    assert scene.ask(replica, "KV/Range", rpc.RangeRequest(key=b"k", serializable=True)).succeeded
+    assert bool(replica.node.state.leader) == (fault is log_hangs)
+    scene.heal()
+    scene.until(lambda: not replica.node.state.is_behind, "it stays out of rotation")
+    assert scene.get(b"k", at=replica) == b"new"
+
+
+def watch(scene: ClusterScene, at: Machine, ended: list[int]) -> None:
+    method = [path for path, _ in METHODS].index("/etcdserverpb.Watch/Watch")
+    call = at.network.stream(method, lambda _: None, lambda code, _: ended.append(code))
+    request = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"k"))
+    call.send(request.SerializeToString())
+    scene.wait(0.1)
+
+
+def test_a_lagging_replica_renews_leases() -> None:
+    scene, replica = with_replica()
+    scene.grant(7, 3, at=replica)
+    log_hangs(scene, replica)
+    scene.put(b"k", b"v")
+    for _ in range(6):
+        renewed = scene.ask(replica, "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=7))
+        assert renewed.response.TTL == 3
+        scene.wait(1)
+    assert replica.node.state.is_behind
+
+
+def test_a_replica_stays_in_rotation_during_an_election() -> None:
+    scene, replica = with_replica()
+    is_paused(scene, scene.leader)
+    assert not scene.world.run_until(lambda: replica.node.state.is_behind, 5 * NS_PER_S)
+    scene.put(b"k", b"v", at=replica)
+
+
+@pytest.mark.parametrize(
+    ("fault", "members"), [(log_hangs, 1), (backend_hangs, 1), (is_paused, 3), (is_cut_off, 1)]
+)
+def test_a_faulty_replica_delays_no_write(fault: Fault, members: int) -> None:
+    scene, replica = with_replica(members)
+    for machine in scene.cluster.machines:
+        machine.sync_ns = NS_PER_MS
+    fault(scene, replica)
+    answers = scene.puts([scene.leader], every_ms=100, for_ms=5_000)
+    scene.wait(5)
+    assert sum(answer.succeeded for answer in answers) == 50
+    assert max(answer.returned_ns - answer.invoked_ns for answer in answers) < 20 * NS_PER_MS
+
+
+def test_a_replica_with_a_full_disk_raises_no_alarm_beside_one_voter() -> None:
+    scene, replica = with_replica(members=1)
+    replica.node.loop.disk.commit_failed(BackendFull("no space"))
+    scene.wait(1)
+    scene.put(b"k", b"v")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("auth", [False, True])
+def test_random_faults_keep_the_guarantees_through_replicas(auth: bool) -> None:
+    for seed in range(5):
+        features = Features(replicas=2, auth=auth, impatient=not auth, promotions=True)
+        ClusterSimulation(seed, features=features).run()
