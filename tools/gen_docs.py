@@ -127,7 +127,7 @@ def metrics_page() -> str:
 
 
 def main() -> int:
-    """Write, or with `--check` compare; 1 when something is stale."""
+    """Write the pages. With `--check`, only compare them, and return 1 if one is stale."""
     pages = {
         "commands.md": commands_reference.page(_NOTE),
         "flags.md": flags_page(),

@@ -39,7 +39,7 @@ _SCALARS = {
 
 
 def compile_protos() -> FileDescriptorSet:
-    """All files, in the order of their names."""
+    """Return the descriptors of all .proto files, sorted by name."""
     with tempfile.TemporaryDirectory() as folder:
         out = Path(folder) / "out"
         names = sorted(path.name for path in PROTOS.glob("*.proto"))
@@ -179,7 +179,7 @@ class Stub:
 
 
 def formatted(source: str, name: str) -> str:
-    """`source` as ruff would leave it, without unused imports."""
+    """Format `source` with ruff, and remove its unused imports."""
     for step in (["check", "--fix", "-e"], ["format"]):
         command = [str(Path(sys.executable).parent / "ruff"), *step, "-q"]
         command += [f"--stdin-filename={name}", "-"]
@@ -208,7 +208,7 @@ def generate() -> dict[str, bytes]:
 
 
 def main() -> int:
-    """Write, or with `--check` compare; 1 when something is stale."""
+    """Write the files. With `--check`, only compare them, and return 1 if one is stale."""
     generated = generate()
     current = {name: TARGET / name for name in generated}
     stale = [

@@ -33,7 +33,7 @@ _RESULTS = (
 
 
 def page(note: str) -> str:
-    """The whole page; `note` says how it is written."""
+    """Return the whole page, with `note` below its title."""
     parts = ["# Python API\n\n", note, "\n", _INTRODUCTION]
     parts += _classes("Client", "corum", [corum.Client, corum.Tls])
     parts += _classes("Parts of a client", "", [Users, Watch, Lease])
@@ -93,7 +93,7 @@ def _line(name: str, text: str) -> str:
 
 
 def _signature(found: Any) -> str:
-    """Names and defaults; without `self` and `timeout_s`, and without types but the answer's."""
+    """Return names, defaults and the return type, without `self` and `timeout_s`."""
     signature = inspect.signature(found)
     kept = [
         parameter.replace(annotation=inspect.Parameter.empty)
@@ -111,13 +111,13 @@ def _signature(found: Any) -> str:
 
 
 def _text(found: Any) -> str:
-    """The docstring on one line; nothing where the name says it."""
+    """Return the docstring on one line, if there is one."""
     text = vars(found).get("__doc__") if inspect.isclass(found) else found.__doc__
     return " ".join(inspect.cleandoc(text or "").split())
 
 
 def _errors(module: Any) -> Iterator[str]:
-    """Its public exceptions, each with what it is a kind of."""
+    """List the public exceptions, each with its base classes."""
     names = getattr(module, "__all__", None) or sorted(vars(module))
     for name in names:
         found = getattr(module, name)

@@ -1,6 +1,6 @@
-"""Style that no linter knows: sizes, impure imports in cores, TODOs, machine paths.
+"""Checks what no linter does: sizes, impure imports in pure modules, TODOs, machine paths.
 
-`python tools/tidy.py` prints what it finds, one per line, and ends with 1 if there is anything;
+`python tools/tidy.py` prints what it finds, one per line, and exits with 1 if there is anything;
 `tests/test_tidy.py` runs the same checks.
 """
 
@@ -49,7 +49,7 @@ CORES: Final = (
 IMPURE: Final = frozenset(
     ("time", "random", "asyncio", "threading", "socket", "os", "subprocess", "select", "secrets")
 )
-# `Random` is the type of the rng that a core is given; the module itself would be its own.
+# A pure module may import the type `Random`, for a generator that its caller passes in.
 _GIVEN: Final = frozenset((("random", "Random"),))
 
 # Code, Markdown and configuration that people write; not locks and generated data.
@@ -61,7 +61,7 @@ _MACHINE_PATH: Final = re.compile(r"(?<![\w.$~}/-])/(?:root|home|work|Users)/[\w
 
 
 def tracked_files(root: Path = ROOT) -> list[Path]:
-    """Files that people wrote: what git tracks, or would."""
+    """Return the hand-written files that git tracks or does not ignore."""
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
     listed = subprocess.run(command, cwd=root, check=True, capture_output=True).stdout
     paths = [root / name for name in listed.decode().split("\0") if name]
@@ -132,7 +132,7 @@ def missing_cores(root: Path) -> Iterator[str]:
 
 
 def bad_lines(name: str, source: str) -> Iterator[str]:
-    """Unfinished work without an issue, and paths of somebody's machine."""
+    """Report unfinished work without an issue, and paths that exist on one machine only."""
     for number, line in enumerate(source.splitlines(), 1):
         if _TODO.search(line):
             yield f"{name}:{number}: unfinished work needs an issue, as TODO" + "(#123)"
@@ -141,12 +141,12 @@ def bad_lines(name: str, source: str) -> Iterator[str]:
 
 
 def findings(root: Path = ROOT) -> Iterator[str]:
-    """Everything wrong below `root`."""
+    """Return the findings of all checks for the files below `root`."""
     yield from missing_cores(root)
     for path in tracked_files(root):
         name = path.relative_to(root).as_posix()
         source = path.read_text(encoding="utf-8")
-        if name not in ("tools/tidy.py", "tests/test_tidy.py"):  # they quote what they look for
+        if name not in ("tools/tidy.py", "tests/test_tidy.py"):  # these files contain the patterns
             yield from bad_lines(name, source)
         if path.suffix == ".py":
             yield from impure_imports(name, source)
@@ -156,7 +156,7 @@ def findings(root: Path = ROOT) -> Iterator[str]:
 
 
 def main() -> int:
-    """Print the findings; 1 if there are any."""
+    """Print the findings, and return 1 if there are any."""
     found = list(findings())
     print("\n".join(found) or "tidy")
     return 1 if found else 0

@@ -1,6 +1,6 @@
 """Write the synchronous client and recipes from the asynchronous ones (`--check`: only compare).
 
-One source, two colours: `_async/*.py` in `corum.client` and `corum.recipes` is written by hand,
+`_async/*.py` in `corum.client` and `corum.recipes` is written by hand,
 `_sync/*.py` is this program's output, except `runtime.py`, which holds what differs and exists
 twice by design.
 """

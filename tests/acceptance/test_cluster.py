@@ -10,6 +10,7 @@ import pytest
 from support.acceptance import netns
 from support.acceptance.commands import wait_until
 from support.acceptance.shell import Goreman, cluster_id, member_id
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 
@@ -125,7 +126,7 @@ def test_the_static_bootstrap_example_runs_unmodified(t):
             )
         )
     for m in ms:
-        m.ready()
+        m.wait_ready()
     want = sorted(member_id([f"http://{ip}:2380"], "etcd-cluster-1") for ip in ips)
     t.check(sorted(m["id"] for m in ms[0].members()) == want, "ids")
     t.check(
@@ -184,7 +185,7 @@ def test_static_by_environment(t):
             )
         )
     for m in ms:
-        m.ready()
+        m.wait_ready()
     t.check(sorted(m["name"] for m in ms[0].members()) == names, "members")
 
 
@@ -192,12 +193,12 @@ def test_initial_cluster_must_match(t):
     """-initial-cluster must agree with -initial-advertise-peer-urls, or the member does not
     start."""
     s = t.etcd(name="infra0", cluster="infra0=http://127.0.0.1:1", ready=False)
-    t.check(s.wait_exit() != 0, "exit status 0")
+    t.check(s.wait(WAIT_S) != 0, "exit status 0")
     t.check(
         "initial-cluster" in s.log() and "initial-advertise-peer-urls" in s.log(), s.log()[-500:]
     )
     s = t.etcd(name="infra9", cluster="infra0=http://127.0.0.1:1", ready=False)
-    t.check(s.wait_exit() != 0, "a name that is not in -initial-cluster")
+    t.check(s.wait(WAIT_S) != 0, "a name that is not in -initial-cluster")
 
 
 def test_the_cluster_token_determines_the_ids(t):
@@ -221,7 +222,7 @@ def test_members_of_another_cluster_are_rejected(t):
     b = t.etcd(
         name="b", peer=peer, cluster=f"a={a.peer_url},b={peer}", state="existing", ready=False
     )
-    t.check(b.wait_exit() != 0, "a member that nobody added must not start")
+    t.check(b.wait(WAIT_S) != 0, "a member that nobody added must not start")
     t.check([m["name"] for m in a.members()] == ["a"], "members")
     t.run("etcdctl put foo bar", "OK", server=a)
 
@@ -294,8 +295,8 @@ def test_stale_member_is_not_elected(t):
     )
     for m in fresh:
         m.kill()
-    stale.start(ready=False)
-    fresh[0].start(ready=False)
+    stale.spawn()
+    fresh[0].spawn()
     t.check(t.leader([stale, fresh[0]]) is fresh[0], "the stale member leads")
     wait_until(
         "the stale member caught up",
@@ -322,9 +323,9 @@ def test_uncommitted_is_dropped(t):
     t.run("etcdctl --command-timeout=1s put a 1", rc="fail", server=lead)
     lead.kill()
     for m in rest:
-        m.start(ready=False)
+        m.spawn()
     for m in rest:
-        m.ready()
+        m.wait_ready()
     wait_until("a=2", lambda: t.run("etcdctl put a 2", rc=None, server=rest[0]).rc == 0)
     lead.start()
     wait_until(
@@ -339,11 +340,11 @@ def test_uncommitted_is_dropped(t):
 def test_v3_stays_available_after_failures_and_restarts(t):
     """once complete, a member that fails or a restart of the cluster changes nothing for v3."""
     ms = t.cluster(3, start=False)
-    ms[0].start(ready=False), ms[1].start(ready=False)
+    ms[0].spawn(), ms[1].spawn()
     t.leader(ms[:2])
-    ms[2].start(ready=False)
+    ms[2].spawn()
     for m in ms:
-        m.ready()
+        m.wait_ready()
     wait_until(
         "the cluster version is the members'",
         lambda: len({".".join(v.split(".")[:2]) for v in ms[0].version().values()}) == 1,
@@ -352,8 +353,8 @@ def test_v3_stays_available_after_failures_and_restarts(t):
     ms[2].stop()
     t.run("etcdctl put foo bar2", "OK", server=ms[0])
     ms[0].stop(), ms[1].stop()
-    ms[0].start(ready=False), ms[1].start(ready=False)
-    ms[0].ready(), ms[1].ready()
+    ms[0].spawn(), ms[1].spawn()
+    ms[0].wait_ready(), ms[1].wait_ready()
     t.run("etcdctl get foo", "foo\nbar2", server=ms[1])
 
 
@@ -428,7 +429,7 @@ def test_remove_member(t):
         lambda: t.run("etcdctl member remove " + i, rc=None, server=lead).rc == 0,
         every=0.5,
     )
-    gone.wait_exit()
+    gone.wait(WAIT_S)
     t.check(gone.name not in [m["name"] for m in lead.members()], "members")
     t.run("etcdctl put foo bar", "OK", server=lead)
 

@@ -42,7 +42,7 @@ def test_three_members(t):
     )
     ms.append(join(t, "infra2", url))
     for m in ms:
-        m.ready()
+        m.wait_ready()
     t.check(sorted(m["name"] for m in ms[0].members()) == ["infra0", "infra1", "infra2"], "members")
     t.curl("curl http://127.0.0.1:2379/v2/keys/a -XPUT -d value=1", ms[1]).expect(201)
     nodes = d.get("/v2/keys/discovery/" + TOKEN).json["node"]["nodes"]
@@ -75,7 +75,7 @@ def test_surplus_becomes_proxy(t):
     """one node more than the size becomes a proxy."""
     _d, url = announce(t, 1)
     m = join(t, "infra0", url)
-    m.ready()
+    m.wait_ready()
     extra = join(t, "infra1", url)
     wait_until(
         "the surplus node serves",
@@ -146,7 +146,7 @@ def test_dns_srv(t):
             )
         )
     for m in ms:
-        m.ready()
+        m.wait_ready()
     t.check(sorted(m["name"] for m in ms[0].members()) == ["infra0", "infra1", "infra2"], "members")
     t.check(
         sorted(m["peerURLs"][0] for m in ms[0].members()) == [f"http://{h}:2380" for h in ips],

@@ -162,7 +162,7 @@ def test_watch(t):
     """POST /v3/watch: a stream of JSON results."""
     s = t.etcd()
     body = json.dumps({"create_request": {"key": b64("foo")}})
-    c = socket.create_connection(("127.0.0.1", s.port), 8)
+    c = socket.create_connection(("127.0.0.1", s.client_port), 8)
     t.closers.append(c.close)
     c.sendall(
         f"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()

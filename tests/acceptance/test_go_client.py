@@ -1,240 +1,204 @@
 """The Go client programs, request by request, over gRPC."""
 
+import queue
+
 import pytest
 
-from support.acceptance.commands import wait_until
-from support.acceptance.grpcmini import RPCError, Timeout, prefix_end
+from corum.pb import rpc
+from corum.pb.kv import Event, KeyValue
+from support.build import cancel, compare, delete, get, put, txn, watch
+from support.rpc import Refused
+from support.waiting import until
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 
 
-def kv(key, value, create, mod, version, lease=0):
-    return {
-        "key": key.encode(),
-        "value": value.encode(),
-        "create_revision": create,
-        "mod_revision": mod,
-        "version": version,
-        "lease": lease,
-    }
+def kv(key, value, create, mod, version):
+    return KeyValue(
+        key=key.encode(),
+        value=value.encode(),
+        create_revision=create,
+        mod_revision=mod,
+        version=version,
+    )
+
+
+def grant(g, ttl):
+    return g.ask(rpc.LeaseGrantRequest(TTL=ttl)).ID
+
+
+def renew(stream, lease):
+    stream.send(rpc.LeaseKeepAliveRequest(ID=lease))
+    return stream.receive()
 
 
 def test_kv_put_get_delete(t):
     """Put, Put WithPrevKV, Get, Get WithPrefix, Delete WithPrevKV."""
     g = t.etcd().grpc()
-    r = g.call("put", key="/cron/jobs/job1", value="JOB1")
-    t.check(
-        r["header"]["revision"] == 2
-        and r["header"]["cluster_id"]
-        and r["header"]["member_id"]
-        and r["header"]["raft_term"],
-        str(r),
-    )
-    r = g.call("put", key="/cron/jobs/job2", value="JOB2", prev_kv=True)
-    t.check(r["prev_kv"] is None, f"a new key has no previous value: {r}")
-    r = g.call("put", key="/cron/jobs/job2", value="JOB2b", prev_kv=True)
-    t.check(r["prev_kv"] == kv("/cron/jobs/job2", "JOB2", 3, 3, 1), str(r))
-    r = g.call("range", key="/cron/jobs/job1")
-    t.check((r["count"], r["kvs"]) == (1, [kv("/cron/jobs/job1", "JOB1", 2, 2, 1)]), str(r))
-    r = g.call("range", key="/cron/jobs/", range_end=prefix_end("/cron/jobs/"))
-    t.check(
-        (r["count"], r["kvs"])
-        == (2, [kv("/cron/jobs/job1", "JOB1", 2, 2, 1), kv("/cron/jobs/job2", "JOB2b", 3, 4, 2)]),
-        str(r),
-    )
-    r = g.call("delete", key="/cron/jobs/job2", prev_kv=True)
-    t.check((r["deleted"], r["prev_kvs"]) == (1, [kv("/cron/jobs/job2", "JOB2b", 3, 4, 2)]), str(r))
+    job1, job2 = kv("/cron/jobs/job1", "JOB1", 2, 2, 1), kv("/cron/jobs/job2", "JOB2b", 3, 4, 2)
+    header = g.ask(put("/cron/jobs/job1", "JOB1")).header
+    assert header.revision == 2
+    assert all((header.cluster_id, header.member_id, header.raft_term)), header
+    r = g.ask(put("/cron/jobs/job2", "JOB2", prev_kv=True))
+    assert not r.HasField("prev_kv"), "a new key has no previous value"
+    r = g.ask(put("/cron/jobs/job2", "JOB2b", prev_kv=True))
+    assert r.prev_kv == kv("/cron/jobs/job2", "JOB2", 3, 3, 1)
+    r = g.ask(get("/cron/jobs/job1"))
+    assert (r.count, list(r.kvs)) == (1, [job1])
+    r = g.ask(get("/cron/jobs/", "/cron/jobs0"))
+    assert (r.count, list(r.kvs)) == (2, [job1, job2])
+    r = g.ask(delete("/cron/jobs/job2", prev_kv=True))
+    assert (r.deleted, list(r.prev_kvs)) == (1, [job2])
 
 
 def test_kv_options(t):
     """WithCountOnly; WithFromKey with WithLimit; Delete WithPrefix and WithFromKey."""
     g = t.etcd().grpc()
     for n in range(1, 6):
-        g.call("put", key=f"/k/{n}", value="v")
-    r = g.call("range", key="/k/", range_end=prefix_end("/k/"), count_only=True)
-    t.check((r["count"], r["kvs"]) == (5, []), str(r))
-    r = g.call("range", key="/k/3", range_end=b"\0", limit=2)
-    t.check(
-        ([k["key"] for k in r["kvs"]], r["count"], r["more"]) == ([b"/k/3", b"/k/4"], 3, 1), str(r)
-    )
-    t.check(g.call("delete", key="/k/4", range_end=b"\0")["deleted"] == 2, "WithFromKey")
-    t.check(g.call("delete", key="/k/", range_end=prefix_end("/k/"))["deleted"] == 3, "WithPrefix")
+        g.ask(put(f"/k/{n}", "v"))
+    r = g.ask(get("/k/", "/k0", count_only=True))
+    assert (r.count, list(r.kvs)) == (5, [])
+    r = g.ask(get("/k/3", b"\0", limit=2))
+    assert ([k.key for k in r.kvs], r.count, r.more) == ([b"/k/3", b"/k/4"], 3, True)
+    assert g.ask(delete("/k/4", b"\0")).deleted == 2
+    assert g.ask(delete("/k/", "/k0")).deleted == 3
 
 
 def test_kv_op(t):
-    """OpPut and OpGet through Do: created, so CreateRevision = ModRevision."""
+    """OpPut and OpGet through Do: a new key has CreateRevision = ModRevision."""
     g = t.etcd().grpc()
-    rev = g.call("put", key="/cron/jobs/job3", value="JOB3")["header"]["revision"]
-    t.check(g.call("range", key="/cron/jobs/job8")["kvs"] == [], "job8 does not exist yet")
-    g.call("put", key="/cron/jobs/job8", value="JOB8")
-    k = g.call("range", key="/cron/jobs/job8")["kvs"][0]
-    t.check(k["mod_revision"] == k["create_revision"] == rev + 1 and k["value"] == b"JOB8", str(k))
+    rev = g.ask(put("/cron/jobs/job3", "JOB3")).header.revision
+    assert not g.ask(get("/cron/jobs/job8")).kvs
+    g.ask(put("/cron/jobs/job8", "JOB8"))
+    k = g.ask(get("/cron/jobs/job8")).kvs[0]
+    assert (k.mod_revision, k.create_revision, k.value) == (rev + 1, rev + 1, b"JOB8")
 
 
 def test_lease_keep_alive(t):
-    """Grant 600; KeepAlive answers again and again with the full TTL; Put WithLease."""
+    """Grant 600; every KeepAlive returns the full TTL; Put WithLease."""
     g = t.etcd().grpc()
-    r = g.call("grant", ttl=600)
-    i = r["id"]
-    t.check(i and r["ttl"] == 600, str(r))
-    ka = g.open("keepalive")
-    for _ in range(3):
-        g.send(ka, {"id": i})
-        r = g.recv(ka)
-        t.check((r["id"], r["ttl"]) == (i, 600), str(r))
-    r = g.call("put", key="/cron/lock/job1", value="", lease=i)
-    t.check(r["header"]["revision"] == 2, str(r))
-    t.check(
-        g.call("range", key="/cron/lock/job1")["kvs"][0]["lease"] == i, "the key carries the lease"
-    )
-    r = g.call("timetolive", id=i, keys=True)
-    t.check(
-        (r["granted_ttl"], r["keys"]) == (600, [b"/cron/lock/job1"]) and 500 <= r["ttl"] <= 600,
-        str(r),
-    )
+    r = g.ask(rpc.LeaseGrantRequest(TTL=600))
+    lease = r.ID
+    assert lease
+    assert r.TTL == 600
+    with g.keep_alive() as stream:
+        for _ in range(3):
+            r = renew(stream, lease)
+            assert (lease, 600) == (r.ID, r.TTL)
+    assert g.ask(put("/cron/lock/job1", lease=lease)).header.revision == 2
+    assert g.ask(get("/cron/lock/job1")).kvs[0].lease == lease
+    r = g.ask(rpc.LeaseTimeToLiveRequest(ID=lease, keys=True))
+    assert (r.grantedTTL, list(r.keys)) == (600, [b"/cron/lock/job1"])
+    assert 500 <= r.TTL <= 600
 
 
 @pytest.mark.long
 def test_lease_expiry(t):
-    """without renewal the lease ends and takes its keys; one keep-alive serves all its keys."""
+    """Without renewal, a lease expires with its keys. One keep-alive serves all keys of a lease."""
     g = t.etcd().grpc()
-    b = g.call("grant", ttl=10)["id"]
+    b = grant(g, 10)
     for n in range(3):
-        g.call("put", key=f"b{n}", value="", lease=b)
-    a = g.call("grant", ttl=10)["id"]  # without renewals, b would end first
+        g.ask(put(f"b{n}", lease=b))
+    a = grant(g, 10)  # without renewals, b would expire first
     for n in range(3):
-        g.call("put", key=f"a{n}", value="", lease=a)
-    ka = g.open("keepalive")
+        g.ask(put(f"a{n}", lease=a))
+    with g.keep_alive() as stream:
 
-    def renew_b_and_look():
-        g.send(ka, {"id": b})
-        g.recv(ka)
-        return g.call("range", key="a", range_end="b", count_only=True)["count"] == 0
+        def renew_b_and_check_a():
+            renew(stream, b)
+            return g.ask(get("a", "b", count_only=True)).count == 0
 
-    wait_until("a's keys are gone", renew_b_and_look)
-    t.check(
-        g.call("range", key="b", range_end="c", count_only=True)["count"] == 3,
-        "b's keys must be there",
-    )
-    g.send(ka, {"id": a})
-    t.check(
-        g.recv(ka)["ttl"] == 0,
-        "renewing an ended lease answers TTL 0 (the client's channel closes)",
-    )
+        until(renew_b_and_check_a, complaint="a's keys are gone", every_s=0.1)
+        assert g.ask(get("b", "c", count_only=True)).count == 3
+        assert renew(stream, a).TTL == 0, "the client closes its channel at a TTL of 0"
 
 
 def test_watcher(t):
-    """Watch WithRev(current + 1) while a key is put and deleted every second; cancel."""
-    s = t.etcd()
+    """Watch WithRev(current + 1) while a key is put and deleted; cancel."""
+    s, key = t.etcd(), "/cron/jobs/job7"
     g, writer = s.grpc(), s.grpc()
-    writer.call("put", key="/cron/jobs/job7", value="JOB7")
-    r = g.call("range", key="/cron/jobs/job7")
-    start = r["header"]["revision"] + 1
-    writer.call("delete", key="/cron/jobs/job7")
-    w = g.open("watch")
-    g.send(w, {"create": {"key": "/cron/jobs/job7", "start_revision": start}})
-    r = g.recv(w)
-    t.check(r["created"] == 1, str(r))
-    for _ in range(2):
-        writer.call("put", key="/cron/jobs/job7", value="JOB7")
-        writer.call("delete", key="/cron/jobs/job7")
-    events = []
-    while len(events) < 5:
-        events += g.recv(w)["events"]
-    seen = [(e["type"], e["kv"]["create_revision"], e["kv"]["mod_revision"]) for e in events]
-    t.check(
-        seen
-        == [
-            (1, 0, start),
-            (0, start + 1, start + 1),
-            (1, 0, start + 2),
-            (0, start + 3, start + 3),
-            (1, 0, start + 4),
-        ],
-        str(seen),
-    )
-    g.send(w, {"cancel": {"watch_id": r["watch_id"]}})
-    t.check(g.recv(w)["canceled"] == 1, "cancel")
-    writer.call("put", key="/cron/jobs/job7", value="JOB7")
-    try:
-        r = g.recv(w, 0.7)
-    except Timeout:
-        return
-    t.check(not r["events"], f"an event after cancel: {r}")
+    writer.ask(put(key, "JOB7"))
+    start = g.ask(get(key)).header.revision + 1
+    writer.ask(delete(key))
+    with g.watch() as w:
+        w.send(watch(key, start_revision=start))
+        r = w.receive()
+        assert r.created
+        for _ in range(2):
+            writer.ask(put(key, "JOB7"))
+            writer.ask(delete(key))
+        events = []
+        while len(events) < 5:
+            events += w.receive().events
+        assert [(e.type, e.kv.create_revision, e.kv.mod_revision) for e in events] == [
+            (Event.DELETE, 0, start),
+            (Event.PUT, start + 1, start + 1),
+            (Event.DELETE, 0, start + 2),
+            (Event.PUT, start + 3, start + 3),
+            (Event.DELETE, 0, start + 4),
+        ]
+        w.send(cancel(r.watch_id))
+        assert w.receive().canceled
+        writer.ask(put(key, "JOB7"))
+        with pytest.raises(queue.Empty):
+            w.receive(0.7)
 
 
 def test_watcher_history(t):
-    """a watcher from an old revision scans the history first, then follows."""
+    """A watcher from an old revision gets the history first, then new events."""
     s = t.etcd()
     g = s.grpc()
     for k, v in (("a", "1"), ("b", "2"), ("a", "3")):
-        g.call("put", key=k, value=v)
-    w = g.open("watch")
-    g.send(w, {"create": {"key": "a", "start_revision": 2}})
-    events = []
-    while len(events) < 2:
-        events += g.recv(w)["events"]
-    t.check(
-        [(e["kv"]["value"], e["kv"]["mod_revision"]) for e in events] == [(b"1", 2), (b"3", 4)],
-        str(events),
-    )
-    s.grpc().call("put", key="a", value="4")
-    e = g.recv(w)["events"]
-    t.check(e[0]["kv"]["value"] == b"4", str(e))
+        g.ask(put(k, v))
+    with g.watch() as w:
+        w.send(watch("a", start_revision=2))
+        events = []
+        while len(events) < 2:
+            events += w.receive().events
+        assert [(e.kv.value, e.kv.mod_revision) for e in events] == [(b"1", 2), (b"3", 4)]
+        s.grpc().ask(put("a", "4"))
+        assert w.receive().events[0].kv.value == b"4"
 
 
-def try_lock(g, lease, value="job9lock", key="/cron/lock/job9"):
-    return g.call(
-        "txn",
-        compare=[{"result": 0, "target": 1, "key": key, "create_revision": 0}],
-        success=[{"put": {"key": key, "value": value, "lease": lease}}],
-        failure=[{"range": {"key": key}}],
+def lock(lease, value="job9lock", key="/cron/lock/job9"):
+    return txn(
+        [compare(key, "create_revision", "=", 0)], [put(key, value, lease=lease)], [get(key)]
     )
 
 
 def test_optimistic_lock(t):
-    """lease + txn (if CreateRevision = 0 then put else get): one holder; revoking the lease frees
-    the lock."""
+    """A lock of a lease and a transaction has one holder. Revoking the lease frees it."""
     s = t.etcd()
     g, other = s.grpc(), s.grpc()
-    mine, theirs = g.call("grant", ttl=600)["id"], other.call("grant", ttl=600)["id"]
-    r = try_lock(g, mine)
-    t.check(r["succeeded"] == 1 and r["responses"][0]["put"]["header"]["revision"] == 2, str(r))
-    r = try_lock(other, theirs, "theirs")
-    t.check(
-        r["succeeded"] == 0 and r["responses"][0]["range"]["kvs"][0]["value"] == b"job9lock", str(r)
-    )
-    g.call("revoke", id=mine)
-    t.check(g.call("range", key="/cron/lock/job9")["count"] == 0, "the key goes with the lease")
-    t.check(try_lock(other, theirs, "theirs")["succeeded"] == 1, "the next one gets the lock")
+    mine, theirs = grant(g, 600), grant(other, 600)
+    r = g.ask(lock(mine))
+    assert r.succeeded
+    assert r.responses[0].response_put.header.revision == 2
+    r = other.ask(lock(theirs, "theirs"))
+    assert not r.succeeded
+    assert r.responses[0].response_range.kvs[0].value == b"job9lock"
+    g.ask(rpc.LeaseRevokeRequest(ID=mine))
+    assert g.ask(get("/cron/lock/job9")).count == 0
+    assert other.ask(lock(theirs, "theirs")).succeeded
 
 
 def test_optimistic_lock_crash(t):
-    """a holder that dies stops renewing, and the lock frees itself."""
+    """A holder that dies stops renewing, so the lock becomes free."""
     s = t.etcd()
     g, other = s.grpc(), s.grpc()
-    # the lease may end before it is used, which refuses the transaction
-    wait_until("the first lock", lambda: try_lock(g, g.call("grant", ttl=2)["id"])["succeeded"])
+    # The lease may expire before it is used. The transaction is then refused.
+    until(lambda: g.ask(lock(grant(g, 2))).succeeded, tolerating=(AssertionError,))
     g.close()
-    lease = other.call("grant", ttl=600)["id"]
-    wait_until("the lock is free", lambda: try_lock(other, lease)["succeeded"] == 1, every=0.3)
+    lease = grant(other, 600)
+    until(lambda: other.ask(lock(lease)).succeeded, complaint="the lock is free", every_s=0.3)
 
 
 def test_errors(t):
-    """errors: an unknown lease, a compacted revision."""
+    """An unknown lease, and a compaction of a future revision."""
     g = t.etcd().grpc()
-    for want, call in (
-        (
-            ("etcdserver: requested lease not found", 5),
-            lambda: g.call("put", key="a", value="b", lease=77),
-        ),
-        (
-            ("etcdserver: mvcc: required revision is a future revision", 11),
-            lambda: g.call("compact", revision=99),
-        ),
-    ):
-        try:
-            call()
-            t.check(False, "no error; expected " + want[0])
-        except RPCError as e:
-            t.check((e.message, e.code) == want, str(e))
+    assert g.call("KV/Put", put("a", "b", lease=77)) == Refused(
+        "NOT_FOUND", "etcdserver: requested lease not found"
+    )
+    assert g.call("KV/Compact", rpc.CompactionRequest(revision=99)) == Refused(
+        "OUT_OF_RANGE", "etcdserver: mvcc: required revision is a future revision"
+    )

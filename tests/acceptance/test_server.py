@@ -10,6 +10,7 @@ import pytest
 from support.acceptance.commands import wait_until
 from support.acceptance.expect import Fail
 from support.acceptance.web import request
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 
@@ -252,7 +253,7 @@ def test_heartbeat_and_election(t):
     t.leader(rest)
     s = t.etcd("--heartbeat-interval=500", "--election-timeout=500", name="bad", ready=False)
     t.check(
-        s.wait_exit() != 0, "an election timeout not well above the heartbeat interval is refused"
+        s.wait(WAIT_S) != 0, "an election timeout not well above the heartbeat interval is refused"
     )
 
 
@@ -286,7 +287,7 @@ def test_stop_and_start(t):
     t.run("etcdctl get foo", "foo\nbar")
     u = t.url()
     other = t.etcd(name="other", client=s.client_url, peer=u, ready=False)
-    t.check(other.wait_exit() != 0, "a port in use is an error")
+    t.check(other.wait(WAIT_S) != 0, "a port in use is an error")
     t.check(
         wait_until(
             "the first goes on", lambda: request("GET", s.client_url + "/version").status == 200

@@ -7,6 +7,8 @@ import shutil
 import pytest
 
 from support.acceptance.commands import wait_until
+from support.build import put
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 WAL = re.compile(r"^([0-9a-f]{16})-([0-9a-f]{16})\.wal$")
@@ -51,10 +53,10 @@ def test_wal_cut_by_size(t):
     """the next WAL file is $seq+1 - first raft index in it (…0001-…0021.wal), in hex; here cut
     because the segment is full."""
     s = t.etcd()
-    g = s.grpc(20)
+    g = s.grpc()
     value = b"x" * 1000000
     for _ in range(75):
-        g.call("put", key="big", value=value)
+        g.ask(put("big", value))
         if len(wals(s)) > 1:
             break
     names = wait_until("a second WAL file", lambda: len(wals(s)) > 1 and wals(s))
@@ -126,8 +128,8 @@ def test_initial_flags_apply_only_to_the_first_start(t):
     t.run("etcdctl put foo bar", "OK")
     before = s.get("/v2/members")
     s.stop()
-    i = s.argv.index("--initial-cluster-token")
-    s.argv[i + 1] = "another-token"
+    i = s.flags.index("--initial-cluster-token")
+    s.flags[i + 1] = "another-token"
     s.start()
     after = s.get("/v2/members")
     t.check(
@@ -148,7 +150,7 @@ def test_wal_replay(t):
     copy = t.dir + "/copy.etcd"
     shutil.copytree(s.data_dir, copy)
     s.data_dir = copy
-    s.argv[s.argv.index("--data-dir") + 1] = copy
+    s.flags[s.flags.index("--data-dir") + 1] = copy
     s.start()
     wait_until("the data", lambda: s.get("/v2/keys/a/b/c").json["node"]["value"] == "deep")
     t.check(s.get("/v2/keys/k").json["node"]["value"] == "14", "the last value")
@@ -166,8 +168,8 @@ def test_wal_crc(t):
         at = data.index(b"key3") + 100  # inside an early record's value
         f.seek(at)
         f.write(b"WWWW")
-    s.start(ready=False)
-    t.check(s.wait_exit() != 0, "a server with a damaged log must not start")
+    s.spawn()
+    t.check(s.wait(WAIT_S) != 0, "a server with a damaged log must not start")
     t.check("crc" in s.log().lower(), s.log()[-500:])
 
 

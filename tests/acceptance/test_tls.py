@@ -93,6 +93,6 @@ def test_peer_tls(t):
         for n, p in zip(names, peers, strict=False)
     ]
     for m in ms:
-        m.ready()
+        m.wait_ready()
     t.run("etcdctl put foo bar", "OK", server=ms[0])
     t.run("etcdctl get foo", "foo\nbar", server=ms[2])

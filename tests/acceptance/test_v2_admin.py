@@ -43,7 +43,7 @@ def test_stats_leader(t):
     }
     t.curl("curl http://127.0.0.1:2379/v2/keys/a -XPUT -d value=1", lead).expect(201)
 
-    def look():
+    def follower_statistics():
         r = lead.get("/v2/stats/leader")
         r.expect(
             200,
@@ -54,7 +54,7 @@ def test_stats_leader(t):
         )
         return True
 
-    wait_until("statistics of both followers", look)
+    wait_until("statistics of both followers", follower_statistics)
     other = next(m for m in ms if m is not lead)
     r = other.get("/v2/stats/leader", follow=False)
     t.check(
@@ -312,8 +312,7 @@ def test_quorum_read(t):
     )
 
 
-def test_ctl_quorum_default(t):
-    """v2 etcdctl get reads with quorum by default."""
+def test_v2_get_uses_a_quorum_read_by_default(t):
     t.etcd()
     t.run("etcdctl set foo bar", api=2)
     r = t.run("etcdctl --debug get foo", api=2)

@@ -6,6 +6,7 @@ import pytest
 
 from support.acceptance.commands import wait_until
 from support.acceptance.shell import member_id
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 HERE = "000 Etcd的使用 (etcdctl 命令行工具)"
@@ -400,5 +401,5 @@ def test_member_add(t):
         every=0.5,
     )
     t.check(f"Removed member {ids['infra1']} from cluster" in r.out, r.out)
-    m.wait_exit()
+    m.wait(WAIT_S)
     t.run("etcdctl set /a 2", "2", api=2)

@@ -121,7 +121,7 @@ def _many_puts(t, count, threads=8, path="/v2/keys/noise", value="x"):
     s = t.default
 
     def work(n):
-        c = http.client.HTTPConnection("127.0.0.1", s.port, timeout=WAIT_S)
+        c = http.client.HTTPConnection("127.0.0.1", s.client_port, timeout=WAIT_S)
         for _ in range(n):
             c.request(
                 "PUT", path, "value=" + value, {"Content-Type": "application/x-www-form-urlencoded"}
@@ -211,7 +211,7 @@ def test_slow_watcher_is_dropped(t):
     s = t.etcd()
     c = socket.socket()
     c.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-    c.connect(("127.0.0.1", s.port))
+    c.connect(("127.0.0.1", s.client_port))
     t.closers.append(c.close)
     c.sendall(
         b"GET /v2/keys/noise?wait=true&stream=true&recursive=true HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -3,11 +3,13 @@
 import base64
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from support.acceptance.commands import wait_until
 from support.acceptance.shell import cluster_id, member_id
+from support.build import put, watch
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 
@@ -454,20 +456,16 @@ def test_txn_conditions(t):
 def test_watch_beyond_1000(t):
     """v3 watches start at any revision: no limit of 1000 events."""
     s = t.etcd()
-    g = s.grpc(30)
-    g.pipeline("put", ({"key": "k", "value": f"v{n}"} for n in range(1200)))
-    w = g.open("watch")
-    g.send(w, {"create": {"key": "k", "start_revision": 2}})
+    g = s.grpc()
+    with ThreadPoolExecutor(32) as pool:
+        list(pool.map(g.ask, [put("k", f"v{n}") for n in range(1200)]))
     got = []
-    while len(got) < 1200:
-        got += g.recv(w)["events"]
-    t.check(
-        [e["kv"]["mod_revision"] for e in got] == list(range(2, 1202)),
-        "all events, in revision order",
-    )
-    t.check(
-        {e["kv"]["value"].decode() for e in got} == {f"v{n}" for n in range(1200)}, "all values"
-    )
+    with g.watch() as w:
+        w.send(watch("k", start_revision=2))
+        while len(got) < 1200:
+            got += w.receive().events
+    assert [e.kv.mod_revision for e in got] == list(range(2, 1202))
+    assert {e.kv.value.decode() for e in got} == {f"v{n}" for n in range(1200)}
 
 
 def test_member_list(t):

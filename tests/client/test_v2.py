@@ -106,12 +106,23 @@ def test_a_key_expires_and_can_be_refreshed(client: v2.Client) -> None:
         client.refresh("/missing", 5)
 
 
-def test_a_watch_returns_next_past_and_successive_changes(client: v2.Client) -> None:
-    first = client.write("/w/1", "a")
+def test_a_watch_waits_for_the_next_change(client: v2.Client) -> None:
+    client.write("/w/1", "a")
     timer = threading.Timer(0.1, client.write, ("/w/2", "b"))
     timer.start()
     assert client.watch("/w", recursive=True, timeout=20).value == "b"
     timer.join()
+
+
+def test_a_watch_with_an_index_returns_a_past_change(client: v2.Client) -> None:
+    first = client.write("/w/1", "a")
+    client.write("/w/1", "b")
+    assert client.watch("/w/1", index=first.modifiedIndex).value == "a"
+
+
+def test_an_eternal_watch_yields_successive_changes(client: v2.Client) -> None:
+    first = client.write("/w/1", "a")
+    client.write("/w/2", "b")
     client.delete("/w/1")
     changes = client.eternal_watch("/w", index=first.modifiedIndex, recursive=True)
     seen = [next(changes) for _ in range(3)]

@@ -7,7 +7,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -15,6 +14,7 @@ import pytest
 from corum.cluster.network import Network
 from corum.cluster.owners import GONE, owner
 from corum.cluster.process import ClusterError, free_listener, port_of
+from support.waiting import until
 
 QUIET_S = 0.3  # how long nothing has to come for us to believe that nothing comes
 ANSWER_S = 10.0
@@ -46,10 +46,7 @@ class Wires:
         return connection
 
     def wait_for_ends(self, number: int) -> None:
-        deadline = time.monotonic() + ANSWER_S
-        while self.network.ends != number:
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(lambda: self.network.ends == number, timeout_s=ANSWER_S)
 
     def close(self) -> None:
         for connection in (*self._opened, self.listener):

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from support.clusters import Cluster, call
-from support.moving import Load, encoded, get, id_of, members, put, same_hash
+from support.moving import encoded, get, id_of, members, put, same_hash
 from support.servers import Program, Server
 from support.waiting import until
+from support.writers import Writers
 
 pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.slow]
 
@@ -25,8 +26,8 @@ class Content:
     def __init__(self, cluster: Cluster, writes: int) -> None:
         self._cluster = cluster
         first = self._first
-        with Load(cluster) as self._load:
-            until(lambda: sum(self._load.tried.values()) >= writes)
+        with Writers(cluster.endpoints) as self._load:
+            self._load.wait_for(writes)
         until(lambda: call(first, "lease/grant", {"TTL": "1000", "ID": LEASE}))
         leased = {"key": encoded("leased"), "value": encoded("x"), "lease": LEASE}
         until(lambda: call(first, "kv/put", leased))
@@ -44,7 +45,7 @@ class Content:
         assert {name: id_of(m) for name, m in self._cluster.members.items()} == self._ids
         assert members(first) == self._listed
         assert same_hash(self._cluster) == self._revision
-        self._load.check(first)
+        self._load.check(first.endpoint)
         assert call(first, "lease/leases", {})["leases"] == [{"ID": LEASE}]
         left = call(first, "lease/timetolive", {"ID": LEASE, "keys": True})
         assert left["keys"] == [encoded("leased")]

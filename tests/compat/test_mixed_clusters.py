@@ -7,9 +7,10 @@ import json
 import pytest
 
 from support.clusters import Cluster, call
-from support.moving import Load, add, lead, members, put, remove, replace, same_hash
+from support.moving import add, lead, members, put, remove, replace, same_hash
 from support.servers import Program, Server
 from support.waiting import until
+from support.writers import Writers
 
 pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.slow, pytest.mark.long]
 
@@ -27,15 +28,15 @@ def version(server: Server) -> str:
     return str(json.loads(server.http("GET", "/version")[1])["etcdcluster"])
 
 
-def settled(cluster: Cluster, load: Load) -> None:
+def settled(cluster: Cluster, load: Writers) -> None:
     """Writes go on, all members hold the same, and everything that was acknowledged."""
-    load.goes_on()
+    load.wait_for()
     same_hash(cluster)
     for member in cluster.members.values():
-        load.check(member)
+        load.check(member.endpoint)
 
 
-def replace_all(cluster: Cluster, load: Load, program: Program, *flags: str) -> None:
+def replace_all(cluster: Cluster, load: Writers, program: Program, *flags: str) -> None:
     """Replace all members one after the other, including the leader."""
     for name in list(cluster.members):
         replace(cluster, name, program, *flags)
@@ -47,12 +48,12 @@ def test_go_etcd_is_replaced_by_corum(
 ) -> None:
     """Three Go 3.5.1 members are replaced under load. The cluster version rises at the end."""
     three(cluster, go_program)
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         settled(cluster, load)
         replace_all(cluster, load, our_program)
     first = next(iter(cluster.members.values()))
     until(lambda: version(first) == "3.7.0")
-    load.check(first)
+    load.check(first.endpoint)
 
 
 def test_corum_is_replaced_by_the_newest_go_etcd(
@@ -60,7 +61,7 @@ def test_corum_is_replaced_by_the_newest_go_etcd(
 ) -> None:
     """Then the members are replaced by corum again."""
     three(cluster, our_program)
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         settled(cluster, load)
         replace_all(cluster, load, newest)
         replace_all(cluster, load, our_program)
@@ -75,13 +76,13 @@ def test_corum_bridges_an_upgrade_from_etcd_3_5_to_3_7(
     3.7.
     """
     three(cluster, go_program)
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
         replace_all(cluster, load, our_program, *flags)
         until(lambda: version(next(iter(cluster.members.values()))) == "3.7.0")
         for member in cluster.members.values():
             until(lambda member=member: "saved snapshot" in member.log())
-        load.goes_on()
+        load.wait_for()
         replace_all(cluster, load, newest)
 
 
@@ -99,7 +100,7 @@ def test_corum_serves_in_every_role_among_go_members(
     """
     theirs = go_program if kind == "3.5" else request.getfixturevalue("newest")
     three(cluster, theirs)
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         settled(cluster, load)
         ours = add(cluster, our_program, "ours", learner=True)
         promote(cluster, ours)
@@ -112,7 +113,7 @@ def test_corum_serves_in_every_role_among_go_members(
         promote(cluster, late)
         settled(cluster, load)
         ours.kill()
-        load.goes_on()
+        load.wait_for()
         ours.start()
         settled(cluster, load)
     assert put(ours, "key", "value")

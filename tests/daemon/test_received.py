@@ -130,9 +130,7 @@ def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:
         assert found == {name: rows for name, rows in expected.items() if name != schema.META}
 
 
-def test_no_raw_copy_is_made_without_free_descriptors(
-    tmp_path: Path, patch_io: pytest.MonkeyPatch
-) -> None:
+def test_a_raw_copy_needs_a_free_descriptor(tmp_path: Path, patch_io: pytest.MonkeyPatch) -> None:
     """The loop gets a result instead of an exception, and a bbolt file is sent."""
     backend = filled(tmp_path / "source")
     view = backend.view()

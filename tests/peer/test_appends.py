@@ -17,7 +17,7 @@ def test_rates_cover_the_most_recent_batches() -> None:
     assert abs(bytes_s - 500 * RECENT_MAX / seconds) < 0.1
 
 
-def test_a_rate_needs_two_recent_batches() -> None:
+def test_the_append_rate_is_zero_until_two_recent_batches() -> None:
     """There is no rate without batches, with only one, or one second after the last."""
     appends = Appends()
     assert appends.rates(0) == (0, 0)

@@ -8,9 +8,10 @@ import pytest
 from corum.backend.lmdb_read import check_database
 from support import servers
 from support.clusters import Cluster
-from support.moving import Load, add, same_hash
+from support.moving import add, same_hash
 from support.releases import released
 from support.waiting import until
+from support.writers import Writers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -19,11 +20,6 @@ FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--strict-reconf
 
 def database(member: servers.Server) -> Path:
     return member.data_dir / "member" / "snap" / "db.lmdb"
-
-
-def write(load: Load) -> None:
-    before = sum(load.tried.values())
-    until(lambda: sum(load.tried.values()) >= before + 30)
 
 
 @pytest.mark.parametrize(
@@ -42,10 +38,10 @@ def test_members_upgrade_go_back_and_upgrade_again(
     for name in "abc":
         cluster.add(earlier, name, *FLAGS)
     cluster.start("abc")
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         for program in (our_program, earlier, our_program):
             for name, member in cluster.members.items():
-                write(load)
+                load.wait_for(30)
                 member.stop(signal.SIGKILL if name == "b" else signal.SIGTERM)
                 check_database(database(member))
                 member.program = program
@@ -53,7 +49,7 @@ def test_members_upgrade_go_back_and_upgrade_again(
             assert cluster.members["c"].http("POST", "/v3/maintenance/defragment", b"{}")[0] == 200
     same_hash(cluster)
     for member in cluster.members.values():
-        load.check(member)
+        load.check(member.endpoint)
         assert "damaged" not in member.log()
         assert database(member).with_name("db").samefile(database(member))
 
@@ -66,9 +62,9 @@ def test_a_new_member_gets_the_database_of_the_other_release(
     first, second = (released("3ecc3da"), our_program)[:: 1 if leader_is_earlier else -1]
     leader = cluster.add(first, "a", *FLAGS)
     cluster.start("a")
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         until(lambda: "compacted Raft logs" in leader.log())
     joined = add(cluster, second, "b", *FLAGS)
     same_hash(cluster)
-    load.check(joined)
+    load.check(joined.endpoint)
     assert '"bbolt"' in leader.log()

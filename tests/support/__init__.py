@@ -1,1 +1,1 @@
-"""Servers and command-line programs for tests that ask another etcd for the right answer."""
+"""Helpers that several folders of tests share. `servers.py` starts members."""

@@ -1,4 +1,4 @@
-"""Random requests from a seed, and answers without what two right servers may tell differently."""
+"""Generates random requests from a seed, and makes two servers' responses comparable."""
 
 import random
 from typing import Any
@@ -19,7 +19,7 @@ assert KEYS_ONLY in differences.known(), f"{KEYS_ONLY!r} is no difference any mo
 
 
 class Requests:
-    """About a server whose newest revision is `revision`; the caller keeps it up to date."""
+    """Generates requests. The caller keeps `revision` at the server's newest revision."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -29,7 +29,7 @@ class Requests:
         Go etcd ("kept values" in differences.md)."""
 
     def any(self) -> Message:
-        """Any request whose answer can be compared."""
+        """Any request whose response can be compared."""
         number = self.rng.random()
         if number < 0.85:
             return self.of_keys()
@@ -98,7 +98,7 @@ class Requests:
         return rpc.DeleteRangeRequest(key=key, range_end=end, prev_kv=rng.random() < 0.5)
 
     def txn(self, depth: int = 0) -> Message:
-        """At the limit of operations now and then."""
+        """Return a transaction, sometimes at the limit of operations."""
         rng = self.rng
         request = rpc.TxnRequest(compare=[self._compare() for _ in range(rng.randrange(3))])
         if depth == 0:
@@ -117,7 +117,7 @@ class Requests:
         if rng.random() < 0.3:
             request.range_end = rng.choice(ENDS)
         request.target = rng.choice([0, 1, 2, 3, 4] * 9 + [99])
-        union = request.target if rng.random() < 0.95 else rng.randrange(5)  # or another's
+        union = request.target if rng.random() < 0.95 else rng.randrange(5)  # or another lease
         if union == 3:
             request.value = rng.randbytes(rng.randrange(2))
         elif union < 5:
@@ -159,8 +159,10 @@ class Requests:
         )
 
     def _of_members(self) -> Message:
-        """Go etcd drops a change that follows another too soon, so there is only one that counts,
-        of the member with id 0, which is nobody's."""
+        """Return a request about members that changes nothing: it names id 0, which none has.
+
+        Go etcd drops a change that follows another too soon, so real changes cannot be compared.
+        """
         rng = self.rng
         urls = rng.choice([["http://127.0.0.1:3"], ["nonsense"], []])
         return rng.choice(
@@ -194,7 +196,7 @@ VOLATILE = {
 
 
 def comparable(answer: Any, request: Any) -> Any:
-    """The same for two servers that answer alike."""
+    """Return a value that is equal for two equivalent responses."""
     if isinstance(answer, Refused):
         return answer
     answer = type(answer).FromString(answer.SerializeToString())
@@ -204,7 +206,7 @@ def comparable(answer: Any, request: Any) -> Any:
 
 
 def _settle(answer: Any, request: Any) -> None:
-    """Order what has no order, and take away what page differences.md explains."""
+    """Sort unordered lists, and remove the differences that differences.md explains."""
     if isinstance(answer, rpc.RangeResponse):
         if request.keys_only:
             for kv in answer.kvs:

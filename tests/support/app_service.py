@@ -1,4 +1,4 @@
-"""A service of `corum.names` on a thread, with a client of its own."""
+"""Runs the DNS or metadata daemon on a thread, with a client of its own."""
 
 import asyncio
 import contextlib
@@ -17,7 +17,7 @@ WAIT_S = 60.0
 def running(
     endpoint: str, make: Callable[[corum.AsyncClient], D], timeout_s: float = WAIT_S
 ) -> Iterator[D]:
-    """The service, listening; it ends with the block."""
+    """Start the daemon, wait until it listens, and stop it when the block ends."""
     opened, made = threading.Event(), list[D]()
     stop: Callable[[], object] = bool
 

@@ -1,4 +1,4 @@
-"""Backup agents for tests, and a comparison of restores with the cluster's own answers."""
+"""Backup agents for tests, and a comparison of restores with the cluster's own responses."""
 
 from __future__ import annotations
 

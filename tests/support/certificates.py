@@ -1,4 +1,4 @@
-"""Certificates made for the occasion."""
+"""Creates certificates for tests."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Authority:
         return self._write("itself", certificate, self.key)
 
     def revoke(self, encoding: serialization.Encoding, *cert_files: str) -> bytes:
-        """A revocation list with these certificates; it is over, which etcd does not mind."""
+        """Write a revocation list of these certificates. It has expired, which etcd ignores."""
         day = datetime.datetime.now(UTC) - datetime.timedelta(days=9)
         end = day + datetime.timedelta(days=7)
         builder = x509.CertificateRevocationListBuilder(self.name, day, end)

@@ -53,7 +53,7 @@ def issue(
     pss: bool = False,
     version: int = 3,
 ) -> Issued:
-    """A certificate signed `by` somebody, or by itself; valid for `days` from and to, as of now.
+    """Create a certificate, self-signed without `by`. `days` is its validity relative to now.
 
     key: a name of `KEYS`, or a key.
     """

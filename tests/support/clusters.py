@@ -1,4 +1,4 @@
-"""Clusters of real processes: ours, Go's, or both."""
+"""Clusters of real processes: corum's, Go's, or both."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from support.waiting import until
 
 
 class Cluster:
-    """Members by name; all are gone at the end."""
+    """The members of one cluster, by name."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.members: dict[str, Server] = {}
 
     def add(self, program: Program, name: str, *flags: str) -> Server:
-        """A member that is not started yet; it has its ports."""
+        """Create a member and choose its ports, without starting it."""
         server = Server(program, self.folder / name, list(flags), name=name)
         self.members[name] = server
         return server
 
     def start(self, names: Sequence[str], state: str = "new") -> None:
-        """Start these, with a list of all members so far, and wait until they serve."""
+        """Start the named members, and wait until they serve."""
         for name in names:
             self.spawn(name, state)
         for name in names:
             self.members[name].wait_ready()
 
     def spawn(self, name: str, state: str = "new") -> None:
-        """Start one with a list of all members so far; it may not serve yet."""
+        """Start a member without waiting. Its --initial-cluster lists all members so far."""
         everybody = ",".join(f"{m.name}={m.peer_url}" for m in self.members.values())
         member = self.members[name]
         member.flags = [
@@ -41,6 +41,10 @@ class Cluster:
             f"--initial-cluster-state={state}",
         ]
         member.spawn()
+
+    def endpoints(self) -> list[str]:
+        """Return the endpoints of the running members. Any thread may call this."""
+        return [m.endpoint for m in list(self.members.values()) if m.alive()]
 
     def leader(self) -> Server:
         """The leader, as soon as all running members agree on it."""

@@ -1,4 +1,4 @@
-"""System calls of a running program that fail as if the disk did: strace injects the errors."""
+"""Injects disk errors into the system calls of a program, with strace."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Failing:
 
     @property
     def wrapper(self) -> list[str]:
-        """Words before a program; the program keeps the process id."""
+        """Return the command to put before a program. The program keeps the process id."""
         return [*self._words, "-D"]
 
     @property
@@ -41,7 +41,7 @@ class Failing:
 
     @contextlib.contextmanager
     def attached(self, pid: int) -> Generator[None]:
-        """Calls of a running process fail until this ends."""
+        """Make the calls of a running process fail until the block ends."""
         with tempfile.TemporaryFile() as said:
             tracer = subprocess.Popen([*self._words, "-p", str(pid)], stderr=said)
             try:

@@ -17,7 +17,9 @@ def in_child(work: Callable[[], Any]) -> Any:
     hangs."""
     read, write = os.pipe()
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # this process has threads: the point
+        warnings.simplefilter(
+            "ignore", DeprecationWarning
+        )  # forking with threads is what is tested
         pid = os.fork()
     if pid == 0:
         try:

@@ -1,4 +1,4 @@
-"""What every installation of corum must do, wherever its commands lie."""
+"""Checks that every kind of installation of corum must pass."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""A real node in memory whose world is told what to do: time, workers and log are the test's."""
+"""A real node in memory. The test controls its clock, its workers and its log."""
 
 import random
 from collections import deque
@@ -33,7 +33,7 @@ class HandClock:
 
 
 class HandJobs:
-    """Workers that work when `run` is called, one job after the other."""
+    """Workers that run their jobs one by one when `run` is called."""
 
     def __init__(self) -> None:
         self.queue: deque[tuple[Callable[[], object], Callable[[object], None]]] = deque()
@@ -44,7 +44,7 @@ class HandJobs:
     start_urgent = start_log = start_login = start
 
     def run(self) -> int:
-        """Do what is queued, and what follows from it; how many jobs there were."""
+        """Run the queued jobs and those that they queue, and return their number."""
         count = 0
         while self.queue:
             work, done = self.queue.popleft()
@@ -58,7 +58,7 @@ class HandJobs:
 
 
 class Wire:
-    """Remembers the answers."""
+    """Records the node's responses."""
 
     def __init__(self) -> None:
         self.replies: dict[int, bytes] = {}
@@ -77,7 +77,7 @@ class Wire:
         done(argument)
 
     def read(self) -> int:
-        """Let clients read their tracked answers, and return their number."""
+        """Let clients read their tracked responses, and return their number."""
         answered = {call for call in self.tracked if call in self.replies or call in self.failures}
         for call in answered - self.unread:
             self.end(call)
@@ -95,12 +95,12 @@ class Wire:
 
 
 def as_applied(request: Any) -> Any:
-    """Return a request in the form that travels beside its entry."""
+    """Return a request in the decoded form that a proposal carries."""
     return plan_of(request) if isinstance(request, rpc.TxnRequest) else request
 
 
 class Lone:
-    """The ports of a node, and the node."""
+    """A single node, and the `Ports` that it runs on."""
 
     def __init__(
         self, *, elect: bool = True, log: Any = None, backend: Any = None, **options: Any
@@ -142,7 +142,7 @@ class Lone:
             self.turn(0)
 
     def turn(self, after_ms: int = 0, *calls: Callable[[], None]) -> None:
-        """Let time pass, make the calls, end the turn; workers and loop go on until all is done."""
+        """Advance the clock, make the calls, and run the loop and the workers until idle."""
         self.now_ns += after_ms * NS_PER_MS
         self.node.loop.begin(self.now_ns)
         for call in calls:
@@ -156,7 +156,7 @@ class Lone:
         raise AssertionError(f"still at work after {TURNS_MAX} turns")
 
     def propose(self, operation: int, request: Any) -> int:
-        """Propose a request in a turn of its own; the call's number."""
+        """Propose a request in a turn of its own, and return the call's id."""
         self._call += 1
         call, message = self._call, request.SerializeToString()
         self.turn(0, lambda: self.node.proposals.add(operation, message, as_applied(request), call))

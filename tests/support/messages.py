@@ -54,7 +54,7 @@ REQUESTS = [one for one in raft_internal.InternalRaftRequest.DESCRIPTOR.fields i
 
 
 class Rng:
-    """Choices by the bytes of a string; when it is used up, the first choice every time."""
+    """Makes choices from a string of bytes. After its end, it takes the first option."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -79,7 +79,7 @@ def rng(size: int) -> st.SearchStrategy[Rng]:
 
 
 def message(descriptor: Any, given: Rng, depth: int = DEPTH, *, every: bool = False) -> bytes:
-    """A message of this kind: `every` field once, or half of the time some, a few of them twice."""
+    """Encode a message. Without `every`, half of the messages omit or repeat some fields."""
     plain, unions = _fields(descriptor, depth > 0)
     every = every or given.below(2) == 0
     chosen: list[Any] = []

@@ -1,22 +1,16 @@
-"""Load that runs while a cluster changes, and what must hold of it at every stage."""
+"""Changes the members of a running cluster, and compares their data."""
 
 from __future__ import annotations
 
 import contextlib
 import http.client
-import itertools
 import json
-import threading
-import time
 from base64 import b64decode, b64encode
-from types import TracebackType
 from typing import Any
 
 from support.clusters import Cluster, call
 from support.servers import Program, Server
 from support.waiting import until
-
-KEYS = 50
 
 
 def encoded(text: str) -> str:
@@ -30,7 +24,7 @@ def decoded(text: str) -> str:
 
 
 def put(server: Server, key: str, value: str) -> bool:
-    """Was it acknowledged?"""
+    """Put a key, and return whether the write was acknowledged."""
     return bool(call(server, "kv/put", {"key": encoded(key), "value": encoded(value)}))
 
 
@@ -40,73 +34,8 @@ def get(server: Server, key: str) -> str | None:
     return decoded(kvs[0]["value"]) if kvs else None
 
 
-class Load:
-    """Writers of increasing numbers, each with its own keys, to any member that answers.
-
-    A write that was not acknowledged may or may not have happened: a later read must return at
-    least the key's last acknowledged number, and at most the last attempted one.
-    """
-
-    def __init__(self, cluster: Cluster, writers: int = 2) -> None:
-        self._cluster = cluster
-        self._ended = threading.Event()
-        self.acknowledged: dict[str, int] = {}
-        self.tried: dict[str, int] = {}
-        self._threads = [
-            threading.Thread(target=self._write, args=(f"w{number}",), daemon=True)
-            for number in range(writers)
-        ]
-
-    def __enter__(self) -> Load:
-        for thread in self._threads:
-            thread.start()
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self._ended.set()
-        for thread in self._threads:
-            thread.join()
-
-    def _write(self, writer: str) -> None:
-        for number in itertools.count(1):
-            if self._ended.is_set():
-                return
-            key = f"{writer}-{number % KEYS}"
-            self.tried[key] = number
-            servers = [m for m in list(self._cluster.members.values()) if m.alive()]
-            if servers and put(servers[number % len(servers)], key, str(number)):
-                self.acknowledged[key] = number
-            else:
-                time.sleep(0.01)
-
-    @property
-    def total(self) -> int:
-        """Acknowledged so far, roughly."""
-        return sum(self.acknowledged.values())
-
-    def goes_on(self) -> None:
-        """Wait until writes are acknowledged again."""
-        before = dict(self.acknowledged)
-        until(lambda: self.acknowledged != before)
-
-    def check(self, server: Server) -> None:
-        """No acknowledged write is missing, nothing was read that nobody wrote."""
-        known = dict(self.acknowledged)
-        assert known, "nothing was written"
-        everything = {"key": encoded("w"), "range_end": encoded("x")}
-        kvs = until(lambda: call(server, "kv/range", everything).get("kvs"))
-        found = {decoded(kv["key"]): int(decoded(kv["value"])) for kv in kvs}
-        for key, number in known.items():
-            assert number <= found.get(key, 0) <= self.tried[key], f"{key}: {found}, not {number}"
-
-
 def same_hash(cluster: Cluster) -> int:
-    """HashKV of all live members at one revision; they must agree. The revision."""
+    """Check that all running members have the same HashKV, and return the revision compared."""
     alive = [m for m in cluster.members.values() if m.alive()]
     found = until(lambda: call(alive[0], "kv/range", {"key": encoded("none")}).get("header"))
     revision = int(found["revision"])
@@ -115,12 +44,12 @@ def same_hash(cluster: Cluster) -> int:
         connection = http.client.HTTPConnection("127.0.0.1", server.peer_port, timeout=10)
         with contextlib.closing(connection):
             connection.request("GET", "/members/hashkv", json.dumps({"revision": revision}))
-            answer = connection.getresponse()
-            text = answer.read()
-        if answer.status != 200:  # it has not come so far yet
+            response = connection.getresponse()
+            text = response.read()
+        if response.status != 200:  # it has not applied the revision yet
             return None
-        told = json.loads(text)
-        return told["hash"], told.get("compact_revision", 0)
+        body = json.loads(text)
+        return body["hash"], body.get("compact_revision", 0)
 
     hashes = {m.name: until(lambda m=m: hash_of(m)) for m in alive}
     assert len(set(hashes.values())) == 1, f"revision {revision}: {hashes}"
@@ -128,13 +57,13 @@ def same_hash(cluster: Cluster) -> int:
 
 
 def members(server: Server) -> list[dict[str, Any]]:
-    """The list as this member has it."""
+    """Return this member's view of the member list."""
     found = until(lambda: call(server, "cluster/member/list", {}).get("members"))
     return list(found)
 
 
 def lead(cluster: Cluster, server: Server) -> None:
-    """Have this member lead."""
+    """Transfer the leadership to this member."""
     leader, wanted = cluster.leader(), id_of(server)
     if leader is not server:
         call(leader, "maintenance/transfer-leadership", {"targetID": wanted})
@@ -143,14 +72,14 @@ def lead(cluster: Cluster, server: Server) -> None:
 
 def id_of(server: Server) -> str:
     """The member's id, decimal."""
-    answer = until(lambda: call(server, "maintenance/status", {}).get("header"))
-    return str(answer["member_id"])
+    response = until(lambda: call(server, "maintenance/status", {}).get("header"))
+    return str(response["member_id"])
 
 
 def add(
     cluster: Cluster, program: Program, name: str, *flags: str, learner: bool = False
 ) -> Server:
-    """One more member, told to the cluster, started, and serving."""
+    """Add a member to the cluster, start it, and wait until it has joined."""
     others = [m for m in cluster.members.values() if m.alive()]
     server = cluster.add(program, name, *flags)
     request = {"peerURLs": [server.peer_url], "isLearner": learner}
@@ -164,7 +93,7 @@ def add(
 
 
 def remove(cluster: Cluster, name: str) -> None:
-    """Take a member out for good; its process ends."""
+    """Remove a member from the cluster, and stop it."""
     gone = cluster.members[name]
     others = [m for m in cluster.members.values() if m is not gone and m.alive()]
     listed = members(others[0])
@@ -178,6 +107,6 @@ def remove(cluster: Cluster, name: str) -> None:
 
 
 def replace(cluster: Cluster, name: str, program: Program, *flags: str) -> Server:
-    """Another machine takes a member's place: one leaves, then one joins."""
+    """Remove a member, then add a new one."""
     remove(cluster, name)
     return add(cluster, program, f"{name}2", *flags)

@@ -1,7 +1,7 @@
-"""Two servers side by side that get the same requests: Go's, which is right, and ours.
+"""Sends the same requests to corum and to Go etcd, which is the reference.
 
 Their revisions advance in lockstep. `align` gives a test a pair that is in step, with no keys,
-leases or alarms; if an earlier test let them drift apart, both begin afresh.
+leases or alarms; if an earlier test let them drift apart, both are restarted without data.
 """
 
 import shutil
@@ -19,7 +19,7 @@ MASKED = {"cluster_id", "member_id"}  # follow from the peer URL, whose port dif
 
 
 def right() -> servers.Program | None:
-    """The newest Go etcd, which ours says to be."""
+    """Return the newest Go etcd, whose version corum reports."""
     return servers.go_newest()
 
 
@@ -60,7 +60,7 @@ class Pair:
         self.start()
 
     def each(self, work: Callable[[Client], Any]) -> tuple[Any, Any]:
-        """`work` done on Go's client, then on ours."""
+        """Call `work` with Go's client, then with corum's, and return both results."""
         assert self.clients, "the pair was not started"
         return work(self.clients[0]), work(self.clients[1])
 
@@ -68,7 +68,7 @@ class Pair:
         return self.each(lambda client: client.call(method, request))
 
     def same(self, method: str, request: Message) -> Any:
-        """Both servers' answer, masked, after it was found to be equal."""
+        """Check that both servers' masked responses are equal, and return one."""
         go, ours = (masked(answer) for answer in self.call(method, request))
         assert ours == go, f"{method} {request!s}\nours: {ours}\n  go: {go}"
         return go
@@ -89,7 +89,7 @@ class Pair:
 
 
 def sweep(client: Client) -> Any:
-    """Remove all leases, keys and alarms; the revision afterwards, None if it did not work."""
+    """Remove all leases, keys and alarms. Returns the new revision, or None on failure."""
     leases = client.call("Lease/LeaseLeases", rpc.LeaseLeasesRequest())
     if isinstance(leases, Refused):
         return None
@@ -103,7 +103,7 @@ def sweep(client: Client) -> Any:
 
 
 def masked(answer: Any) -> Any:
-    """An answer as plain values without what may differ between two right servers."""
+    """Return a response as plain values, without fields in which correct servers may differ."""
     if not isinstance(answer, Message):
         return answer
     out: dict[str, Any] = {}

@@ -1,6 +1,6 @@
 """gRPC calls to one server through grpcio: an implementation that is neither ours nor Go's.
 
-A refused call is a value (`Refused`), so that two servers' answers can be compared.
+A refused call is a value (`Refused`), so that two servers' responses can be compared.
 """
 
 import queue
@@ -13,9 +13,14 @@ import grpc
 from google.protobuf.message import Message
 
 from corum.pb import rpc
+from support.build import method_of
 
 CALL_TIMEOUT_S = 20.0
-_OPTIONS = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1)]
+_OPTIONS = [
+    ("grpc.max_receive_message_length", -1),
+    ("grpc.max_send_message_length", -1),
+    ("grpc.use_local_subchannel_pool", 1),  # otherwise clients share a connection and its back-off
+]
 
 METHODS: dict[str, tuple[type[Message], type[Message]]] = {
     "KV/Range": (rpc.RangeRequest, rpc.RangeResponse),
@@ -53,7 +58,9 @@ class Refused:
 class Client:
     """One connection. Close it, or use it in a `with`."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, *, wait_for_ready: bool = True) -> None:
+        """Without `wait_for_ready`, `call` fails at once while nothing listens."""
+        self._wait_for_ready = wait_for_ready
         self._channel = grpc.insecure_channel(endpoint, options=_OPTIONS)
         self._calls: dict[str, Any] = {}
 
@@ -67,7 +74,7 @@ class Client:
         self._channel.close()
 
     def call(self, method: str, request: Message, timeout_s: float = CALL_TIMEOUT_S) -> Any:
-        """The answer, or `Refused`."""
+        """Return the response, or `Refused`."""
         if method not in self._calls:
             self._calls[method] = self._channel.unary_unary(
                 "/etcdserverpb." + method,
@@ -75,9 +82,17 @@ class Client:
                 response_deserializer=METHODS[method][1].FromString,
             )
         try:
-            return self._calls[method](request, timeout=timeout_s, wait_for_ready=True)
+            return self._calls[method](
+                request, timeout=timeout_s, wait_for_ready=self._wait_for_ready
+            )
         except grpc.RpcError as error:
             return refusal(error)
+
+    def ask(self, request: Message) -> Any:
+        """Call the method that takes `request`, and return the response. The call must succeed."""
+        response = self.call(method_of(request), request)
+        assert not isinstance(response, Refused), response
+        return response
 
     def raw(self, path: str, body: bytes, timeout_s: float = CALL_TIMEOUT_S) -> bytes | Refused:
         """A unary call of any path with any bytes."""
@@ -88,7 +103,7 @@ class Client:
             return refusal(error)
 
     def range_stream(self, request: Message) -> Any:
-        """All pieces as one RangeResponse, or `Refused`."""
+        """Return all messages as one RangeResponse, or `Refused`."""
         invoke = self._channel.unary_stream(
             "/etcdserverpb.KV/RangeStream",
             request_serializer=rpc.RangeRequest.SerializeToString,
@@ -134,7 +149,7 @@ def refusal(error: grpc.RpcError) -> Refused:
 
 
 class Stream:
-    """A bidirectional stream whose answers are collected by a thread."""
+    """A bidirectional stream whose responses are collected by a thread."""
 
     def __init__(self, invoke: Any) -> None:
         self._outgoing: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
@@ -151,8 +166,8 @@ class Stream:
 
     def _read(self) -> None:
         try:
-            for answer in self._call:
-                self._incoming.put(answer)
+            for response in self._call:
+                self._incoming.put(response)
         except grpc.RpcError as error:
             self._incoming.put(refusal(error))
         else:
@@ -162,11 +177,11 @@ class Stream:
         self._outgoing.put(message)
 
     def receive(self, timeout_s: float = CALL_TIMEOUT_S) -> Any:
-        """The next answer; `Refused` or None (ended well) when the stream is over."""
+        """The next response; `Refused` or None (status OK) when the stream is over."""
         return self._incoming.get(timeout=timeout_s)
 
     def quiet(self, for_s: float) -> bool:
-        """Nothing came for so long."""
+        """Whether no response arrives within `for_s`."""
         try:
             self._incoming.get(timeout=for_s)
         except queue.Empty:
@@ -174,11 +189,11 @@ class Stream:
         return False
 
     def until(self, last: Any, timeout_s: float = CALL_TIMEOUT_S) -> Iterator[Any]:
-        """Answers up to and including the first one for which `last(answer)` holds."""
+        """Yield responses up to and including the first one for which `last(response)` holds."""
         while True:
-            answer = self.receive(timeout_s)
-            yield answer
-            if answer is None or isinstance(answer, Refused) or last(answer):
+            response = self.receive(timeout_s)
+            yield response
+            if response is None or isinstance(response, Refused) or last(response):
                 return
 
     def half_close(self) -> None:

@@ -1,7 +1,7 @@
-"""One etcd daemon under test: ours or Go's, on free loopback ports, data in a given folder.
+"""The launcher of members under test, corum's or Go's, on free loopback ports.
 
-Used by tests (`tests/conftest.py` makes fixtures of it) and by `benchmarks/run.py`; it therefore
-knows neither pytest nor benchmarks. Everything started here is stopped by its own process id.
+Tests (through the fixtures of `tests/conftest.py`) and `benchmarks/run.py` both use it, so it
+imports neither. Everything started here is stopped by its own process id.
 """
 
 import contextlib
@@ -34,7 +34,7 @@ class ServerFailed(Exception):
 
 @dataclass(frozen=True)
 class Program:
-    """How to start one etcd: a short name for reports and the words before its flags."""
+    """How to start one etcd: a short name for reports and the command without flags."""
 
     name: str
     argv: tuple[str, ...]
@@ -54,7 +54,7 @@ def go_tools() -> Path | None:
 
 
 def go35() -> Program | None:
-    """Go etcd 3.5.1, the oracle."""
+    """Go etcd 3.5.1, for comparisons."""
     folder = go_tools()
     return Program("go-3.5.1", (str(folder / "etcd"),)) if folder else None
 
@@ -92,7 +92,7 @@ _given: set[int] = set()
 
 
 def free_port() -> int:
-    """A loopback port nobody listens on; the same one is never given twice."""
+    """Return an unused loopback port, never the same one twice."""
     for _ in range(1_000):
         port = _rng.choice(PORTS)
         if port in _given:
@@ -118,7 +118,7 @@ class Server:
     environment: Mapping[str, str] = field(default_factory=dict)
     name: str = "default"
     peer_scheme: str = "http"
-    wrapper: Sequence[str] = ()  # words before the program: a limit, a namespace
+    wrapper: Sequence[str] = ()  # a command that runs the program, such as `prlimit` or `nsenter`
     process: subprocess.Popen[bytes] | None = None
 
     def __post_init__(self) -> None:
@@ -188,7 +188,7 @@ class Server:
         return self
 
     def wait_ready(self, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Until `/health` says true, which takes a leader and a linearizable read."""
+        """Wait until `/health` succeeds, which requires a leader and a linearizable read."""
         end = time.monotonic() + timeout_s
         while not self.healthy():
             if not self.alive():
@@ -219,8 +219,8 @@ class Server:
         with contextlib.closing(connection):
             sent = {"Content-Type": "application/json", **(headers or {})}
             connection.request(verb, path, body, sent)
-            answer = connection.getresponse()
-            return answer.status, answer.read()
+            response = connection.getresponse()
+            return response.status, response.read()
 
     def alive(self) -> bool:
         return self.process is not None and self.process.poll() is None
@@ -233,11 +233,11 @@ class Server:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            raise ServerFailed(f"no end within {timeout_s} s\n{self.tail()}") from None
+            raise ServerFailed(f"no exit within {timeout_s} s\n{self.tail()}") from None
         return 128 - code if code < 0 else code
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> int:
-        """Ask it to end, wait, give its exit status; 0 when it does not run."""
+        """Send a signal, and return the exit status, or 0 if it is not running."""
         if not self.alive():
             return 0
         assert self.process is not None
@@ -251,11 +251,18 @@ class Server:
         return self.log()[-LOG_TAIL_CHARS:]
 
 
+class ExactServer(Server):
+    """A daemon that gets `flags` and no others."""
+
+    def argv(self) -> list[str]:
+        return [*self.wrapper, *self.program.argv, *self.flags]
+
+
 @contextlib.contextmanager
 def running(
     program: Program, folder: Path, *flags: str, environment: Mapping[str, str] | None = None
 ) -> Iterator[Server]:
-    """A started server that is gone afterwards, whatever happens."""
+    """Start a server, and kill it when the block ends."""
     server = Server(program, folder, flags, environment or {})
     try:
         yield server.start()

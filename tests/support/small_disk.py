@@ -32,7 +32,7 @@ class SmallDisk:
         self.works = self.holder.stdout.readline().strip() == "mounted"
 
     def wrapper(self) -> list[str]:
-        """Words that start a program inside; the program keeps the process id."""
+        """Return the command that runs a program in the namespace, with the same process id."""
         return ["nsenter", f"--target={self.holder.pid}", *self.enter_user, "--mount", "--"]
 
     def grow(self, mib: int) -> None:

@@ -1,4 +1,4 @@
-"""gRPC calls with a token, by the method's path; a refusal is its code's name and text."""
+"""gRPC calls by method path, with an optional token. An error is returned as `Refused`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Talk:
     def call(
         self, path: str, token: str | None = None, timeout_s: float = TIMEOUT_S, **fields: Any
     ) -> Any:
-        """`path` as "Auth/UserAdd", with etcd's own package left out."""
+        """Call a method. For etcd's own services, `path` omits the package: "Auth/UserAdd"."""
         try:
             return self.future(path, token, timeout_s, **fields).result()
         except grpc.RpcError as error:
@@ -37,7 +37,7 @@ class Talk:
     def future(
         self, path: str, token: str | None = None, timeout_s: float = TIMEOUT_S, **fields: Any
     ) -> Any:
-        """The call under way, which can be cancelled."""
+        """Start a call, and return a future that can cancel it."""
         method = methods()[path if path.startswith("/") else f"/etcdserverpb.{path}"]
         kind = self._channel.unary_unary
         invoke = kind(
@@ -51,7 +51,7 @@ class Talk:
         )
 
     def stream(self, path: str, token: str | None = None, **fields: Any) -> Any:
-        """A server stream: iterate it, cancel it."""
+        """Open a server stream, which can be iterated and cancelled."""
         method = methods()[path]
         invoke = self._channel.unary_stream(
             method.path,
@@ -66,7 +66,7 @@ class Talk:
         return self.call("Auth/Authenticate", name=name, password=password).token
 
     def with_users(self) -> tuple[str, str]:
-        """Users root and u (who may read and write [a, c)), auth on; tokens of both."""
+        """Enable auth with root and u, who may read and write [a, c). Returns both tokens."""
         for path, fields in USERS:
             self.call(path, **fields)
         return self.token("root", "secret-r"), self.token("u", "secret-u")

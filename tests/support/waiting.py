@@ -1,4 +1,4 @@
-"""Waiting for something to come true, and doing two things at a time."""
+"""Polls for a condition, and runs a function on another thread."""
 
 import asyncio
 import threading
@@ -14,16 +14,28 @@ WAIT_S = 60.0
 
 
 def until(
-    found: Callable[[], T], *, complaint: str | Callable[[], str] = "", timeout_s: float = WAIT_S
+    found: Callable[[], T],
+    *,
+    complaint: str | Callable[[], str] = "",
+    timeout_s: float = WAIT_S,
+    every_s: float = 0.005,
+    tolerating: tuple[type[Exception], ...] = (),
 ) -> T:
-    """Call `found` until it returns something true, and return that; fail after `timeout_s`."""
+    """Call `found` until it returns something true, and return that; fail after `timeout_s`.
+
+    An exception of a type in `tolerating` counts as a false result.
+    """
     end = time.monotonic() + timeout_s
-    while not (result := found()):
+    while True:
+        try:
+            if last := found():
+                return last
+        except tolerating as error:
+            last = error
         if time.monotonic() > end:
-            told = complaint if isinstance(complaint, str) else complaint()
-            raise AssertionError(f"not within {timeout_s} s: {told}")
-        time.sleep(0.005)
-    return result
+            text = complaint if isinstance(complaint, str) else complaint()
+            raise AssertionError(f"not within {timeout_s} s: {text} (last result: {last!r})")
+        time.sleep(every_s)
 
 
 def beside(work: Callable[..., Any], *args: Any, **options: Any) -> Future[Any]:
@@ -54,13 +66,13 @@ def fill_quota(client: corum.Client) -> None:
 
 
 def run(work: Coroutine[Any, Any, Any]) -> None:
-    """A test of the asynchronous half."""
+    """Run a test of the asynchronous client, with a timeout."""
     asyncio.run(asyncio.wait_for(work, WAIT_S))
 
 
 async def until_async(condition: Callable[[], Coroutine[Any, Any, object]]) -> None:
-    """Look again and again until it is true."""
+    """Poll `condition` until it is true."""
     end = time.monotonic() + WAIT_S
     while not await condition():
-        assert time.monotonic() < end, "it did not come true"
+        assert time.monotonic() < end, "the condition stayed false"
         await asyncio.sleep(0.005)

@@ -38,7 +38,7 @@ class FakeStore:
         return self.compacted
 
     def transact(self, *writes: tuple[bytes, bytes | None]) -> list:
-        """One revision; deletes of absent keys are nothing, as in etcd."""
+        """Apply changes at one revision. As in etcd, deleting an absent key has no effect."""
         main = self.revision + 1
         changes = []
         for key, value in writes:
@@ -116,7 +116,7 @@ def header(revision: int) -> bytes:
 
 
 def fields(data: bytes) -> list[tuple[int, int | bytes]]:
-    """(number, varint or bytes); numbers must not descend: that is the canonical order."""
+    """Return (number, varint or bytes) of each field, and check their canonical order."""
     found: list[tuple[int, int | bytes]] = []
     at = 0
 

@@ -12,8 +12,8 @@ import (
 
 func runPut(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	v := value(s.valueBytes)
-	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, dice *rand.Rand) error {
-		_, err := c.Put(ctx, keyName(s, dice.Intn(s.keys)), v)
+	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, rng *rand.Rand) error {
+		_, err := c.Put(ctx, keyName(s, rng.Intn(s.keys)), v)
 		return err
 	})
 }
@@ -33,8 +33,8 @@ func readOptions(s *settings) []clientv3.OpOption {
 
 func runRange(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	options := readOptions(s)
-	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, dice *rand.Rand) error {
-		answer, err := c.Get(ctx, keyName(s, dice.Intn(s.keys-s.limit+1)), options...)
+	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, rng *rand.Rand) error {
+		answer, err := c.Get(ctx, keyName(s, rng.Intn(s.keys-s.limit+1)), options...)
 		if err == nil && len(answer.Kvs) != s.limit {
 			return fmt.Errorf("%d keys instead of %d", len(answer.Kvs), s.limit)
 		}
@@ -44,8 +44,8 @@ func runRange(ctx context.Context, s *settings, clients []*clientv3.Client) (rep
 
 func runStream(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	options := readOptions(s)
-	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, dice *rand.Rand) error {
-		chunks, err := c.GetStream(ctx, keyName(s, dice.Intn(s.keys-s.limit+1)), options...)
+	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, rng *rand.Rand) error {
+		chunks, err := c.GetStream(ctx, keyName(s, rng.Intn(s.keys-s.limit+1)), options...)
 		if err != nil {
 			return err
 		}
@@ -75,8 +75,8 @@ func runCount(ctx context.Context, s *settings, clients []*clientv3.Client) (rep
 
 func runTxn(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	v := value(s.valueBytes)
-	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, dice *rand.Rand) error {
-		key := keyName(s, dice.Intn(s.keys))
+	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, rng *rand.Rand) error {
+		key := keyName(s, rng.Intn(s.keys))
 		answer, err := c.Txn(ctx).
 			If(clientv3.Compare(clientv3.Version(key), ">", -1)).
 			Then(clientv3.OpPut(key, v)).
@@ -91,9 +91,9 @@ func runTxn(ctx context.Context, s *settings, clients []*clientv3.Client) (repor
 func runMixed(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	v := value(s.valueBytes)
 	options := readOptions(s)
-	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, dice *rand.Rand) error {
-		key := keyName(s, dice.Intn(s.keys))
-		if dice.Intn(100) < s.readPercent {
+	return closedLoop(ctx, s, clients, func(ctx context.Context, c *clientv3.Client, rng *rand.Rand) error {
+		key := keyName(s, rng.Intn(s.keys))
+		if rng.Intn(100) < s.readPercent {
 			_, err := c.Get(ctx, key, options...)
 			return err
 		}

@@ -21,7 +21,7 @@ type sample struct {
 }
 
 // operation does one request with a worker's own random source.
-type operation func(ctx context.Context, c *clientv3.Client, dice *rand.Rand) error
+type operation func(ctx context.Context, c *clientv3.Client, rng *rand.Rand) error
 
 // closedLoop keeps s.clients requests in flight for warm-up and window, and reports the window.
 func closedLoop(ctx context.Context, s *settings, clients []*clientv3.Client, op operation) (report, error) {
@@ -33,11 +33,11 @@ func closedLoop(ctx context.Context, s *settings, clients []*clientv3.Client, op
 		go func() {
 			defer workers.Done()
 			mine, c := &samples[i], clients[i%len(clients)]
-			dice := rand.New(rand.NewSource(int64(i + 1)))
+			rng := rand.New(rand.NewSource(int64(i + 1)))
 			for !stop.Load() {
 				counted := measuring.Load()
 				began := time.Now()
-				err := op(ctx, c, dice)
+				err := op(ctx, c, rng)
 				took := time.Since(began)
 				switch {
 				case err != nil:
@@ -95,10 +95,10 @@ func keyName(s *settings, i int) string { return fmt.Sprintf("%s%012d", s.prefix
 // value is incompressible text of the wanted length, the same in every run.
 func value(n int) string {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+-"
-	dice := rand.New(rand.NewSource(7))
+	rng := rand.New(rand.NewSource(7))
 	out := make([]byte, n)
 	for i := range out {
-		out[i] = letters[dice.Intn(len(letters))]
+		out[i] = letters[rng.Intn(len(letters))]
 	}
 	return string(out)
 }

@@ -119,10 +119,10 @@ func (l *ledger) raise(ctx context.Context, c *clientv3.Client, counter string) 
 }
 
 // run works until ctx is done; single requests are allowed to finish.
-func (l *ledger) run(ctx context.Context, c *clientv3.Client, counter string, dice *rand.Rand) {
+func (l *ledger) run(ctx context.Context, c *clientv3.Client, counter string, rng *rand.Rand) {
 	for ctx.Err() == nil && l.err == nil {
 		call, cancel := context.WithTimeout(context.Background(), rollingCallTimeout)
-		switch n := dice.Intn(2 * rollingCounterEvery); {
+		switch n := rng.Intn(2 * rollingCounterEvery); {
 		case n < 2:
 			l.err = l.raise(call, c, counter)
 		case n%2 == 0:

@@ -52,8 +52,8 @@ func keyV2(s *settings, i int) string { return fmt.Sprintf("bench/%03d/%s", i%10
 
 func runV2Set(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	v, form := newV2(s), url.Values{"value": {value(s.valueBytes)}}
-	return closedLoop(ctx, s, clients, func(_ context.Context, _ *clientv3.Client, dice *rand.Rand) error {
-		return v.set(keyV2(s, dice.Intn(s.keys)), form, nil)
+	return closedLoop(ctx, s, clients, func(_ context.Context, _ *clientv3.Client, rng *rand.Rand) error {
+		return v.set(keyV2(s, rng.Intn(s.keys)), form, nil)
 	})
 }
 
@@ -77,26 +77,26 @@ func runV2Read(ctx context.Context, s *settings, clients []*clientv3.Client, que
 	if err := v.fill(s, clients); err != nil {
 		return report{}, err
 	}
-	return closedLoop(ctx, s, clients, func(_ context.Context, _ *clientv3.Client, dice *rand.Rand) error {
-		return v.do(http.MethodGet, "/v2/keys/"+keyV2(s, dice.Intn(s.keys))+query, nil, nil)
+	return closedLoop(ctx, s, clients, func(_ context.Context, _ *clientv3.Client, rng *rand.Rand) error {
+		return v.do(http.MethodGet, "/v2/keys/"+keyV2(s, rng.Intn(s.keys))+query, nil, nil)
 	})
 }
 
 // runV2CAS swaps, per client, a key of its own; every swap expects the index of the one before.
 func runV2CAS(ctx context.Context, s *settings, clients []*clientv3.Client) (report, error) {
 	v, text := newV2(s), value(s.valueBytes)
-	var indexes sync.Map // a worker's dice to the index of its key
-	return closedLoop(ctx, s, clients, func(_ context.Context, _ *clientv3.Client, dice *rand.Rand) error {
-		key := fmt.Sprintf("bench/cas/%p", dice)
+	var indexes sync.Map // a worker's rng to the index of its key
+	return closedLoop(ctx, s, clients, func(_ context.Context, _ *clientv3.Client, rng *rand.Rand) error {
+		key := fmt.Sprintf("bench/cas/%p", rng)
 		form := url.Values{"value": {text}}
-		if known, found := indexes.Load(dice); found {
+		if known, found := indexes.Load(rng); found {
 			form.Set("prevIndex", strconv.FormatUint(known.(uint64), 10))
 		}
 		var out answerV2
 		if err := v.set(key, form, &out); err != nil {
 			return err
 		}
-		indexes.Store(dice, out.Node.ModifiedIndex)
+		indexes.Store(rng, out.Node.ModifiedIndex)
 		return nil
 	})
 }

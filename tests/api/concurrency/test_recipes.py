@@ -18,6 +18,7 @@ from corum.server.services.multi_step import UNSENT_MAX, MultiStepCall
 from support.lone_node import Lone
 from support.rpc import Refused
 from support.talk import Talk
+from support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -47,19 +48,14 @@ def keys(talk: Talk) -> list[bytes]:
     return [kv.key for kv in found.kvs]
 
 
-def until(talk: Talk, wanted: list[bytes]) -> None:
-    """Until exactly these keys exist; every look is a round trip, so this is no busy wait."""
-    for _ in range(5_000):
-        found = keys(talk)
-        if found == wanted:
-            return
-    raise AssertionError(f"{found}, not {wanted}")
+def wait_for_keys(talk: Talk, wanted: list[bytes]) -> None:
+    until(lambda: keys(talk) == wanted, complaint=lambda: f"{keys(talk)}, not {wanted}")
 
 
 def waiting(talk: Talk, path: str, lease: int, known: list[bytes], **fields: Any) -> Any:
     """A call that waits behind `known` keys, when its own key is there."""
     future = talk.future(path, name=b"n", lease=lease, **fields)
-    until(talk, [*known, b"n/%x" % lease])
+    wait_for_keys(talk, [*known, b"n/%x" % lease])
     return future
 
 
@@ -106,7 +102,7 @@ def test_a_cancelled_waiter_does_not_unblock_the_next(talk: Talk) -> None:
     middle = waiting(talk, LOCK + "Lock", grant(talk, 2), [b"n/1"])
     last = waiting(talk, LOCK + "Lock", grant(talk, 3), [b"n/1", b"n/2"])
     middle.cancel()
-    until(talk, [b"n/1", b"n/3"])
+    wait_for_keys(talk, [b"n/1", b"n/3"])
     assert not last.done()
     talk.call(LOCK + "Unlock", key=b"n/1")
     assert last.result(10).key == b"n/3"
@@ -117,7 +113,7 @@ def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> N
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     late = talk.call(LOCK + "Lock", timeout_s=0.2, name=b"n", lease=grant(talk, 2))
     assert late.code == "DEADLINE_EXCEEDED"
-    until(talk, [b"n/1"])
+    wait_for_keys(talk, [b"n/1"])
     assert member._runtime.node.context.streams.owners == {}
     assert not member._runtime.node.applier.listeners.waiting
 
@@ -142,7 +138,7 @@ def test_nested_names_share_a_lock(talk: Talk) -> None:
     assert talk.call(LOCK + "Lock", name=b"m", lease=1).key == b"m/1"
     assert talk.call(LOCK + "Lock", name=b"nn", lease=1).key == b"nn/1"
     outer = talk.future(LOCK + "Lock", name=b"n", lease=grant(talk, 2))
-    until(talk, [inner.key, b"m/1", b"nn/1", b"n/2"])
+    wait_for_keys(talk, [inner.key, b"m/1", b"nn/1", b"n/2"])
     assert not outer.done()
     talk.call(LOCK + "Unlock", key=inner.key)
     assert outer.result(10).key == b"n/2"

@@ -70,7 +70,7 @@ class Two:
         return answer.status, kept, body
 
     def empty(self) -> None:
-        """No keys on either; both at the same index again, whatever went wrong before."""
+        """Delete all keys on both servers, and bring them to the same index."""
         for connection in self.connections:
             connection.request("GET", "/v2/keys/")
             nodes = json.loads(connection.getresponse().read())["node"].get("nodes", ())

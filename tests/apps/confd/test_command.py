@@ -253,8 +253,8 @@ def test_client_certificates_work_with_both_apis(etc: Etc, go_program: servers.P
 def test_the_daemon_follows_changes_and_handles_signals(etc: Etc, endpoint: str) -> None:
     """Follows changes, reads conf.d again at SIGHUP, ends at SIGTERM."""
 
-    def until(holds: Callable[[], object]) -> None:
-        """It comes true while the process lives."""
+    def wait_for(holds: Callable[[], object]) -> None:
+        """Wait for a condition, and fail if the process exits."""
         waiting.until(lambda: process.poll() is not None or holds(), complaint=log.read_text)
         assert process.poll() is None, log.read_text()
 
@@ -266,16 +266,16 @@ def test_the_daemon_follows_changes_and_handles_signals(etc: Etc, endpoint: str)
             stderr=out, stdout=out, env=plain_environment(),
         )  # fmt: skip
     try:
-        until(etc.dest.exists)
+        wait_for(etc.dest.exists)
         with corum.Client(endpoint) as client:
             client.put("/app/name", "new shop")
-            until(lambda: etc.dest.read_text() == "name = new shop\n")
+            wait_for(lambda: etc.dest.read_text() == "name = new shop\n")
             first, etc.dest = etc.dest, second
             etc.resource("second.toml")
             process.send_signal(signal.SIGHUP)
-            until(second.exists)
+            wait_for(second.exists)
             client.put("/app/name", "shop")
-            until(lambda: first.read_text() == second.read_text() == "name = shop\n")
+            wait_for(lambda: first.read_text() == second.read_text() == "name = shop\n")
         process.terminate()
         assert process.wait(DEADLINE_S) == 0, log.read_text()
     finally:

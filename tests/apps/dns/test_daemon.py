@@ -58,7 +58,7 @@ def listening(endpoint: str, *zones: str, **settings: Any) -> Iterator[Served]:
 
 @contextlib.contextmanager
 def serving(endpoint: str, *zones: str, **settings: Any) -> Iterator[Served]:
-    """It has read what there is."""
+    """Run the daemon, and wait until it has loaded the records."""
     with listening(endpoint, *zones, **settings) as served:
         until(lambda: served.health()["health"] == "true")
         yield served

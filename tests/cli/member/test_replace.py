@@ -12,10 +12,11 @@ from click.testing import CliRunner
 from corum import Client
 from corum.cli.member import replace
 from support.clusters import Cluster
-from support.moving import Load, same_hash
+from support.moving import same_hash
 from support.production import Login, running
 from support.servers import Program, Server
 from support.waiting import until
+from support.writers import Writers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -48,8 +49,8 @@ def test_a_leader_is_replaced_under_load_in_resumable_steps(
     cluster.start(["a", "b", "c"])
     old = cluster.leader()
     other = next(m for m in cluster.members.values() if m is not old)
-    with Load(cluster, writers=1) as load:
-        load.goes_on()
+    with Writers(cluster.endpoints, writers=1) as load:
+        load.wait_for()
         new = cluster.add(our_program, "d")
         said = run(other, old.name, new.peer_url, "--name=d", "--timeout=0", status=1)
         assert f"d={new.peer_url}" in said
@@ -62,9 +63,9 @@ def test_a_leader_is_replaced_under_load_in_resumable_steps(
         del cluster.members[old.name]
         assert names(other) == {m: False for m in "abcd" if m != old.name}
         assert "is replaced by" in run(other, old.name, new.peer_url)
-        load.goes_on()
+        load.wait_for()
     same_hash(cluster)
-    load.check(new)
+    load.check(new.endpoint)
     old.kill()
 
 

@@ -11,7 +11,6 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ import pytest
 
 from compat.neighbours.conftest import Foreign
 from support.servers import Server, free_port
+from support.waiting import until
 
 pytestmark = [
     pytest.mark.process,
@@ -132,18 +132,15 @@ def value_of(etcd: Server, key: str) -> Any:
     return json.loads(body)["node"]["value"] if status == 200 else None
 
 
-def until(what: str, found: Callable[[], Any], nodes: list[Node], timeout_s: float = 120) -> Any:
-    """Wait until `found` returns a true value, and return that."""
-    end = time.monotonic() + timeout_s
-    while True:
-        with contextlib.suppress(AssertionError, OSError, subprocess.TimeoutExpired):
-            result = found()
-            if result:
-                return result
-        if time.monotonic() > end:
-            logs = "\n".join(f"--- {node.name}\n{node.tail()}" for node in nodes)
-            pytest.fail(f"not within {timeout_s} s: {what}\n{logs}")
-        time.sleep(0.2)
+def wait_for(what: str, found: Callable[[], Any], nodes: list[Node]) -> Any:
+    """Call `until`, with time for PostgreSQL to start and with the nodes' logs in a failure."""
+    return until(
+        found,
+        complaint=lambda: what + "".join(f"\n--- {node.name}\n{node.tail()}" for node in nodes),
+        timeout_s=120,
+        every_s=0.2,
+        tolerating=(AssertionError, OSError, subprocess.TimeoutExpired),
+    )
 
 
 @pytest.fixture
@@ -165,16 +162,16 @@ def test_patroni_elects_a_primary_and_fails_over(
     by_name = {node.name: node for node in nodes}
     try:
         nodes[0].start()
-        first = until("a leader", lambda: value_of(our_server, "leader"), nodes)
+        first = wait_for("a leader", lambda: value_of(our_server, "leader"), nodes)
         assert first == "one"
         nodes[1].start()
         one, two = by_name["one"], by_name["two"]
-        until("SQL", lambda: one.sql("create table if not exists t (n int)") == "ok", nodes)
+        wait_for("SQL", lambda: one.sql("create table if not exists t (n int)") == "ok", nodes)
         assert one.sql("insert into t values (42)") == "ok"
-        until("replication", lambda: two.sql("select n from t") == "[(42,)]", nodes)
+        wait_for("replication", lambda: two.sql("select n from t") == "[(42,)]", nodes)
         one.crash()
-        until("fail-over", lambda: value_of(our_server, "leader") == "two", nodes)
-        until("promotion", lambda: two.sql("insert into t values (43)") == "ok", nodes)
+        wait_for("fail-over", lambda: value_of(our_server, "leader") == "two", nodes)
+        wait_for("promotion", lambda: two.sql("insert into t values (43)") == "ok", nodes)
         assert two.sql("select n from t order by n") == "[(42,), (43,)]"
         history = value_of(our_server, "history")
         assert history is None or json.loads(history)[-1][-1] == "two"

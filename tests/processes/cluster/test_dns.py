@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import shutil
 import subprocess
 import sys
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
-if TYPE_CHECKING:
-    from support.servers import Program
+from support.servers import REPOSITORY, ExactServer, Program, Server
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -47,15 +46,16 @@ def test_members_find_each_other_by_dns(
     if case != "plain" and not long:
         pytest.skip("with --long")
     argv = [*INSIDE, sys.executable, __file__, case, dnsmasq, str(tmp_path), *our_program.argv]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=100, check=False)
+    env = os.environ | {"PYTHONPATH": str(REPOSITORY / "tests")}
+    done = subprocess.run(argv, env=env, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout[-4_000:] + done.stderr[-4_000:]
 
 
-# ---- in there
+# ---- inside the namespaces
 
 
 @contextlib.contextmanager
-def world(dnsmasq: str, folder: Path, suffix: str) -> Iterator[None]:
+def network(dnsmasq: str, folder: Path, suffix: str) -> Iterator[None]:
     """A network with three addresses and a name server that knows them."""
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     for address in ADDRESSES.values():
@@ -77,12 +77,12 @@ def world(dnsmasq: str, folder: Path, suffix: str) -> Iterator[None]:
         server.wait()
 
 
-def member(argv: list[str], folder: Path, name: str, *flags: str) -> subprocess.Popen[bytes]:
-    """Started with names in all its URLs."""
+def member(argv: list[str], folder: Path, name: str, *flags: str) -> Server:
+    """Start a member with host names in all its URLs."""
     host = f"{name}.{DOMAIN}"
     words = [
         f"--name={name}",
-        f"--data-dir={folder / name}",
+        f"--data-dir={folder / name / 'data'}",
         f"--discovery-srv={DOMAIN}",
         "--initial-cluster-token=etcd-cluster-1",
         f"--initial-advertise-peer-urls=http://{host}:2380",
@@ -91,16 +91,7 @@ def member(argv: list[str], folder: Path, name: str, *flags: str) -> subprocess.
         f"--listen-client-urls=http://{host}:2379",
         *flags,
     ]
-    with (folder / f"{name}.log").open("wb") as log:
-        return subprocess.Popen([*argv, *words], stdout=log, stderr=log)
-
-
-def until(found: Callable[[], bool], what: str) -> None:
-    end = time.monotonic() + 60
-    while not found():
-        if time.monotonic() > end:
-            raise SystemExit(f"not within a minute: {what}")
-        time.sleep(0.05)
+    return ExactServer(Program(name, tuple(argv)), folder / name, words).spawn()
 
 
 def listed(host: str) -> list[tuple[str, str]]:
@@ -118,26 +109,25 @@ def main(case: str, dnsmasq: str, folder: Path, argv: list[str]) -> None:
     suffix = "-blue" if case == "named" else ""
     flags = ["--discovery-srv-name=blue"] if suffix else []
     names = [host.partition(".")[0] for host in ADDRESSES]
-    running: list[subprocess.Popen[bytes]] = []
-    with world(dnsmasq, folder, suffix):
+    running: list[Server] = []
+    with network(dnsmasq, folder, suffix):
         try:
             if case == "nobody":
                 lost = member(argv, folder, names[0], "--initial-advertise-peer-urls=http://x:1")
                 running.append(lost)
-                assert lost.wait(60) == 1
+                assert lost.wait(WAIT_S) == 1
                 text = 'cannot find local etcd member \\"infra0\\" in SRV records'
-                assert text in (folder / "infra0.log").read_text()
+                assert text in lost.log()
                 return
             running += [member(argv, folder, name, *flags) for name in names]
             wanted = sorted((n, f"http://{n}.{DOMAIN}:2380") for n in names)
             for host in ADDRESSES:
-                until(lambda host=host: listed(host) == wanted, f"{host} lists all members")
+                until(lambda host=host: listed(host) == wanted, complaint=host, every_s=0.05)
         finally:
-            for process in running:
-                process.kill()
-                process.wait()
-            for log in folder.glob("*.log"):
-                print(log.name, log.read_text()[-1_500:])
+            for server in running:
+                server.kill()
+            for log in folder.rglob("*.log"):
+                print(log, log.read_text()[-1_500:])
 
 
 if __name__ == "__main__":

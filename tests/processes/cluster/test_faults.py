@@ -5,17 +5,16 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 import pytest
 
 import corum
 from corum.cluster.process import ClusterError
 from support.build import compare, get, put, txn
-from support.cluster_writers import ClusterWriters, check_everywhere
 from support.rpc import Client, Refused
 from support.waiting import until
-from support.writers import Ledger
+from support.writers import Writers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 ROUNDS, ROUNDS_LONG = 3, 24
@@ -27,21 +26,24 @@ class Stage:
     """One cluster for all tests here, and everything that was written to it."""
 
     cluster: corum.LocalCluster
-    ledgers: list[Ledger] = field(default_factory=list)
+    writers: Writers
     others: int = 0
 
-    def writers(self) -> ClusterWriters:
-        return ClusterWriters(self.cluster, self.ledgers)
-
     def check(self) -> None:
-        check_everywhere(self.cluster, self.ledgers, self.others)
+        """Every member has each acknowledged write once, and all have the same hash."""
+        self.cluster.wait_ready()
+        members = self.cluster.members.values()
+        revision = max(self.writers.check(member.endpoint, self.others) for member in members)
+        request = {"revision": str(revision)}
+        hashes = {m.name: m.ask("maintenance/hashkv", request)["hash"] for m in members}
+        assert len(set(hashes.values())) == 1, hashes
 
 
 @pytest.fixture(scope="module")
 def whole() -> Iterator[Stage]:
     """A small --snapshot-count makes snapshots part of what is interrupted."""
     with corum.LocalCluster(3, flags=["--snapshot-count=300"]) as cluster:
-        yield Stage(cluster)
+        yield Stage(cluster, Writers(lambda: cluster.endpoints, 3))
 
 
 @pytest.fixture
@@ -52,23 +54,17 @@ def stage(whole: Stage) -> Stage:
     return whole
 
 
-def more(writers: ClusterWriters, count: int) -> None:
-    """Until so many further writes were acknowledged."""
-    wanted = writers.written() + count
-    until(lambda: writers.written() >= wanted)
-
-
 def test_killing_members_under_load_loses_no_write(stage: Stage, long: bool) -> None:
     """kill -9 of the leader and of followers, at any moment; the others go on meanwhile."""
     rng = random.Random(4)
     cluster = stage.cluster
-    with stage.writers() as writers:
+    with stage.writers as writers:
         for number in range(ROUNDS_LONG if long else ROUNDS):
-            more(writers, rng.randrange(20, 200))
+            writers.wait_for(rng.randrange(20, 200))
             leader = cluster.leader()
             victim = leader if number % 2 == 0 else rng.choice(cluster.followers())
             cluster.kill(victim)
-            more(writers, 50)
+            writers.wait_for(50)
             cluster.start(victim)
     stage.check()
 
@@ -76,25 +72,25 @@ def test_killing_members_under_load_loses_no_write(stage: Stage, long: bool) -> 
 def test_acknowledged_writes_survive_killing_all_members(stage: Stage, long: bool) -> None:
     """A power cut: every acknowledged write was synced by a majority."""
     cluster = stage.cluster
-    with stage.writers() as writers:
+    with stage.writers as writers:
         for _ in range(6 if long else 1):
-            more(writers, 150)
+            writers.wait_for(150)
             cluster.kill()
             cluster.start()
-        more(writers, 50)
+        writers.wait_for(50)
     stage.check()
 
 
 def test_a_paused_leader_is_replaced_and_then_follows(stage: Stage, long: bool) -> None:
     """After SIGSTOP another member leads. The old leader resumes as a follower."""
     cluster = stage.cluster
-    with stage.writers() as writers:
+    with stage.writers as writers:
         for _ in range(6 if long else 1):
-            more(writers, 50)
+            writers.wait_for(50)
             old = cluster.leader()
             cluster.pause(old)
             until(lambda old=old: cluster.leader() != old)
-            more(writers, 50)
+            writers.wait_for(50)
             cluster.resume(old)
             cluster.wait_ready(old)
         assert cluster.leader() != old
@@ -104,13 +100,13 @@ def test_a_paused_leader_is_replaced_and_then_follows(stage: Stage, long: bool) 
 def test_the_majority_serves_while_the_leader_is_partitioned(stage: Stage) -> None:
     """The majority serves on; the minority refuses reads and writes, but for serializable reads."""
     cluster = stage.cluster
-    with stage.writers() as writers:
-        more(writers, 20)
+    with stage.writers as writers:
+        writers.wait_for(20)
         old = cluster.leader()
         cluster.partition([old])
         until(lambda: cluster.leader() != old)
         new = cluster.leader()
-        more(writers, 20)
+        writers.wait_for(20)
         with Client(cluster.members[new].endpoint) as majority:
             assert not isinstance(majority.call("KV/Put", put("side", "majority")), Refused)
         with Client(cluster.members[old].endpoint) as minority:
@@ -133,14 +129,14 @@ def test_the_majority_serves_while_the_leader_is_partitioned(stage: Stage) -> No
 def test_a_leader_that_receives_nothing_steps_down(stage: Stage) -> None:
     """It steps down by itself (check quorum), and a member that can send and receive takes over."""
     cluster = stage.cluster
-    with stage.writers() as writers:
-        more(writers, 20)
+    with stage.writers as writers:
+        writers.wait_for(20)
         old = cluster.leader()
         for name in cluster.members:
             if name != old:
                 cluster.cut(name, old)
         until(lambda: cluster.leader() != old)
-        more(writers, 20)
+        writers.wait_for(20)
         cluster.heal()
         cluster.wait_ready()
     stage.check()
@@ -149,8 +145,8 @@ def test_a_leader_that_receives_nothing_steps_down(stage: Stage) -> None:
 def test_a_cluster_without_a_majority_does_not_serve(stage: Stage) -> None:
     """With all members isolated, none leads or acknowledges writes. Healing restores service."""
     cluster = stage.cluster
-    with stage.writers() as writers:
-        more(writers, 20)
+    with stage.writers as writers:
+        writers.wait_for(20)
         cluster.partition(["m1"], ["m2"], ["m3"])
         until(lambda: _has_no_leader(cluster))
         stands = writers.written()
@@ -158,7 +154,7 @@ def test_a_cluster_without_a_majority_does_not_serve(stage: Stage) -> None:
         assert writers.written() == stands
         cluster.heal()
         cluster.wait_ready()
-        more(writers, 20)
+        writers.wait_for(20)
     stage.check()
 
 

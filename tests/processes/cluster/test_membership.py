@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 from support.clusters import Cluster, call
-from support.moving import Load, add, get, id_of, members, put, remove, replace, same_hash
+from support.moving import add, get, id_of, members, put, remove, replace, same_hash
 from support.servers import Program, Server
 from support.waiting import until
+from support.writers import Writers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -30,12 +31,12 @@ def start(cluster: Cluster, program: Program, names: str, *flags: str) -> list[S
     return list(cluster.members.values())
 
 
-def settled(cluster: Cluster, load: Load) -> None:
+def settled(cluster: Cluster, load: Writers) -> None:
     """Writes go on, all members hold the same, and everything that was acknowledged."""
-    load.goes_on()
+    load.wait_for()
     same_hash(cluster)
     for member in cluster.members.values():
-        load.check(member)
+        load.check(member.endpoint)
 
 
 def refusal(server: Server, path: str, request: dict[str, Any]) -> str:
@@ -100,8 +101,8 @@ def test_a_dead_member_is_replaced(cluster: Cluster, our_program: Program) -> No
     While the member is dead, it can be removed but none can be added. It cannot rejoin afterwards.
     """
     first, _, third = start(cluster, our_program, "abc")
-    with Load(cluster, 1) as load:
-        load.goes_on()
+    with Writers(cluster.endpoints, 1) as load:
+        load.wait_for()
         third.kill()
         request = {"peerURLs": ["http://127.0.0.1:1"]}
         until(lambda: "unhealthy" in refusal(first, "cluster/member/add", request))
@@ -199,7 +200,7 @@ def test_a_downgrade_is_prepared(cluster: Cluster, our_program: Program) -> None
 def test_a_cluster_grows_and_shrinks(cluster: Cluster, our_program: Program) -> None:
     """One to three to five and back to one, under load."""
     start(cluster, our_program, "a")
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         for name in "bcde":
             add(cluster, our_program, name)
             settled(cluster, load)
@@ -219,7 +220,7 @@ def test_every_member_can_move_to_a_new_address(cluster: Cluster, our_program: P
     empty member.
     """
     start(cluster, our_program, "abc")
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         settled(cluster, load)
         for name in "abc":
             move(cluster, name, our_program)
@@ -249,10 +250,10 @@ def test_clients_survive_rolling_restarts(cluster: Cluster, our_program: Program
     """Every member in turn, for a minute: nothing that was acknowledged is lost."""
     start(cluster, our_program, "abc")
     end = time.monotonic() + 60
-    with Load(cluster) as load:
+    with Writers(cluster.endpoints) as load:
         while time.monotonic() < end:
             for member in list(cluster.members.values()):
                 member.stop()
                 member.start()
-                load.goes_on()
+                load.wait_for()
         settled(cluster, load)

@@ -183,20 +183,14 @@ def test_a_config_file_supplies_all_settings(our_program: servers.Program, tmp_p
         f"initial-cluster: from-file={server.peer_url}\n"
         f"max-txn-ops: 2\n"
     )
-    process = subprocess.Popen(
-        [*our_program.argv, f"--config-file={config}"],
-        env=servers.plain_environment(),
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-        cwd=tmp_path,
-    )
-    server.process = process
+    from_file = servers.ExactServer(our_program, tmp_path, [f"--config-file={config}"])
+    from_file.client_port = server.client_port
     try:
-        server.wait_ready()
+        from_file.start()
         assert b'"name":"from-file"' in members(server)
         assert (tmp_path / "file-data" / "member" / "wal").is_dir()
     finally:
-        server.kill()
+        from_file.kill()
 
 
 def bare(server: servers.Server, environment: Mapping[str, str], **streams: object) -> None:

@@ -277,7 +277,7 @@ def test_refused_handshakes_are_logged(
     proxy = servers.Server(our_program, tmp_path / "proxy", ("--proxy=on", *files))
     address = f"127.0.0.1:{servers.free_port()}"
     words = ("grpc-proxy", "start", f"--listen-addr={address}", *files)
-    grpc_proxy = Words(our_program, tmp_path / "grpc-proxy", words)
+    grpc_proxy = servers.ExactServer(our_program, tmp_path / "grpc-proxy", words)
     try:
         member.start()
         rejected(member, int(member.https.rpartition(":")[2]), stranger, "client")
@@ -297,13 +297,6 @@ def test_refused_handshakes_are_logged(
     finally:
         for one in (grpc_proxy, proxy, member):
             one.kill()
-
-
-class Words(servers.Server):
-    """Started with its flags and nothing else."""
-
-    def argv(self) -> list[str]:
-        return [*self.program.argv, *self.flags]
 
 
 def listens(port: int) -> bool:

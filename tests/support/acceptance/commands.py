@@ -1,43 +1,27 @@
 """Members and commands that run in the background."""
 
 import http.client
-import os
 import re
 import signal
 import subprocess
 import threading
 import time
 import urllib.parse
+from pathlib import Path
 
-from support.acceptance import grpcmini
 from support.acceptance.expect import Fail
 from support.acceptance.web import request
-from support.waiting import WAIT_S
+from support.rpc import Client
+from support.servers import ExactServer, Program
+from support.waiting import WAIT_S, until
+
+NOT_YET = (OSError, http.client.HTTPException, Fail, ValueError, LookupError)
+"""What a request raises, or the reading of its response, while a member is not ready."""
 
 
 def wait_until(what, fn, timeout=WAIT_S, every=0.1):
-    """Poll fn until it returns something true (an exception counts as not yet)."""
-    end, last = time.monotonic() + timeout, None
-    while True:
-        try:
-            got = fn()
-            if got:
-                return got
-            last = got
-        except (
-            OSError,
-            http.client.HTTPException,
-            Fail,
-            ValueError,
-            KeyError,
-            IndexError,
-            grpcmini.Timeout,
-            grpcmini.RPCError,
-        ) as e:
-            last = e
-        if time.monotonic() > end:
-            raise Fail(f"not within {timeout:g} s: {what} (last: {last})")
-        time.sleep(every)
+    """Call `until` at a pace that suits commands. A failed command or request is repeated."""
+    return until(fn, complaint=what, timeout_s=timeout, every_s=every, tolerating=NOT_YET)
 
 
 class Result:
@@ -80,14 +64,13 @@ class Proc:
             setattr(self, name, getattr(self, name) + line.decode("utf-8", "replace"))
 
     def wait_lines(self, n, timeout=WAIT_S):
-        """Wait until n non-blank lines came, give a little time for more, return them all."""
+        """Wait for `n` non-blank lines and briefly for surplus ones, and return the output."""
         lines = lambda: [x for x in self.out.split("\n")[:-1] if x.strip()]  # noqa: E731
-        try:
-            wait_until(
-                f"{n} lines from {self.p.args[-3:]}", lambda: len(lines()) >= n, timeout, 0.05
-            )
-        except Fail as e:
-            raise Fail(f"{e}; so far out={self.out!r} err={self.err[-500:]!r}") from None
+        until(
+            lambda: len(lines()) >= n,
+            complaint=lambda: f"{n} lines from {self.p.args}: {self.out!r} {self.err[-500:]!r}",
+            timeout_s=timeout,
+        )
         time.sleep(0.3)
         return self.out
 
@@ -119,88 +102,35 @@ class Proc:
             pipe.close()
 
 
-class Etcd:
-    """One etcd process: start(), stop(), kill(), pause(), resume(), log()."""
+class Etcd(ExactServer):
+    """A member with the command line, addresses and data directory of an example."""
 
-    def __init__(self, t, name, argv, client_url, peer_url, data_dir, env=None, cwd=None):
-        self.t, self.name, self.argv, self.env, self.cwd = t, name, argv, env or {}, cwd or t.dir
-        self.client_url, self.peer_url, self.data_dir = client_url, peer_url, data_dir
-        self.logfile = os.path.join(
-            t.dir, "log-%d-%s.txt" % (len(t.servers), re.sub(r"\W", "_", name))
-        )
-        self.p = None
+    client_url = peer_url = data_dir = log_path = None  # attributes instead of Server's properties
+
+    def __init__(self, t, name, flags, client_url, peer_url, data_dir, env=None, cwd=None):
+        program = Program(f"etcd {name}", (t.bin("etcd"),))
+        super().__init__(program, Path(cwd or t.dir), flags, t.env | (env or {}), name)
+        self.t, self.client_url, self.peer_url, self.data_dir = t, client_url, peer_url, data_dir
+        self.client_port = urllib.parse.urlsplit(client_url).port
+        self.log_path = Path(t.dir, "log-%d-%s.txt" % (len(t.servers), re.sub(r"\W", "_", name)))
         t.servers.append(self)
 
     @property
     def endpoint(self):
         return urllib.parse.urlsplit(self.client_url).netloc
 
-    @property
-    def port(self):
-        return urllib.parse.urlsplit(self.client_url).port
-
-    def start(self, ready=True, extra=(), timeout=WAIT_S):
-        env = dict(self.t.env, **self.env)
-        with open(self.logfile, "ab") as log:
-            self.p = subprocess.Popen(
-                [self.t.bin("etcd"), *self.argv, *list(extra)],
-                env=env,
-                cwd=self.cwd,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        if ready:
-            self.ready(timeout)
-        return self
-
-    def ready(self, timeout=WAIT_S):
-        """Serving and with a decided cluster version (so there is a leader)."""
-
-        def check():
-            if self.p.poll() is not None:
-                return "dead"
-            v = request("GET", self.client_url + "/version", timeout=2).json
-            return re.match(r"\d", v.get("etcdcluster", ""))
-
-        if wait_until(f"etcd {self.name} ready", check, timeout, 0.05) == "dead":
-            raise Fail(f"etcd {self.name} exited with {self.p.returncode}: {self.log()[-1500:]}")
-        return self
-
-    def alive(self):
-        return self.p is not None and self.p.poll() is None
-
-    def stop(self, sig=signal.SIGTERM, wait=WAIT_S):
-        if self.alive():
-            self.p.send_signal(signal.SIGCONT)
-            self.p.send_signal(sig)
-            try:
-                self.p.wait(wait)
-            except subprocess.TimeoutExpired:
-                self.p.kill()
-                self.p.wait()
-
-    def kill(self):
-        self.stop(signal.SIGKILL)
+    def healthy(self):
+        """Whether the member serves and the cluster version is decided, which takes a leader."""
+        try:
+            return self.get("/version", timeout=2).json.get("etcdcluster", "")[:1].isdigit()
+        except NOT_YET:
+            return False
 
     def pause(self):
-        self.p.send_signal(signal.SIGSTOP)
+        self.process.send_signal(signal.SIGSTOP)
 
     def resume(self):
-        self.p.send_signal(signal.SIGCONT)
-
-    def wait_exit(self, timeout=WAIT_S):
-        try:
-            self.p.wait(timeout)
-        except subprocess.TimeoutExpired:
-            raise Fail(
-                f"etcd {self.name} should have stopped by itself within {timeout:g} s; log: {self.log()[-800:]}"
-            ) from None
-        return self.p.returncode
-
-    def log(self):
-        with open(self.logfile, encoding="utf-8", errors="replace") as f:
-            return f.read()
+        self.process.send_signal(signal.SIGCONT)
 
     def get(self, path, **kw):
         return request("GET", self.client_url + path, **kw)
@@ -220,8 +150,7 @@ class Etcd:
         metrics = self.get("/metrics").text
         return int(re.search(r"^etcd_debugging_mvcc_watcher_total (\d+)", metrics, re.M)[1])
 
-    def grpc(self, timeout=WAIT_S):
-        u = urllib.parse.urlsplit(self.client_url)
-        c = grpcmini.Client(u.hostname, u.port, timeout)
-        self.t.closers.append(c.close)
-        return c
+    def grpc(self):
+        client = Client(self.endpoint)
+        self.t.closers.append(client.close)
+        return client

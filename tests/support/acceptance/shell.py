@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import shlex
-import signal
 import struct
 import subprocess
 import sys
@@ -63,7 +62,7 @@ class Shell:
         state=None,
         advertise=None,
     ):
-        """One member with the harness's ports and data directory; further flags are added."""
+        """Start a member on free ports, with its own data directory and these further flags."""
         client, peer = client or self.url(), peer or self.url()
         data_dir = data_dir or os.path.join(self.dir, name + ".etcd")
         argv = [
@@ -88,7 +87,11 @@ class Shell:
             argv += ["--initial-cluster-state", state]
         s = Etcd(self, name, argv + list(flags), client, peer, data_dir, env)
         self.default = self.default or s
-        return s.start(ready) if start else s
+        if start:
+            s.spawn()
+            if ready:
+                s.wait_ready()
+        return s
 
     def raw_etcd(
         self,
@@ -102,10 +105,14 @@ class Shell:
         ready=True,
         start=True,
     ):
-        """A member whose whole command line is the case's."""
+        """Start a member with exactly these arguments."""
         s = Etcd(self, name, list(argv), client, peer, data_dir, env, cwd)
         self.default = self.default or s
-        return s.start(ready) if start else s
+        if start:
+            s.spawn()
+            if ready:
+                s.wait_ready()
+        return s
 
     def cluster(self, n=3, names=None, token="etcd-cluster-1", flags=(), start=True):
         names = names or [f"infra{i}" for i in range(1, n + 1)]
@@ -117,13 +124,13 @@ class Shell:
         ]
         if start:
             for m in ms:
-                m.start(ready=False)
+                m.spawn()
             for m in ms:
-                m.ready()
+                m.wait_ready()
         return ms
 
     def leader(self, members):
-        """The leader among running members, as /v2/stats/self tells it."""
+        """The leader among running members, according to /v2/stats/self."""
 
         def find():
             for m in members:
@@ -226,7 +233,7 @@ class Shell:
 
     # ---- HTTP
     def _here(self, url, server):
-        """Point a example's URL at the case's server."""
+        """Point an example's URL at the case's server."""
         server = server or self.default
         u = urllib.parse.urlsplit(url)
         if u.netloc in ("127.0.0.1:2379", "10.0.0.10:2379", "myetcd.local") and not (
@@ -262,7 +269,7 @@ class Shell:
             timeout,
         )
 
-    # ---- the end
+    # ---- checks and clean-up
     def check(self, ok, message):
         if not ok:
             raise Fail(message)
@@ -271,10 +278,7 @@ class Shell:
         for p in self.procs:
             p.close()
         for s in self.servers:
-            if s.alive():
-                s.p.send_signal(signal.SIGCONT)
-                s.p.kill()
-                s.p.wait()
+            s.kill()
         for fn in self.closers:
             try:
                 fn()
@@ -308,9 +312,9 @@ class Goreman:
 
     def start(self):
         for p in self.procs.values():
-            p.start(ready=False)
+            p.spawn()
         for p in self.procs.values():
-            p.ready()
+            p.wait_ready()
         return self
 
     def run(self, verb, name):
