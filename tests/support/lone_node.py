@@ -41,7 +41,7 @@ class HandJobs:
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         self.queue.append((run, done))
 
-    start_urgent = start_log = start_login = start
+    start_urgent = start_log = start_copy = start_login = start
 
     def run(self) -> int:
         """Run the queued jobs and those that they queue, and return their number."""
