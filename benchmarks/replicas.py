@@ -8,6 +8,7 @@ The first form writes its tables into docs/benchmarks.md.
 
 import argparse
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,7 +18,7 @@ import sections
 from corum.cluster.process import LocalMember
 from large_store import FOLDER
 from loads import OURS, Load, Scene
-from measure import Figures, cpu_s, generate
+from measure import SETTLE_S, Figures, cpu_s, generate
 from run import machine, programs
 from support.slow_syncs import slow_syncs
 
@@ -28,7 +29,8 @@ INTRODUCTION = """\
     python benchmarks/replicas.py
 
 Three members and their [read replicas](operating/replicas.md) share one machine. The figures are \
-CPU time per request, with 100 writers at the leader or 200 linearizable readers at each replica."""
+CPU time per request, with 100 writers at the leader or 200 linearizable readers at each replica. \
+The leader's time per read leaves out what it uses when idle."""
 READERS = 200
 KEYS = "-keys 10000"
 SLOW_MS = 200
@@ -40,17 +42,29 @@ class Bench:
         self.leader = cluster.members[cluster.leader()]
         self.replicas: list[LocalMember] = []
         self._seconds = seconds
+        self._idle_share = 0.0
+
+    def rest(self) -> None:
+        """Wait until all have caught up, and measure the idle leader."""
+        self.cluster.wait_ready()
+        time.sleep(SETTLE_S)
+        before_s = cpu_s(self.leader.pid)
+        time.sleep(self._seconds)
+        self._idle_share = (cpu_s(self.leader.pid) - before_s) / self._seconds
 
     def run(self, words: str, at: list[LocalMember]) -> Figures:
-        """Run a load. `cpu_us` is that of the members `at`, and `leader_us` the leader's."""
+        """Run a load. `cpu_us` is that of the members `at`, and `leader_us` the leader's
+        beyond what it uses when idle."""
         load = Load("", "", f"{words} {KEYS} -pinned -seconds {self._seconds} -warmup 0.5")
         pids = [member.pid for member in at]
+        began_s = time.monotonic()
         before = {pid: cpu_s(pid) for pid in (*pids, self.leader.pid)}
         found = generate(",".join(member.endpoint for member in at), pids, load, quick=False)
         spent = {pid: cpu_s(pid) - earlier for pid, earlier in before.items()}
+        idle_s = self._idle_share * (time.monotonic() - began_s)
         if self.cluster.leader() != self.leader.name:
             sys.exit("the leader has changed: run this on a quiet machine")
-        share = spent[self.leader.pid] / sum(spent[pid] for pid in pids)
+        share = (spent[self.leader.pid] - idle_s) / sum(spent[pid] for pid in pids)
         return found | {"leader_us": found["cpu_us"] * share}
 
     def puts(self) -> Figures:
@@ -63,13 +77,14 @@ class Bench:
 def costs(bench: Bench, counts: list[int]) -> Iterator[str]:
     yield "| replicas | leader, per put | for each replica | replica, per read | leader, per replica read | share |"  # noqa: E501
     yield "|---|---|---|---|---|---|"
+    bench.puts()  # the first run also grows the files
     alone_us = bench.puts()["cpu_us"]
     yield f"| 0 | {alone_us:.1f} µs | | | | |"
     for count in counts:
         while len(bench.replicas) < count:
             bench.replicas.append(bench.cluster.add(f"r{len(bench.replicas) + 1}", replica=True))
         put_us = bench.puts()["cpu_us"]
-        bench.cluster.wait_ready()
+        bench.rest()
         read = bench.reads(bench.replicas)
         figures_us = (put_us, (put_us - alone_us) / count, read["cpu_us"], read["leader_us"])
         cells = " | ".join(f"{us:.1f} µs" for us in figures_us)

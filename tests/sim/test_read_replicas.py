@@ -10,6 +10,7 @@ from corum.api.grpc.methods import METHODS
 from corum.backend.backend import BackendFull
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.server.core.linearizable import Reads
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.cluster import REPLICA, url_of
 from corum.sim.environment.machines import Machine
@@ -72,6 +73,22 @@ def watch(scene: ClusterScene, at: Machine, ended: list[int]) -> None:
     request = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"k"))
     call.send(request.SerializeToString())
     scene.wait(0.1)
+
+
+def test_a_replica_confirms_overlapping_reads_together_and_a_lone_one_at_once() -> None:
+    reads = Reads(NS_PER_S, is_paced=True)
+
+    def read_at(now_us: int) -> bytes | None:
+        reads.add(print, now_us, None)
+        return reads.begin_round(now_us * 1_000)
+
+    for now_us in range(10):
+        context = read_at(now_us)
+        assert context is not None
+        reads.confirmed(context, 1)
+    rounds = [now_us for now_us in range(100, 5_000, 100) if read_at(now_us)]
+    assert rounds == [100, 200, 2_200, 4_200]
+    assert reads.next_ns(NS_PER_S) == 6_200_000
 
 
 def test_a_lagging_replica_renews_leases() -> None:

@@ -63,10 +63,12 @@ def _on_beat(raft: Raft, msg: Message) -> None:
     _heartbeats(raft)
 
 
-def _heartbeats(raft: Raft) -> None:
+def _heartbeats(raft: Raft, *, to_learners: bool = True) -> None:
     committed, context = raft.log.committed, raft.pending_reads.context()
     for member in raft.peers:
         progress = raft.progress[member]
+        if progress.is_learner and not to_learners:
+            continue
         # Cap the commit index at the follower's acknowledged entries: the rest of its log may be
         # from an earlier leader.
         commit = min(progress.match, committed)
@@ -346,7 +348,7 @@ def _confirm_read(raft: Raft, msg: Message) -> None:
     if is_leased or is_confirmed(msg, [raft.id], raft.configuration):
         _answer_read(raft, msg, index)
     elif raft.pending_reads.add(msg, index):
-        _heartbeats(raft)
+        _heartbeats(raft, to_learners=False)  # their answers confirm nothing
 
 
 def _answer_read(raft: Raft, request: Message, index: int) -> None:

@@ -113,7 +113,7 @@ class Node:
             signature,
             self.compatibility,
         )
-        self.reads = Reads(config.timeout_ns, ids.next()[0])
+        self.reads = Reads(config.timeout_ns, ids.next()[0], is_paced=config.is_replica)
         self.deadlines = Deadlines(self.state)
         self.alarm_requests = AlarmRequests(stores.alarms, self.proposals, self.members.local)
         self.space = Space(

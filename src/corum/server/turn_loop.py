@@ -105,7 +105,9 @@ class Batches:
 
     def next_ns(self, now_ns: int, latest_ns: int) -> int:
         """Return the time at which `prepare` must run again, but no later than `latest_ns`."""
-        return now_ns if self._versions.due(now_ns) else self._leases.next_ns(latest_ns)
+        if self._versions.due(now_ns):
+            return now_ns
+        return self._leases.next_ns(self._reads.next_ns(latest_ns))
 
 
 class TurnLoop:

@@ -31,3 +31,12 @@ def test_the_console_reports_a_lost_quorum(blank: Page) -> None:
         blank.sees("still here")
         cluster.start("m2", "m3")
         blank.wait("!document.body.innerText.includes('may be out of date')")
+
+
+def test_the_console_of_a_read_replica_shows_its_role(blank: Page) -> None:
+    with corum.LocalCluster(1) as cluster:
+        replica = cluster.add("r", replica=True)
+        blank.open(f"{replica.client_url}/console/#/members")
+        blank.sees("read replica")
+        blank.wait("!document.body.innerText.includes('Promote')")
+        blank.open("about:blank")

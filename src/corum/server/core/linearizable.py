@@ -18,6 +18,12 @@ from corum.server.core.outbox import Call
 
 WAITING_MAX: Final = 200_000
 RETRY_NS: Final = 500 * NS_PER_MS
+PACE_NS: Final = 2 * NS_PER_MS
+PACED_READS_MAX: Final = 256
+"""While reads overlap, a read replica gathers them for this long, or until there are this many.
+
+Each round costs the leader as much as many reads, and there can be many replicas.
+"""
 
 Read: TypeAlias = tuple[Callable[..., None], Any, Any, Any]
 """(serve, call, request, meta). `serve(call, request, meta)` runs once the read is confirmed and
@@ -27,7 +33,7 @@ authorized. It must not raise."""
 class Reads:
     """Queues reads until their read index is confirmed and applied."""
 
-    def __init__(self, timeout_ns: int, first_round: int = 0) -> None:
+    def __init__(self, timeout_ns: int, first_round: int = 0, *, is_paced: bool = False) -> None:
         """`first_round` must be unique across members and restarts."""
         self._timeout_ns = timeout_ns
         self._gathered: list[Read] = []
@@ -38,6 +44,8 @@ class Reads:
         self._count = 0
         self._round = first_round
         self._retry_at_ns = 0
+        self._is_paced = is_paced
+        self._next_round_ns = 0
         self.failed_total = 0
         self.slow_total = 0
 
@@ -56,15 +64,23 @@ class Reads:
         self.add(lambda *_: then(), _Confirmation(failed), None)
 
     def begin_round(self, now_ns: int) -> bytes | None:
-        """Return the read-index context for the queued reads, or None if there are none."""
-        if not self._gathered:
+        """Return the read-index context for the queued reads, or None if none is due."""
+        count = len(self._gathered)
+        if not count or (now_ns < self._next_round_ns and count < PACED_READS_MAX):
             return None
+        if self._is_paced and (count > 1 or self._rounds):
+            self._next_round_ns = now_ns + PACE_NS
         if not self._rounds:
             self._retry_at_ns = now_ns + RETRY_NS
         context = self._next_context()
         self._rounds.append((self._round, self._gathered, now_ns + self._timeout_ns))
         self._gathered = []
         return context
+
+    def next_ns(self, latest_ns: int) -> int:
+        """Return when `begin_round` must run again, but no later than `latest_ns`."""
+        is_held = self._is_paced and bool(self._gathered)
+        return min(latest_ns, self._next_round_ns) if is_held else latest_ns
 
     def _next_context(self) -> bytes:
         self._round += 1
