@@ -92,6 +92,7 @@ class Cluster:
         replica.flags = [*replica.flags, "--read-replica"]
         replica.initial_cluster, replica.initial_state = self.peer_urls(), "existing"
         replica.launch()
+        self.await_members()  # it checks --initial-cluster, so the next must not be added before
 
     def _enable_auth(self) -> bool:
         for member in self.members:
