@@ -68,6 +68,7 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<server::listener::Listener>()?;
     module.add_class::<transport::Transport>()?;
     module.add_class::<log::writer::LogWriter>()?;
+    module.add_class::<python::pieces::Pieces>()?;
     module.add_class::<python::records::Records>()?;
     module.add("PageDamage", module.py().get_type::<pages::python::PageDamage>())?;
     module.add_class::<pages::python::Pages>()?;

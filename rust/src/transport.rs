@@ -15,6 +15,7 @@ use pyo3::types::{PyAnyMethods, PyBytes, PyList, PySequence, PyTuple};
 use crate::client::channel::{self, ChannelSettings};
 use crate::python::batches::each;
 use crate::python::errors;
+use crate::python::pieces::Pieces;
 use crate::runtime::calls::{CLIENT, Level};
 use crate::runtime::core::{Core, Shared};
 use crate::runtime::direct::Written;
@@ -106,6 +107,9 @@ fn call_and_bytes<'py>(item: &Bound<'py, PyTuple>) -> PyResult<(u64, Bound<'py, 
 fn pieces_of(data: &Bound<'_, PyAny>) -> PyResult<Vec<Piece>> {
     if let Ok(data) = data.cast::<PyBytes>() {
         return Ok(vec![piece_of(data)]);
+    }
+    if let Ok(pieces) = data.cast::<Pieces>() {
+        return Ok(pieces.get().take());
     }
     let no_message = || PyTypeError::new_err("a message must be bytes or a sequence of bytes");
     let pieces = data.cast::<PySequence>().map_err(|_| no_message())?.try_iter()?;

@@ -425,7 +425,7 @@ class Transport:
 
     # Answers of the server -------------------------------------------------------------------
 
-    def reply(self, batch: Sequence[tuple[int, bytes | Sequence[bytes]]], /) -> None:
+    def reply(self, batch: Sequence[tuple[int, bytes | Sequence[bytes] | Pieces]], /) -> None:
         """Answer unary calls with status OK: messages without gRPC prefix. One hand-over per batch.
 
         A message may come in pieces, which together are one. Pieces, and messages of 256 KiB and
@@ -721,10 +721,31 @@ class Table:
     def values(
         self, start: bytes, end: bytes | None, limit: int, /
     ) -> tuple[list[bytes], bytes | None]: ...
+    def gather(
+        self,
+        keys: list[bytes],
+        known: list[bytes | None],
+        frame: tuple[bytes, bytes, bytes],
+        bytes_max: int,
+        /,
+    ) -> Pieces | None:
+        """Read, check and frame the values of `keys` without the GIL; see `Backend.gather`.
+
+        A value in `known`, which may be shorter than `keys`, is used in place of the stored one.
+        Raises KeyError for a missing row.
+        """
+
     def last(self) -> tuple[bytes, bytes] | None: ...
     def entries(self) -> int: ...
     def pages(self) -> int: ...
     def close(self) -> None: ...
+
+@final
+class Pieces:
+    """A message in the extension's memory. `Transport.reply` takes its bytes, so send it once."""
+
+    def __len__(self) -> int: ...
+    def __bytes__(self) -> bytes: ...
 
 def check_key_pair(cert_file: str, key_file: str) -> None:
     """Raise ValueError, with the file and the cause, unless the pair can be used."""

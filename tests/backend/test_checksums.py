@@ -19,9 +19,11 @@ from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_checksums import SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
+from corum.pb.varints import bytes_field
 
 PAGE = os.sysconf("SC_PAGE_SIZE")
 NAMES = (schema.KEY, schema.LEASE, schema.CURRENT)
+FRAME = (b"", b"\x12", b"")
 Content = dict[str, list[tuple[bytes, bytes]]]
 
 
@@ -39,6 +41,8 @@ def content(backend: LmdbBackend) -> Content:
     for name in NAMES:
         keys = [key for key, _ in found[name]]
         assert list(zip(keys, backend.bucket(name).get_many(keys), strict=True)) == found[name]
+        message = b"".join(bytes_field(2, value) for _, value in found[name])
+        assert bytes(backend.gather(name, keys, FRAME, len(message))()) == message
         assert backend.bucket(name).entries() == len(keys)
     return found
 
@@ -131,6 +135,28 @@ def test_no_damage_changes_a_row_now_or_after_further_commits(tmp_path: Path) ->
             change(backend, random.Random(2), 10)
             assert content(backend) == after
     assert refused > 100
+
+
+def test_a_gathered_row_is_checked(path: Path) -> None:
+    key, _ = damage(path, schema.KEY)
+    with closing(LmdbBackend(path)) as backend, pytest.raises(BackendCorrupt):
+        backend.gather(schema.KEY, [key], FRAME, 1 << 20)()
+
+
+def test_a_gather_outlives_commits_and_a_defragmentation(backend: LmdbBackend) -> None:
+    rows = backend.range(schema.KEY)
+    random.Random(1).shuffle(rows)
+    keys, size = [key for key, _ in rows], sum(len(value) for _, value in rows)
+    fits, too_large = (backend.gather(schema.KEY, keys, FRAME, size - n) for n in (0, 1))
+    for seed in range(6):
+        change(backend, random.Random(seed))
+    job = backend.defragment()
+    assert job.run() is None
+    backend.defragmented(job)
+    job.free()
+    assert too_large() is None
+    message, expected = fits(), b"".join(bytes_field(2, value) for _, value in rows)
+    assert (len(message), bytes(message)) == (len(expected), expected)
 
 
 def test_rows_are_read_as_lmdb_reads_them(backend: LmdbBackend) -> None:

@@ -17,7 +17,8 @@ from corum.backend.thresholds import SMALL
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import decode_kv, from_stored_key, key_of, stored_key
-from corum.mvcc.store import RangeJob, Store
+from corum.mvcc.store import Page, RangeJob, Store
+from corum.server.writes.apply import range_body, range_tail
 from support.ranges import plan_range
 
 from .model import Model, encoded
@@ -43,6 +44,7 @@ class StoreMachine(RuleBasedStateMachine):
         raise NotImplementedError
 
     def close(self) -> None:
+        self.copy_pages()
         self.backend.close()
 
     def teardown(self) -> None:
@@ -53,6 +55,7 @@ class StoreMachine(RuleBasedStateMachine):
     def start(self) -> None:
         self.model = Model()
         self.index = 0
+        self.pages = []
         self.batch = None
         self.durable = (0, self.model.copy())
         self.sealed = self.durable
@@ -113,6 +116,28 @@ class StoreMachine(RuleBasedStateMachine):
         assert [decode_kv(kv).value for kv in names.kvs] == [b""] * len(all_kvs)
         for kv in self.model.range(key, end, revision):
             assert self.store.kv_at(kv.key, revision) == encoded(kv)
+
+    @rule(key=KEYS, back=st.integers(0, 3), limit=st.integers(0, 4))
+    def find_page(self, key: bytes, back: int, limit: int) -> None:
+        """A page equals the plain read, whatever happens until a worker copies it."""
+        revision = max(self.model.revision - back, self.model.compacted, 1)
+        options = RangeOptions(revision=revision, limit=limit)
+        page = self.store.try_page(key, b"\0", options, 100)
+        plain = self.store.range(key, b"\0", options)
+        kvs = [encoded(kv) for kv in self.model.range(key, b"\0", revision)]
+        assert plain.kvs == kvs[: limit or None]
+        if isinstance(page, Page):
+            frame = (b"head", b"\x12", range_tail(page.result))
+            gather = self.backend.gather("key", page.stored, frame, 1 << 20)
+            self.pages.append((gather, range_body(plain, b"head")))
+        else:
+            assert page == plain
+
+    @rule()
+    def copy_pages(self) -> None:
+        while self.pages:
+            gather, expected = self.pages.pop()
+            assert bytes(gather()) == expected
 
     @rule(back=st.integers(0, 3), finish=st.booleans(), retains=st.booleans())
     def compact(self, back: int, finish: bool, retains: bool) -> None:

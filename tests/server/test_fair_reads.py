@@ -76,7 +76,7 @@ def test_a_cheap_list_overtakes_expensive_ones(connections: int) -> None:
 
 
 def test_a_turn_ends_when_its_read_time_slice_is_used_up() -> None:
-    member = Member()
+    member = Member(gather_bytes_min=MIB)
     member.clock_step_ns = SLICE_NS
     member.ask("greedy", FLOOD, MEDIUM)
     member.ask("other", [OTHER], MEDIUM)

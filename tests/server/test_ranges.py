@@ -9,6 +9,7 @@ from corum.mvcc.requests import plan_of
 from corum.pb import rpc
 from corum.server.core import operations as op
 from corum.server.reads.large_answers import CHUNK_BYTES
+from corum.server.reads.ranges import COPIES_MAX
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, HASHES_MAX
 from support.lone_node import CALLER, Lone
 
@@ -112,14 +113,35 @@ def test_stream_chunks_merge_into_the_range_response(lone: Lone) -> None:
     assert all(len(chunk) < CHUNK_BYTES + 2_000 for _, chunk in chunks)
 
 
-def test_a_page_of_large_values_is_answered_on_the_loop(lone: Lone) -> None:
-    values = [bytes(3_000 + n % 3) for n in range(30)]
+def put_pages(lone: Lone, values: list[bytes]) -> rpc.RangeRequest:
     for n, value in enumerate(values):
         lone.propose(op.PUT, rpc.PutRequest(key=b"p%02d" % n, value=value))
-    lone.node.ranges.serve(1_000, rpc.RangeRequest(key=b"p", range_end=b"q"), CALLER)
+    return rpc.RangeRequest(key=b"p", range_end=b"q")
+
+
+def test_workers_copy_pages_and_the_loop_helps_when_they_are_busy(lone: Lone) -> None:
+    values = [bytes(3_000 + n % 3) for n in range(30)]
+    page, calls = put_pages(lone, values), range(1_000, 1_002 + COPIES_MAX)
+    for call in calls:
+        lone.node.ranges.serve(call, page, CALLER)
     lone.node.context.out.flush(lone.transport)
+    assert [call for call in calls if call in lone.transport.replies] == list(calls[-2:])
+    lone.transport.end(calls[0])
+    lone.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"p", range_end=b"q"))
+    assert calls[0] not in lone.transport.replies
+    (answer,) = {lone.transport.replies[call] for call in calls[1:]}
+    assert [kv.value for kv in rpc.RangeResponse.FromString(answer).kvs] == values
+    assert lone.node.ranges.medium.held_bytes == 0
+
+
+def test_a_page_far_above_its_estimate_is_served_as_a_large_read(lone: Lone) -> None:
+    values = [bytes(50_000)] * 29 + [bytes(3_000)]
+    lone.node.ranges.serve(1_000, put_pages(lone, values), CALLER)
+    assert lone.jobs.run() == lone.node.ranges.large.waiting == 1
+    lone.turn()
     answer = rpc.RangeResponse.FromString(lone.transport.replies[1_000])
-    assert ([kv.value for kv in answer.kvs], answer.count) == (values, 30)
+    assert [kv.value for kv in answer.kvs] == values
+    assert lone.node.ranges.medium.held_bytes == lone.node.ranges.large.held_bytes == 0
 
 
 @pytest.mark.parametrize("runs", [0, 1, 3])

@@ -23,6 +23,8 @@ pub enum Error {
     Io(io::Error),
     /// A read that may not wait for the disk needs a page that is not in the cache.
     NotCached,
+    /// The key of a row that the caller expected to exist.
+    NoRow(Vec<u8>),
 }
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -127,6 +129,12 @@ pub struct Piece(pub Block, pub Range<usize>);
 impl Piece {
     pub fn bytes(&self) -> &[u8] {
         &self.0[self.1.clone()]
+    }
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes()
     }
 }
 
@@ -237,5 +245,10 @@ impl Page {
     /// Return the index of the leaf's first row at or after `key`.
     pub fn row_from(&self, key: &[u8]) -> usize {
         self.search(0, |found| found < key)
+    }
+
+    /// Return the index of the leaf's row with this key.
+    pub fn row_of(&self, key: &[u8]) -> Option<usize> {
+        Some(self.row_from(key)).filter(|&index| index < self.len() && self.key(index) == key)
     }
 }

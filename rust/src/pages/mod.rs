@@ -5,10 +5,12 @@
 //! Python decides where the checksums are stored (`src/corum/backend/lmdb_checksums.py`).
 //!
 //! Read `format` (the bytes), `file` (checked reads and their cache), `rows` (look-ups and ranges),
-//! `walks` (computing and checking the checksums of whole trees), then `python`.
+//! `gather` (many values as one message), `walks` (computing and checking the checksums of whole
+//! trees), then `python`.
 
 mod file;
 mod format;
+mod gather;
 pub mod python;
 mod rows;
 mod walks;

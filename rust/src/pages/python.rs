@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use pyo3::exceptions::PyValueError;
+use pyo3::exceptions::{PyKeyError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
 use crate::pages::file::{File, GROUP_PAGES, Source};
 use crate::pages::format::{Error, Page, Piece, Result, Tree};
+use crate::pages::gather::{Frame, Wanted, gather};
 use crate::pages::rows::{Rows, key};
 use crate::pages::walks::{self, Walk};
 use crate::python::errors;
+use crate::python::pieces::Pieces;
 
 pyo3::create_exception!(
     corum._transport,
@@ -26,6 +28,7 @@ impl From<Error> for PyErr {
         match error {
             Error::Damage(text) => PageDamage::new_err(text),
             Error::Io(error) => errors::io(&error, "read the database"),
+            Error::NoRow(key) => PyKeyError::new_err(key),
             Error::NotCached => unreachable!("the read is repeated on the file"),
         }
     }
@@ -155,6 +158,10 @@ impl Table {
             }
             other => other,
         };
+        self.or_raise(py, found)
+    }
+
+    fn or_raise<T>(&self, py: Python<'_>, found: Result<T>) -> PyResult<T> {
         match found {
             Err(Error::Damage(text)) => {
                 Err(PyErr::from_value(self.damaged.bind(py).call1((text,))?))
@@ -218,6 +225,26 @@ impl Table {
             })?;
             Ok((values, rest))
         })
+    }
+
+    #[pyo3(signature = (keys, known, frame, bytes_max, /))]
+    fn gather(
+        &self,
+        py: Python<'_>,
+        keys: Vec<Bound<'_, PyBytes>>,
+        known: Vec<Option<Bound<'_, PyBytes>>>,
+        frame: [PyBackedBytes; 3],
+        bytes_max: usize,
+    ) -> PyResult<Option<Pieces>> {
+        let wanted = keys.iter().enumerate().map(|(index, key)| match known.get(index) {
+            Some(Some(value)) => Wanted::Value(value.as_bytes()),
+            _ => Wanted::Key(key.as_bytes()),
+        });
+        let (wanted, file) = (wanted.collect(), self.share.file()?);
+        let rows = Rows { file: &file, tree: self.tree, source: Source::CacheOrFile };
+        let frame = Frame { head: &frame[0], tag: &frame[1], tail: &frame[2] };
+        let read = || Ok(gather(&rows, wanted, &frame, bytes_max)?.map(Pieces::new));
+        self.or_raise(py, py.detach(read))
     }
 
     fn last(&self, py: Python<'_>) -> PyResult<Option<(Piece, Piece)>> {

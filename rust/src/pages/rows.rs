@@ -14,10 +14,13 @@ pub struct Rows<'a> {
 
 impl Rows<'_> {
     pub fn get(&self, key: &[u8]) -> Result<Option<Piece>> {
-        let Some(leaf) = self.descend(|branch| branch.child_for(key))? else { return Ok(None) };
-        let index = leaf.row_from(key);
-        let is_found = index < leaf.len() && leaf.key(index) == key;
-        is_found.then(|| self.value(&leaf, index)).transpose()
+        let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
+        leaf.row_of(key).map(|index| self.value(&leaf, index)).transpose()
+    }
+
+    /// Return the leaf that covers `key`, unless the tree is empty.
+    pub fn leaf_for(&self, key: &[u8]) -> Result<Option<Page>> {
+        self.descend(|branch| branch.child_for(key))
     }
 
     pub fn last(&self) -> Result<Option<(Piece, Piece)>> {

@@ -4,4 +4,5 @@ pub mod batches;
 pub mod errors;
 pub mod faults;
 pub mod forks;
+pub mod pieces;
 pub mod records;

@@ -1,7 +1,7 @@
 """The backend's interface: buckets of sorted keys, read views, and one write batch.
 
-The loop thread owns the backend and is the only one to call it, with two exceptions. `Batch.write`
-and everything on a `View` run in worker threads.
+The loop thread owns the backend and is the only one to call it. `Batch.write`, everything on a
+`View` and the jobs that it returns run in worker threads.
 
     loop:    put, delete, get, range ──▶ seal ─▶ Batch ································▶ committed
     worker:                                      └──▶ write: one transaction, synced ┘
@@ -17,8 +17,13 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
+from corum._transport import Pieces
 from corum.backend.layers import Bucket, Overlay, Reader, Row
 
+Frame = tuple[bytes, bytes, bytes]
+"""The bytes before all values of a message, before each value's length (a varint), and after all
+values."""
+Gather = Callable[[], bytes | Pieces | None]
 ScrubPlace = tuple[str, bytes]
 """The table and the key at which a scrub continues."""
 SCRUB_START: Final[ScrubPlace] = ("", b"")
@@ -188,6 +193,15 @@ class Backend(Protocol):
 
     def view(self) -> View:
         """Open a view. Raises TOO_MANY_REQUESTS while `Thresholds.views_max` views are open."""
+        ...
+
+    def gather(self, bucket: str, keys: list[bytes], frame: Frame, bytes_max: int) -> Gather:
+        """Return a job that frames the present values of `keys` as one message.
+
+        The rows must exist, have short keys, and not come from an overlay. Run the job once, in a
+        worker. It returns None if the values exceed `bytes_max`. It raises BackendCorrupt, OSError.
+        Unlike a view, it does not copy the pending rows.
+        """
         ...
 
     def expire_views(self, now_ns: int, *, is_nearly_full: bool) -> None:

@@ -10,8 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from operator import itemgetter
-from typing import Final, Protocol, cast
+from typing import Final, Protocol
 
 Row = tuple[bytes, bytes]
 Data = dict[bytes, bytes | None]
@@ -20,7 +19,6 @@ _Slice = tuple[Data, list[bytes], int, int]
 """A layer, its sorted keys, and the range's start and stop positions in them."""
 
 _MISSING: Final = b"\0missing"  # compared by identity; no value is this object
-_KEY_OF: Final = itemgetter(0)
 # up to this many new keys, single insertions are faster than sorting the whole list
 _INSORT_MAX: Final = 64
 SCAN_BYTES: Final = 1 << 20
@@ -195,6 +193,12 @@ class Reader:
                 break
         return values
 
+    def uncommitted(self, keys: list[bytes]) -> list[bytes | None]:
+        """Return the pending or sealed value of each key. The list is empty if no row has one."""
+        if not self.pending and not self._sealed:
+            return []
+        return list(map(self.pending.get, keys, map(self._sealed.get, keys)))
+
     def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
         """Return the rows in [start, end) in key order. `end` None and `limit` 0 mean unbounded."""
         out: list[Row] = []
@@ -204,8 +208,11 @@ class Reader:
             if not slices:
                 rows = self._base.range(at, end, limit - len(out) if limit else 0)
                 return out + rows if out else rows
-            rows, at = self._merge(slices, at, end, (limit - len(out)) if limit else _CHUNK)
-            out += rows
+            step = limit - len(out) if limit else _CHUNK
+            rows = self._base.range(at, end, step)
+            keys, values = [row[0] for row in rows], [row[1] for row in rows]
+            keys, values, at = _merged(keys, values, slices, step)
+            out += zip(keys, values, strict=True)
             if limit and len(out) >= limit:
                 return out[:limit]
         return out
@@ -238,21 +245,16 @@ class Reader:
         slices = self._slices(start, end)
         if not slices:
             return self._base.values(start, end, limit)
-        rows, rest = self._merge(slices, start, end, limit)
-        return [value for _, value in rows], rest
+        keys = self._base.keys(start, end, limit)
+        values = self._base.values(start, end, limit)[0] if keys else []
+        _, values, rest = _merged(keys, values, slices, limit)
+        return values, rest
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[bytes], bytes | None]:
         """Return about `limit` keys from the start of the range, and the key to continue at."""
         keys = self._base.keys(start, end, limit)
-        bound = keys[-1] if len(keys) == limit else None
-        parts, bound = _cut(self._slices(start, end), bound, limit)
-        if parts:
-            below = len(keys) if bound is None else bisect_right(keys, bound)
-            known: Data = dict.fromkeys(keys[:below], b"")
-            for data, part in parts:
-                known.update(zip(part, map(data.__getitem__, part), strict=True))
-            keys = sorted([key for key, value in known.items() if value is not None])
-        return keys, None if bound is None else bound + b"\0"
+        keys, _, rest = _merged(keys, keys, self._slices(start, end), limit)
+        return keys, rest
 
     def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
         """Like `keys`, but returns their number."""
@@ -305,47 +307,50 @@ class Reader:
                     found.append((data, keys, low, high))
         return found
 
-    def _merge(
-        self, slices: list[_Slice], start: bytes, end: bytes | None, rows: int
-    ) -> tuple[list[Row], bytes | None]:
-        """Merge about `rows` rows of all layers.
 
-        Return them and the next key, or None at the end.
-        """
-        below = self._base.range(start, end, rows)
-        bound = below[-1][0] if len(below) == rows else None
-        parts, bound = _cut(slices, bound, rows)
-        if bound is not None and below and below[-1][0] > bound:
-            del below[bisect_right(below, bound, key=_KEY_OF) :]
-        merged: Data = dict(below)
-        for data, part in parts:
-            merged.update(zip(part, map(data.__getitem__, part), strict=True))
-        keys = sorted(merged)  # the keys are a few ascending runs, which Python sorts fastest
-        found = list(zip(keys, map(merged.__getitem__, keys), strict=True))
-        if None in merged.values():
-            found = [row for row in found if row[1] is not None]
-        return cast("list[Row]", found), None if bound is None else bound + b"\0"
+def _merged(
+    keys: list[bytes], values: list[bytes], slices: list[_Slice], rows: int
+) -> tuple[list[bytes], list[bytes], bytes | None]:
+    """Merge the first `rows` committed rows of a range with as many of each layer.
 
-
-def _cut(
-    slices: list[_Slice], bound: bytes | None, rows: int
-) -> tuple[list[tuple[Data, list[bytes]]], bytes | None]:
-    """Return up to `rows` keys of each layer, cut off at a common bound.
-
-    A layer may have more rows after the last key taken from it, so all parts are cut at the
-    smallest of these last keys, `bound`. It is None when all layers are exhausted.
+    Returns the keys, their values, and the key to continue at, or None at the end of the range.
+    A layer may have more rows after the last key taken from it, so all are cut at the smallest of
+    these last keys.
     """
-    for _, keys, low, high in slices:
-        if high > low + rows and (bound is None or keys[low + rows - 1] < bound):
-            bound = keys[low + rows - 1]
-    parts: list[tuple[Data, list[bytes]]] = []
-    for data, keys, low, high in slices:
-        upto = min(high, low + rows)
-        if bound is not None:
-            upto = bisect_right(keys, bound, low, upto)
-        if low < upto:
-            parts.append((data, keys[low:upto]))
-    return parts, bound
+    bound = keys[-1] if len(keys) == rows else None
+    for _, ordered, low, high in slices:
+        if high > low + rows and (bound is None or ordered[low + rows - 1] < bound):
+            bound = ordered[low + rows - 1]
+    if bound is not None and keys and keys[-1] > bound:
+        upto = bisect_right(keys, bound)
+        keys, values = keys[:upto], values[:upto]
+    for data, ordered, low, high in slices:
+        upto = high if bound is None else bisect_right(ordered, bound, low, high)
+        keys, values = _changed(keys, values, data, ordered[low:upto])
+    return keys, values, None if bound is None else bound + b"\0"
+
+
+def _changed(
+    keys: list[bytes], values: list[bytes], data: Data, changes: list[bytes]
+) -> tuple[list[bytes], list[bytes]]:
+    """Apply the sorted `changes` of the layer `data` to sorted rows. Other rows move in bulk."""
+    new_keys: list[bytes] = []
+    new_values: list[bytes] = []
+    done, size = 0, len(keys)
+    for key in changes:
+        if done < size:
+            if keys[done] != key:
+                at = bisect_left(keys, key, done)
+                new_keys += keys[done:at]
+                new_values += values[done:at]
+                done = at
+            if done < size and keys[done] == key:
+                done += 1
+        value = data[key]
+        if value is not None:
+            new_keys.append(key)
+            new_values.append(value)
+    return new_keys + keys[done:], new_values + values[done:]
 
 
 class Bucket(Reader):

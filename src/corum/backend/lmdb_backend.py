@@ -14,7 +14,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from stat import S_IMODE
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import lmdb
 
@@ -26,6 +26,8 @@ from corum.backend.backend import (
     BackendFull,
     Batch,
     DefragmentJob,
+    Frame,
+    Gather,
     ScrubPlace,
     View,
 )
@@ -55,6 +57,8 @@ COPIES_AS: Final = f"lmdb-format{FORMAT}-{sys.byteorder}-{sys.maxsize:x}"
 _PINNING_COMMITS: Final = 8
 """If the file grows while a reader is this many commits behind, that reader is the cause. A batch
 takes two commits."""
+
+T = TypeVar("T")
 
 
 class _Batch:
@@ -170,7 +174,7 @@ class LmdbBackend(LayeredBackend):
         self.path: Final = Path(path)
         self.databases: dict[str, Any] = {}
         self.buckets = {}
-        self._scrubs: set[object] = set()
+        self._jobs: set[object] = set()
         self._map_bytes = map_bytes
         self._durable = durable
         self._copy = self.path.with_name(self.path.name + ".tmp")
@@ -224,27 +228,38 @@ class LmdbBackend(LayeredBackend):
         overlays = [*self._sealed_overlays, *self._overlays]
         return LmdbView(self._views, self._committed, self.long_keys, overlays, self.buckets)
 
+    def gather(self, bucket: str, keys: list[bytes], frame: Frame, bytes_max: int) -> Gather:
+        table, known = self._committed.tables[bucket], self.buckets[bucket].uncommitted(keys)
+        return self._holding(lambda _: table.gather(keys, known, frame, bytes_max))
+
     def scrub(
         self, place: ScrubPlace, bytes_max: int
     ) -> Callable[[], tuple[ScrubPlace | None, int]]:
+        def run(committed: Committed) -> tuple[ScrubPlace | None, int]:
+            if not self.path.exists():
+                raise BackendCorrupt(self.path, "the file was deleted while it was in use")
+            return committed.scrub(place, bytes_max)
+
+        return self._holding(run)
+
+    def _holding(self, read: Callable[[Committed], T]) -> Callable[[], T]:
+        """Return `read` as a job that holds the last commit until it has run."""
         committed, holder = self._committed, object()
         committed.hold(holder)
-        self._scrubs.add(holder)
+        self._jobs.add(holder)
 
-        def run() -> tuple[ScrubPlace | None, int]:
+        def run() -> T:
             try:
-                if not self.path.exists():
-                    raise BackendCorrupt(self.path, "the file was deleted while it was in use")
-                return committed.scrub(place, bytes_max)
+                return read(committed)
             finally:
                 committed.release(holder)
-                self._scrubs.discard(holder)
+                self._jobs.discard(holder)
 
         return run
 
     @property
     def _has_readers(self) -> bool:
-        return bool(self._views.open or self._scrubs)
+        return bool(self._views.open or self._jobs)
 
     @property
     def size_reusable(self) -> int:

@@ -11,12 +11,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corum.backend import schema
-from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, ScrubPlace, View
+from corum.backend.backend import (
+    Backend,
+    BackendError,
+    Batch,
+    DefragmentJob,
+    Frame,
+    Gather,
+    ScrubPlace,
+    View,
+)
 from corum.backend.layered import LayeredBackend, operations
 from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
 from corum.backend.sorted_rows import SortedRows
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.backend.views import LayeredView
+from corum.pb.varints import varint
 
 _PAGE: Final = 4_096
 _PAGES_EMPTY: Final = 5  # the page count of an empty file, so that sizes resemble those on disk
@@ -109,6 +119,13 @@ class MemoryBackend(LayeredBackend):
         self._views.check_capacity()
         frozen = {name: bucket.frozen(self.base(name)) for name, bucket in self.buckets.items()}
         return LayeredView(self._views, frozen)
+
+    def gather(self, bucket: str, keys: list[bytes], frame: Frame, bytes_max: int) -> Gather:
+        values = self.buckets[bucket].get_some(keys, bytes_max + 1)
+        if sum(map(len, values)) > bytes_max:
+            return lambda: None
+        head, tag, tail = frame
+        return lambda: b"".join([head, *(tag + varint(len(one)) + one for one in values), tail])
 
     @property
     def size_reusable(self) -> int:

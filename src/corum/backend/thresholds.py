@@ -35,6 +35,8 @@ class Thresholds:
     # ---- the store
     inline_keys_max: int = 1_000
     """The number of keys that a read may examine on the loop (about 3 ms), at 4 KiB per key."""
+    gather_bytes_min: int = 64 << 10
+    """A worker copies the KeyValues of a page from this size on. Each key counts 256 bytes more."""
     chunk_keys: int = 1_000
     """Keys that are read, deleted or encoded at a time. Heartbeats go out between chunks."""
     large_deletion_keys: int = 5_000
@@ -92,6 +94,7 @@ SMALL: Final = Thresholds(
     own_pending_max=40,
     unindexed_bytes_max=2_000,
     inline_keys_max=3,
+    gather_bytes_min=300,
     chunk_keys=2,
     large_deletion_keys=1,
     segment_rows=1,

@@ -13,6 +13,7 @@ from corum.common import system
 
 WORKERS: Final = 2
 """The general-purpose workers. Commits and the log's rotation each have another one."""
+COPY_WORKERS_MAX: Final = 4
 LOGIN_WORKERS: Final = 2
 LOGIN_NICENESS: Final = 10
 """bcrypt is CPU-bound, so its threads run at a lower priority than the loop."""
@@ -36,7 +37,7 @@ class Jobs:
 
     The result reaches the loop as a `POSTED` event. If `run` raises, the exception is the result.
     A result that shows a damaged database is raised on the loop instead, whoever started the job.
-    Callers limit the queued work: one commit, one snapshot, `JOBS_MAX` ranges.
+    Callers limit the queued work: one commit, one snapshot, `JOBS_MAX` ranges, `COPIES_MAX` pages.
     """
 
     def __init__(self, transport: Poster, name: str) -> None:
@@ -45,14 +46,19 @@ class Jobs:
         self._queue: Queue = SimpleQueue()
         self._urgent: Queue = SimpleQueue()
         self._log: Queue = SimpleQueue()
+        self._copies: Queue = SimpleQueue()
         self._logins: Queue = SimpleQueue()
-        self._login_threads: list[threading.Thread] = []
-        self._threads = [
-            threading.Thread(target=self._work, args=(queue,), name=f"{name}-{n}", daemon=True)
-            for n, queue in enumerate([self._urgent, self._log] + [self._queue] * WORKERS)
-        ]
-        for thread in self._threads:
+        self._threads: dict[Queue, list[threading.Thread]] = {}
+        self._add_threads(self._urgent, "urgent", 1)
+        self._add_threads(self._log, "log", 1)
+        self._add_threads(self._queue, "worker", WORKERS)
+
+    def _add_threads(self, queue: Queue, kind: str, count: int) -> None:
+        for n in range(count):
+            name = f"{self._name}-{kind}-{n}"
+            thread = threading.Thread(target=self._work, args=(queue,), name=name, daemon=True)
             thread.start()
+            self._threads.setdefault(queue, []).append(thread)
 
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` for the general-purpose workers."""
@@ -66,22 +72,22 @@ class Jobs:
         """Queue `run` on the thread kept for rotating the log."""
         self._log.put((run, done))
 
+    def start_copy(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
+        """Queue `run` for the threads that copy pages, starting them on first use."""
+        if self._copies not in self._threads:
+            count = min(max(system.usable_cpus() // 2, 1), COPY_WORKERS_MAX)
+            self._add_threads(self._copies, "copy", count)
+        self._copies.put((run, done))
+
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` for the password workers, starting them on first use. Call it on the loop."""
-        if not self._login_threads:
-            self._login_threads = [
-                threading.Thread(target=self._check, name=f"{self._name}-login-{n}", daemon=True)
-                for n in range(LOGIN_WORKERS)
-            ]
-            for thread in self._login_threads:
-                thread.start()
+        if self._logins not in self._threads:
+            self._add_threads(self._logins, "login", LOGIN_WORKERS)
         self._logins.put((run, done))
 
-    def _check(self) -> None:
-        system.lower_thread_priority(LOGIN_NICENESS)
-        self._work(self._logins)
-
     def _work(self, queue: Queue) -> None:
+        if queue is self._logins:
+            system.lower_thread_priority(LOGIN_NICENESS)
         while (job := queue.get()) is not None:
             run, done = job
             try:
@@ -92,16 +98,14 @@ class Jobs:
             del job, run, done, result  # an idle worker must not keep a large answer alive
 
     def close(self) -> None:
-        """Finish running, urgent and log jobs, drop the rest, and join the threads. Idempotent."""
+        """Finish running and short jobs, drop the rest, and join the threads. Idempotent."""
         for queue in (self._queue, self._logins):
             with suppress(Empty):
                 while True:
                     queue.get_nowait()
-        self._urgent.put(None)
-        self._log.put(None)
-        for _ in range(WORKERS):
-            self._queue.put(None)
-        for _ in self._login_threads:
-            self._logins.put(None)
-        for thread in self._threads + self._login_threads:
-            thread.join()
+        for queue, threads in self._threads.items():
+            for _ in threads:
+                queue.put(None)
+        for threads in self._threads.values():
+            for thread in threads:
+                thread.join()

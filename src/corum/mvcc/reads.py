@@ -63,7 +63,8 @@ BUDGET_KEY_BYTES: Final = 4_096
 _SAMPLE_BYTES: Final = 64 << 10
 _SAMPLE_KEYS: Final = 16
 _ESTIMATE_KEYS: Final = 8_000
-_KEY_COST_BYTES: Final = 256
+KEY_COST_BYTES: Final = 256
+"""Finding a KeyValue takes as long as copying this many bytes."""
 _CHANGE_COST: Final = 16  # looking at one change takes as long as counting this many keys
 
 T = TypeVar("T")
@@ -89,6 +90,11 @@ class RangeOptions:
         """Whether the range is in key order and unfiltered, so it can be sent as it is read."""
         in_order = self.sort_order != DESCEND and self.sort_target == BY_KEY
         return in_order and not self.filtered
+
+    @property
+    def is_verbatim(self) -> bool:
+        """Whether the answer consists of stored KeyValues in key order."""
+        return self.plain and not (self.keys_only or self.count_only)
 
     @property
     def filtered(self) -> bool:
@@ -219,14 +225,16 @@ class ReadView:
             kv = self.kv_at(key, at) if at else self.get(key)
             kvs = [] if kv is None else [kv]
             return RangeResult(kvs, len(kvs), False, current)
+        if options.is_verbatim:
+            stored, result = self.locate(key, end, options, budget)
+            result.kvs.extend(self.fetch(stored, budget))
+            return result
         start, stop = bounds(key, end)
         if options.count_only:
             return RangeResult([], self._count(start, stop, at, budget), False, current)
-        if options.plain and options.limit <= 0:
-            kvs = list(chain.from_iterable(self._chunks(start, stop, options, at, budget)))
+        if options.plain and options.limit <= 0 and not budget:
+            kvs = list(chain.from_iterable(self._chunks(start, stop, options, at)))
             return RangeResult(kvs, len(kvs), False, current)
-        if options.plain and not options.keys_only:
-            return self._page(start, stop, at, options.limit, budget)
         whole = options.sort_order != NONE or options.filtered
         wanted = 0 if whole or options.limit <= 0 else options.limit + 1
         found, rest = self._select(self._alive, start, stop, at, wanted, budget)
@@ -238,6 +246,19 @@ class ReadView:
         kvs, more = self._finish(found, options, budget)
         return RangeResult(kvs, count, more, current)
 
+    def locate(
+        self, key: bytes, end: bytes, options: RangeOptions, budget: int
+    ) -> tuple[list[bytes], RangeResult]:
+        """Like `range` for verbatim options, but return the stored keys in place of `kvs`."""
+        start, stop = bounds(key, end)
+        at, limit = self._checked(options.revision), max(options.limit, 0)
+        found, rest = self._select(self._stored, start, stop, at, limit and limit + 1, budget)
+        if not limit and 0 < budget < len(found):
+            raise OverBudget
+        count = self._total(start, stop, at, len(found), rest, budget)
+        more = 0 < limit < len(found)
+        return found[:limit] if more else found, RangeResult([], count, more, self.revision)
+
     def chunks(
         self, key: bytes, end: bytes, options: RangeOptions
     ) -> Generator[list[bytes], None, tuple[int, bytes | None]]:
@@ -247,19 +268,18 @@ class ReadView:
         memory only once, in its encoded form.
         """
         assert options.plain, "sorted or filtered: needs all of it at once"
-        start, stop = bounds(key, end)
-        at, limit = self._checked(options.revision), options.limit
-        if limit <= 0:
+        if options.limit <= 0:
+            start, stop = bounds(key, end)
             count = 0
-            for kvs in self._chunks(start, stop, options, at, 0):
+            for kvs in self._chunks(start, stop, options, self._checked(options.revision)):
                 count += len(kvs)
                 yield kvs
             return count, None
-        found, count = self._first(start, stop, at, limit, 0)
+        stored, result = self.locate(key, end, options, 0)
         piece: list[bytes] = []
-        for piece in self.pieces(found[:limit]):
+        for piece in self.pieces(stored):
             yield piece
-        return count, key_of(piece[-1]) + b"\0" if len(found) > limit else None
+        return result.count, key_of(piece[-1]) + b"\0" if result.more else None
 
     def estimate(self, key: bytes, end: bytes, options: RangeOptions) -> int:
         """Roughly estimate a range's cost in bytes, from a bounded count and its first values."""
@@ -270,27 +290,12 @@ class ReadView:
         if options.plain and options.limit > 0:
             keys = min(keys, options.limit)
         if options.count_only or options.keys_only:
-            return keys * _KEY_COST_BYTES
-        records, _ = self._records(start, stop, 0, _SAMPLE_KEYS)
-        sample = self.key.get_some([record[STORED] for record in records], _SAMPLE_BYTES)
-        return keys * (_KEY_COST_BYTES + sum(map(len, sample)) // max(1, len(sample)))
+            return keys * KEY_COST_BYTES
+        stored, _ = self._stored(start, stop, 0, _SAMPLE_KEYS)
+        sample = self.key.get_some(stored, _SAMPLE_BYTES)
+        return keys * (KEY_COST_BYTES + sum(map(len, sample)) // max(1, len(sample)))
 
     # ---- the parts of a range
-
-    def _page(
-        self, start: bytes, end: bytes | None, at: int, limit: int, budget: int
-    ) -> RangeResult:
-        """Return one page: the first `limit` KeyValues."""
-        found, count = self._first(start, end, at, limit, budget)
-        kvs = self.fetch(found[:limit], budget)
-        return RangeResult(kvs, count, len(found) > limit, self.revision)
-
-    def _first(
-        self, start: bytes, end: bytes | None, at: int, limit: int, budget: int
-    ) -> tuple[list[bytes], int]:
-        """Return the first records (more than `limit` if available) and the range's key count."""
-        found, rest = self._select(self._records, start, end, at, limit + 1, budget)
-        return found, self._total(start, end, at, len(found), rest, budget)
 
     def _total(
         self,
@@ -334,42 +339,39 @@ class ReadView:
             return [row for row in rows if not row[1][DEAD]], rest
         return rows, rest
 
-    def _records(
+    def _stored(
         self, start: bytes, end: bytes | None, at: int, step: int
     ) -> tuple[list[bytes], bytes | None]:
-        """Scan like `_alive`, but return the records without their keys."""
-        if at:
-            rows, rest = self._alive(start, end, at, step)
-            return [record for _, record in rows], rest
+        """Scan like `_alive`, but return only the stored keys of the KeyValues."""
         records, rest = self.index.current.values(start, end, step)
-        if self.dead:
-            records = [record for record in records if not record[DEAD]]
-        return records, rest
+        if not at:
+            return [record[STORED] for record in records if not record[DEAD]], rest
+        found: list[bytes] = []
+        after = MAIN.pack(at + 1)
+        for record in records:
+            if record >= after:
+                stored = self.index.at(record, at)
+                if stored is not None and not is_tombstone(stored):
+                    found.append(stored)
+            elif not record[DEAD]:
+                found.append(record[STORED])
+        return found, rest
 
     def _chunks(
-        self, start: bytes, end: bytes | None, options: RangeOptions, at: int, budget: int
+        self, start: bytes, end: bytes | None, options: RangeOptions, at: int
     ) -> Iterator[list[bytes]]:
         """Yield KeyValues in key order, in chunks.
 
-        A million row tuples at once would keep the garbage collector busy for 100 ms. With
-        `budget`, yields a single chunk or raises OverBudget.
+        A million row tuples at once would keep the garbage collector busy for 100 ms.
         """
         rest: bytes | None = start
-        step = budget + 1 if budget else self.thresholds.chunk_keys
         while rest is not None:
             if options.keys_only:
-                rows, rest = self._alive(rest, end, at, step)
-                found = [_header_only(key, record) for key, record in rows]
+                rows, rest = self._alive(rest, end, at, self.thresholds.chunk_keys)
+                yield [_header_only(key, record) for key, record in rows]
             else:
-                found, rest = self._records(rest, end, at, step)
-            if budget and (rest is not None or len(found) > budget):
-                raise OverBudget
-            if options.keys_only:
-                yield found
-            elif budget:
-                yield self.fetch(found, budget)
-            else:
-                yield from self.pieces(found)
+                stored, rest = self._stored(rest, end, at, self.thresholds.chunk_keys)
+                yield from self.pieces(stored)
 
     def _select(
         self,
@@ -382,7 +384,7 @@ class ReadView:
     ) -> tuple[list[T], bytes | None]:
         """Collect about `limit` keys (0: all) that are alive at revision `at`.
 
-        `read` is `_alive` or `_records`. Returns its results and the key to continue at.
+        `read` is `_alive` or `_stored`. Returns its results and the key to continue at.
         """
         found: list[T] = []
         looked = 0
@@ -487,8 +489,8 @@ class ReadView:
 
     def _walk(self, start: bytes, end: bytes | None, rows: int) -> tuple[int, bytes | None]:
         if self.dead:
-            found, rest = self._alive(start, end, 0, rows)
-            return len(found), rest
+            records, rest = self.index.current.values(start, end, rows)
+            return len([record for record in records if not record[DEAD]]), rest
         return self.index.current.count(start, end, rows)
 
     def _finish(
@@ -498,7 +500,7 @@ class ReadView:
         order, target, limit = options.sort_order, options.sort_target, options.limit
         descend = order == DESCEND
         if target == BY_VALUE:
-            kvs = self.fetch([record for _, record in found], budget)
+            kvs = self.fetch([record[STORED] for _, record in found], budget)
             kvs.sort(key=lambda kv: decode_kv(kv).value, reverse=descend)
             more = 0 < limit < len(kvs)
             kvs = kvs[:limit] if more else kvs
@@ -513,16 +515,15 @@ class ReadView:
             found = found[:limit]
         if options.keys_only:
             return [_header_only(key, record) for key, record in found], more
-        return self.fetch([record for _, record in found], budget), more
+        return self.fetch([record[STORED] for _, record in found], budget), more
 
-    def fetch(self, records: list[bytes], budget: int = 0) -> list[bytes]:
-        """Return the KeyValues that these records point to.
+    def fetch(self, keys: list[bytes], budget: int = 0) -> list[bytes]:
+        """Return the KeyValues with these stored keys.
 
         With a `budget` of keys, raises OverBudget as soon as the estimated total size exceeds it.
         """
         if not budget:
-            return list(chain.from_iterable(self.pieces(records)))
-        keys = [record[STORED] for record in records]
+            return list(chain.from_iterable(self.pieces(keys)))
         kvs = self.key.get_some(keys, _SAMPLE_BYTES)
         while (done := len(kvs)) < len(keys):
             if sum(map(len, kvs)) * len(keys) > budget * BUDGET_KEY_BYTES * done:
@@ -530,11 +531,11 @@ class ReadView:
             kvs += self.key.get_some(keys[done:], PIECE_BYTES)
         return kvs
 
-    def pieces(self, records: list[bytes]) -> Iterator[list[bytes]]:
-        """Yield the records' KeyValues in lists of about `PIECE_BYTES`."""
+    def pieces(self, stored: list[bytes]) -> Iterator[list[bytes]]:
+        """Yield the KeyValues with these stored keys, in lists of about `PIECE_BYTES`."""
         chunk = self.thresholds.chunk_keys
-        for at in range(0, len(records), chunk):
-            keys = [record[STORED] for record in records[at : at + chunk]]
+        for at in range(0, len(stored), chunk):
+            keys = stored[at : at + chunk]
             while keys:
                 kvs = self.key.get_some(keys, PIECE_BYTES)
                 done = len(kvs)

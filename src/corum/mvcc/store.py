@@ -13,14 +13,17 @@ from typing import Final
 from corum import errors
 from corum.backend import Backend, Bucket, View, schema
 from corum.backend.thresholds import DEFAULT, Thresholds
+from corum.common.values import value
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
-from corum.mvcc.counts import KeyCounts
+from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.hashing import HashJob, HashKvJob
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
 from corum.mvcc.reads import (
+    BUDGET_KEY_BYTES,
     EVERYTHING,
+    KEY_COST_BYTES,
     RangeOptions,
     RangeResult,
     ReadView,
@@ -36,6 +39,15 @@ VIEW_PENDING_MAX: Final = 20_000
 
 def _nothing() -> None:
     """Do nothing; this is the default `between` callback."""
+
+
+@value
+class Page:
+    """A range whose KeyValues are found, but not read yet; see `Backend.gather`."""
+
+    stored: list[bytes]
+    result: RangeResult  # without `kvs`
+    estimated_bytes: int
 
 
 class RangeJob:
@@ -196,6 +208,28 @@ class Store:
             return self.reads.range(key, end, options)
         result = self.reads.range(key, end, options, budget=budget)
         self._remember(key, end, options, result, _next_key(options, result))
+        return result
+
+    def try_page(
+        self, key: bytes, end: bytes, options: RangeOptions, budget: int
+    ) -> RangeResult | Page:
+        """Like `try_range`, but leave the KeyValues unread if a worker should copy them."""
+        if not end or not options.is_verbatim:
+            return self.try_range(key, end, options, budget)
+        reads = self.reads
+        stored, result = reads.locate(key, end, options, budget)
+        # The last KeyValue tells where the next page starts, and serves as a sample of the size.
+        last = reads.fetch(stored[-1:], budget)
+        self._remember(key, end, options, result, key_of(last[0]) + b"\0" if result.more else None)
+        others = len(stored) - 1
+        if others > 0:
+            size_bytes = len(last[0]) * len(stored)
+            if size_bytes > budget * BUDGET_KEY_BYTES:
+                raise OverBudget
+            if (len(last[0]) + KEY_COST_BYTES) * others >= self.thresholds.gather_bytes_min:
+                return Page(stored, result, size_bytes)
+            result.kvs.extend(reads.fetch(stored[:others], budget))
+        result.kvs.extend(last)
         return result
 
     def range_job(self, key: bytes, end: bytes, options: RangeOptions = EVERYTHING) -> RangeJob:

@@ -99,7 +99,7 @@ class Write:
     def kvs(self, records: list[bytes]) -> list[bytes]:
         """Return the KeyValues of index records, calling `between` between chunks."""
         kvs: list[bytes] = []
-        for piece in self.reads.pieces(records):
+        for piece in self.reads.pieces([record[STORED] for record in records]):
             if kvs:
                 self._store.between()
             kvs += piece

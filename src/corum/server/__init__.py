@@ -79,6 +79,7 @@ names another outcome. The request timeout is 5 s plus two election timeouts.
                                                               and sent again; AHEAD_BYTES_MAX
     read             its read index   core.linearizable       WAITING_MAX; request timeout
     larger read      its turn         reads.fair_queue        Thresholds.waiting_reads_max
+    page             a worker         reads.ranges            COPIES_MAX: the loop copies it
     renewal          the leader       leases.renewals         WAITING_MAX; request timeout
     TTL, promotion   the leader       cluster.leader_queries  WAITING_MAX; request timeout
     v2 write         peers' versions  v2.guard                HELD_MAX, HOLD_NS: a v2 refusal

@@ -6,22 +6,23 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol, TypeAlias, cast
 
 from corum import errors
+from corum._transport import Pieces
 
 GRPC_OK = 0
 
-Message = bytes | list[bytes]
+Message = bytes | list[bytes] | Pieces
 """One message, whole or in pieces. Joining a 300 MB message would delay all other callers."""
 
 
 def whole(message: Message) -> bytes:
     """Join the pieces of a message."""
-    return message if isinstance(message, bytes) else b"".join(message)
+    return b"".join(message) if isinstance(message, list) else bytes(message)
 
 
 def size_of(message: Message) -> int:
     if isinstance(message, bytes):
         return len(message)
-    return sum(len(piece) for piece in message)
+    return sum(map(len, message)) if isinstance(message, list) else len(message)
 
 
 class Answers(Protocol):

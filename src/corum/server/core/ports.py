@@ -131,6 +131,10 @@ class Jobs(Protocol):
         """Like `start`, for work that all writes wait for. It never waits behind a commit."""
         ...
 
+    def start_copy(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
+        """Like `start`, for short work without the GIL. It never waits behind long jobs."""
+        ...
+
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Like `start`, but on dedicated threads, so that password checks delay no other work."""
         ...

@@ -1,7 +1,8 @@
 """Serves reads from the store, and shares the time for them fairly among clients.
 
     small    up to `SMALL_KEYS` and `SMALL_BYTES`: at once, whatever else is going on
-    medium   up to `Thresholds.inline_keys_max`: on the loop, for `SLICE_NS` at a time
+    medium   up to `Thresholds.inline_keys_max`: on the loop, for `SLICE_NS` at a time; of a `Page`
+             the loop only finds the rows, and a worker copies them without the GIL
     large    by a worker, on a view
 
 A read is classified by trying it with a budget. Medium and large reads each have a `FairQueue`. A
@@ -16,10 +17,12 @@ from threading import Lock
 from typing import Any, Final
 
 from corum import errors
+from corum.backend import schema
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult
+from corum.mvcc.reads import BUDGET_KEY_BYTES
 from corum.mvcc.requests import range_of, range_options, ranges_of
+from corum.mvcc.store import Page
 from corum.mvcc.txn import read
 from corum.pb.varints import varint
 from corum.server.auth.authenticator import Auth
@@ -45,8 +48,8 @@ SLICE_NS: Final = 5 * NS_PER_MS
 """Time budget per turn. It applies separately to new reads and to each queue."""
 JOBS_MAX: Final = 2
 """Limit on concurrent large reads. More would wait in the workers' queue, which is not fair."""
-UNJOINED_BYTES_MIN: Final = 2_048
-"""A range's KeyValues are not joined into one buffer if their average size is at least this."""
+COPIES_MAX: Final = 16
+"""Limit on the pages that workers are copying. The loop copies further ones itself."""
 
 KEY: Final = 0
 RANGE: Final = 1
@@ -74,6 +77,7 @@ class Ranges:
         """Whether a time slice ran out, so that queued reads need another turn."""
         self._spent_ns = 0
         self._running = 0
+        self._copying = 0
         self._reading = Lock()
         self.ranges_total = 0
         self._apart_total = 0  # ranges that `timed` leaves out: queued and failed ones
@@ -133,23 +137,26 @@ class Ranges:
         )
         budget = self._limits.inline_keys_max
         try:
-            answer = self._try(kind, request, budget if has_turn else min(budget, SMALL_KEYS))
+            answer = self._try(kind, call, request, budget if has_turn else min(budget, SMALL_KEYS))
         except errors.EtcdError as error:
             self._out.error(call, error)
             self._apart_total += int(kind != TXN)
             self._measured(kind, start_ns, has_failed=True)
             return
-        if kind == TXN and answer is not None and (has_turn or size_of(answer) <= SMALL_BYTES):
-            self._measured(kind, start_ns)
-        if answer is not None and size_of(answer) <= SMALL_BYTES:
+        if answer is not None and not isinstance(answer, Page) and size_of(answer) <= SMALL_BYTES:
             self._send(kind, call, answer)
         elif has_turn:
             self._tried(self._ticket(kind, call, request, meta), answer, self.medium)
         else:
+            answer = None
             self._enqueue(self._ticket(kind, call, request, meta), self.medium)
+        if kind == TXN and answer is not None:
+            self._measured(kind, start_ns)
         self._spent_ns += self._clock() - start_ns
 
-    def _try(self, kind: int, request: Any, budget: int) -> Message | None:
+    def _try(
+        self, kind: int, call: int, request: Any, budget: int, *, may_defer: bool = True
+    ) -> Message | Page | None:
         """Return the answer, or None if it needs more than `budget` keys. Raises EtcdError."""
         store = self._store
         if kind == KEY:
@@ -158,23 +165,32 @@ class Ranges:
         try:
             if kind == TXN:
                 return header + txn_body(read(store.reads, request, budget=budget))
-            result = store.try_range(request.key, request.range_end, range_options(request), budget)
+            key, end, options = request.key, request.range_end, range_options(request)
+            is_unary_grpc = kind == RANGE and call not in self._out.converters
+            if may_defer and is_unary_grpc and self._copying < COPIES_MAX:
+                result = store.try_page(key, end, options, budget)
+            else:
+                result = store.try_range(key, end, options, budget)
         except OverBudget:
             return None
+        if isinstance(result, Page):
+            return result
         if kind == STREAM:
             return range_chunks([result.kvs], header, partial(range_tail, result))
-        return _range_answer(result, header)
+        return range_body(result, header)
 
     def _key_body(self, kv: bytes | None) -> bytes:
         header = self._headers.at(self._store.revision)
         return header if kv is None else b"%b\x12%b%b\x20\x01" % (header, varint(len(kv)), kv)
 
-    def _tried(self, ticket: Ticket, answer: Message | None, queue: FairQueue) -> None:
+    def _tried(self, ticket: Ticket, answer: Message | Page | None, queue: FairQueue) -> None:
         """Send the answer if the loop could build it.
 
         Otherwise queue the read as large, or start its worker if it came from that queue.
         """
-        if answer is not None:
+        if isinstance(answer, Page):
+            self._start_copy(ticket, answer)
+        elif answer is not None:
             answer, size_bytes = _converted(answer, self._out.converters.get(ticket.call))
             queue.hold(ticket, size_bytes)
             self._send(ticket.kind, ticket.call, answer)
@@ -261,13 +277,14 @@ class Ranges:
         start_ns = self._clock()
         try:
             # Retry a large read on the loop: a page is cheap once a worker has counted its range.
-            answer = self._try(ticket.kind, request, self._limits.inline_keys_max)
+            budget = self._limits.inline_keys_max
+            answer = self._try(ticket.kind, call, request, budget, may_defer=queue is self.medium)
             self._tried(ticket, answer, queue)
         except errors.EtcdError as error:
             self._out.error(call, error)
             self._measured(ticket.kind, start_ns, has_failed=True)
             return
-        if answer is not None:
+        if answer is not None and not isinstance(answer, Page):
             self._measured(ticket.kind, start_ns)
 
     def tick(self, now_ns: int) -> None:
@@ -275,6 +292,29 @@ class Ranges:
         self.large.tick(now_ns)
 
     # ---- workers
+
+    def _start_copy(self, ticket: Ticket, page: Page) -> None:
+        frame = (self._headers.at(page.result.revision), b"\x12", range_tail(page.result))
+        bytes_max = self._limits.inline_keys_max * BUDGET_KEY_BYTES
+        gather = self._store.backend.gather(schema.KEY, page.stored, frame, bytes_max)
+        self._apart_total += 1
+        self._copying += 1
+        self.medium.hold(ticket, page.estimated_bytes)
+        self._jobs.start_copy(gather, partial(self._copied, ticket, self._clock()))
+
+    def _copied(self, ticket: Ticket, start_ns: int, answer: Any) -> None:
+        """Send a worker's page. If it was far larger than its estimate, queue the read as large."""
+        self._copying -= 1
+        has_failed = isinstance(answer, BaseException)
+        if answer is not None:
+            self._measured(RANGE, start_ns, has_failed=has_failed)
+        if ticket.has_ended:
+            return
+        self.medium.remove(ticket)
+        if has_failed:
+            self._out.error(ticket.call, answer)
+        else:
+            self._tried(ticket, answer, self.medium)
 
     def _start_job(self, ticket: Ticket) -> None:
         build, finish = self._job(ticket)
@@ -317,21 +357,6 @@ class Ranges:
         job = store.range_job(request.key, request.range_end, range_options(request))
         build = big_stream if ticket.kind == STREAM else big_body
         return partial(build, job, header, self._reading, ticket), partial(store.finish, job)
-
-
-def _range_answer(result: RangeResult, header: bytes) -> Message:
-    """Encode a RangeResponse. Large KeyValues go to the transport as they are, without a copy."""
-    kvs = result.kvs
-    if len(kvs) <= SMALL_KEYS or size_of(kvs[:SMALL_KEYS]) < SMALL_KEYS * UNJOINED_BYTES_MIN:
-        return range_body(result, header)
-    pieces = [header]
-    heads: dict[int, bytes] = {}
-    for kv in kvs:
-        size = len(kv)
-        pieces.append(heads.get(size) or heads.setdefault(size, b"\x12" + varint(size)))
-        pieces.append(kv)
-    pieces.append(range_tail(result))
-    return pieces
 
 
 def _converted(answer: Message, converter: Converter | None) -> tuple[Message, int]:

@@ -18,7 +18,7 @@ from corum.server.auth.authenticator import token_of
 from corum.server.auth.logins import address_of
 from corum.server.core.callers import PEER, Meta
 from corum.server.core.context import NodeContext
-from corum.server.core.outbox import GRPC_OK, Outbox
+from corum.server.core.outbox import GRPC_OK, Outbox, size_of
 from corum.server.traffic.request_keys import HEAD_BYTES, key_range
 from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window
@@ -210,8 +210,7 @@ class Meter:
         for call, message in out.messages:
             self.sent(call, message)
         for call, reply in out.replies:
-            size = len(reply) if isinstance(reply, bytes) else sum(map(len, reply))
-            self._finish(calls.pop(call, None), size, "ok")
+            self._finish(calls.pop(call, None), size_of(reply), "ok")
         for call, code, _ in out.failures:
             self._end(call, code, "failed" if code else "ok")
         for call, status, _, body in out.pages:

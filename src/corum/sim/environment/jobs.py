@@ -35,7 +35,7 @@ class SimJobs:
         """Run a job concurrently with all others."""
         self._machine.later(self._machine.world.delay(JOB_NS), lambda: self._run(run, done))
 
-    start_log = start_login = start
+    start_log = start_copy = start_login = start
 
     def _run(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         machine, name = self._machine, _name_of(run)
