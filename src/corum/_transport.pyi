@@ -91,6 +91,7 @@ __all__ = [
     "PageDamage",
     "Pages",
     "Peer",
+    "Pieces",
     "Records",
     "RpcError",
     "ServerTls",
