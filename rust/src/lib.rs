@@ -74,7 +74,7 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<pages::python::Pages>()?;
     module.add_class::<pages::python::Table>()?;
     module.add_function(wrap_pyfunction!(log::crc::crc32c, module)?)?;
-    module.add_function(wrap_pyfunction!(log::crc::crc32c_chain, module)?)?;
+    module.add_function(wrap_pyfunction!(log::crc::log_frames, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::log_records, module)?)?;
     module.add_function(wrap_pyfunction!(tls::config::check_key_pair, module)?)?;
     module.add_function(wrap_pyfunction!(python::faults::exec_on_signal, module)?)?;

@@ -102,8 +102,8 @@ __all__ = [
     "TransportError",
     "check_key_pair",
     "crc32c",
-    "crc32c_chain",
     "exec_on_signal",
+    "log_frames",
     "log_records",
 ]
 
@@ -754,8 +754,11 @@ def check_key_pair(cert_file: str, key_file: str) -> None:
 def crc32c(data: bytes, crc: int = 0, /) -> int:
     """Return the CRC-32C (Castagnoli) of `data`, continuing from the value `crc`."""
 
-def crc32c_chain(parts: Sequence[bytes], crc: int, /) -> list[int]:
-    """Return the running CRC after each part."""
+def log_frames(records: Sequence[tuple[int, bytes, bytes]], crc: int, /) -> tuple[bytes, int]:
+    """Frame log records, each a kind and its data in two parts, continuing from `crc`.
+
+    Returns the frames and the new running checksum.
+    """
 
 def log_records(image: bytes, at: int, crc: int, /) -> tuple[bytes, bytes, int, int]:
     """Scan log records from `at` until one is incomplete or breaks the CRC chain.

@@ -168,6 +168,7 @@ def test_a_stream_can_be_split_at_any_byte(cuts: list[int]) -> None:
         b"\x02" + b"\xff" * 8,
         b"\x01" + b"\xff" * 8,
         b"\x02" + (3).to_bytes(8, "big") + b"abc",
+        b"\x01" + (2).to_bytes(8, "big") + (3).to_bytes(8, "big") + b"abc",  # before the frame ends
     ],
 )
 def test_invalid_frames_close_the_connection(data: bytes) -> None:

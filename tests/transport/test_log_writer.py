@@ -166,9 +166,10 @@ def test_crc32c_matches_the_published_check_value() -> None:
     assert _transport.crc32c(bytes(32)) == 0x8A9136AA
 
 
-@given(st.lists(st.binary(max_size=50)), st.integers(0, (1 << 32) - 1))
-def test_crc32c_chain_is_the_running_value(parts: list[bytes], start: int) -> None:
-    """Each value of the chain is the checksum of everything so far."""
-    chain = _transport.crc32c_chain(parts, start)
-    whole = [_transport.crc32c(b"".join(parts[: n + 1]), start) for n in range(len(parts))]
-    assert chain == whole
+@given(st.lists(st.binary(max_size=200)), st.integers(0, (1 << 32) - 1))
+def test_frames_carry_the_running_checksum(parts: list[bytes], start: int) -> None:
+    """The scan, which checks each record, accepts them all."""
+    image, crc = _transport.log_frames([(2, part[:3], part[3:]) for part in parts], start)
+    assert crc == _transport.crc32c(b"".join(parts), start)
+    entries, _, end, scanned_crc = _transport.log_records(image, 0, start)
+    assert (len(entries) // 8, end, scanned_crc) == (len(parts), len(image), crc)

@@ -1,10 +1,9 @@
-//! CRC-32C for the log's records.
+//! CRC-32C and the frames of the log's records, for Python.
 
 use pyo3::prelude::*;
-use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use crate::log::records::walk;
+use crate::log::records::{Frame, walk};
 
 /// CRC-32C (Castagnoli) of `data`, continuing from the value `crc`.
 #[pyfunction]
@@ -13,16 +12,36 @@ pub fn crc32c(data: &[u8], crc: u32) -> u32 {
     ::crc32c::crc32c_append(crc, data)
 }
 
-/// Return the running checksum after each part.
+type Record<'py> = (u8, Bound<'py, PyBytes>, Bound<'py, PyBytes>);
+
+/// Frame records, each a kind and its data in two parts. Returns the bytes and the new checksum.
 #[pyfunction]
-#[pyo3(signature = (parts, crc, /))]
-pub fn crc32c_chain(parts: Vec<PyBackedBytes>, crc: u32) -> Vec<u32> {
-    let mut running = crc;
-    let step = |part: &PyBackedBytes| {
-        running = ::crc32c::crc32c_append(running, part);
-        running
-    };
-    parts.iter().map(step).collect()
+#[pyo3(signature = (records, crc, /))]
+pub fn log_frames<'py>(
+    py: Python<'py>,
+    records: Vec<Record<'py>>,
+    mut crc: u32,
+) -> PyResult<(Bound<'py, PyBytes>, u32)> {
+    let (mut frames, mut size) = (Vec::with_capacity(records.len()), 0);
+    for (kind, first, second) in &records {
+        let parts = [first.as_bytes(), second.as_bytes()];
+        let frame = Frame::new(*kind, parts, crc);
+        crc = frame.crc;
+        size += frame.head().len() + parts[0].len() + parts[1].len() + frame.padding;
+        frames.push((frame, parts));
+    }
+    let bytes = PyBytes::new_with(py, size, |zeros| {
+        let mut at = 0;
+        for (frame, [first, second]) in &frames {
+            for part in [frame.head(), first, second] {
+                zeros[at..at + part.len()].copy_from_slice(part);
+                at += part.len();
+            }
+            at += frame.padding;
+        }
+        Ok(())
+    })?;
+    Ok((bytes, crc))
 }
 
 type Records<'py> = (Bound<'py, PyBytes>, Bound<'py, PyBytes>, usize, u32);

@@ -1,4 +1,4 @@
-//! Scans the log's records up to the end of the log or the first damaged record.
+//! Frames the log's records, and scans them up to the end of the log or the first damaged one.
 
 use crc32c::crc32c_append;
 
@@ -7,6 +7,8 @@ const ENTRY: u64 = 2;
 const CRC: u64 = 4;
 const ALIGN: usize = 8;
 const LENGTH_BITS: u32 = 56;
+/// The length field, and three tags with their varints.
+const HEAD_BYTES_MAX: usize = ALIGN + 3 + 2 + 5 + 10;
 
 /// The offsets of complete records, and the offset and checksum at which the scan stopped.
 pub struct Walk {
@@ -21,6 +23,47 @@ struct Record<'a> {
     crc: u32,
     data: &'a [u8],
     end: usize,
+}
+
+/// The bytes around a record's data, and the running checksum after it.
+pub struct Frame {
+    head: [u8; HEAD_BYTES_MAX],
+    head_bytes: usize,
+    pub padding: usize,
+    pub crc: u32,
+}
+
+impl Frame {
+    /// Frame a record whose data is the concatenation of `parts`.
+    pub fn new(kind: u8, parts: [&[u8]; 2], crc: u32) -> Frame {
+        let crc = parts.iter().fold(crc, |crc, part| crc32c_append(crc, part));
+        let data_bytes = parts[0].len() + parts[1].len();
+        let (mut head, mut at) = ([0; HEAD_BYTES_MAX], ALIGN);
+        let fields = [(0x08, kind.into()), (0x10, crc.into()), (0x1A, data_bytes as u64)];
+        for (tag, mut number) in fields {
+            head[at] = tag;
+            at += 1;
+            while number >= 0x80 {
+                head[at] = number as u8 | 0x80;
+                (at, number) = (at + 1, number >> 7);
+            }
+            head[at] = number as u8;
+            at += 1;
+        }
+        let length = at - ALIGN + data_bytes;
+        let padding = length.wrapping_neg() % ALIGN;
+        let field = length as u64 | padding_tag(padding) << LENGTH_BITS;
+        head[..ALIGN].copy_from_slice(&field.to_le_bytes());
+        Frame { head, head_bytes: at, padding, crc }
+    }
+
+    pub fn head(&self) -> &[u8] {
+        &self.head[..self.head_bytes]
+    }
+}
+
+fn padding_tag(padding: usize) -> u64 {
+    if padding == 0 { 0 } else { 0x80 | padding as u64 }
 }
 
 /// Scan from offset `at`, where the running checksum is `crc` (0 if unknown).
@@ -47,8 +90,7 @@ fn read(image: &[u8], at: usize) -> Option<Record<'_>> {
     let field = u64::from_le_bytes(image.get(at..start)?.try_into().ok()?);
     let length = usize::try_from(field & ((1 << LENGTH_BITS) - 1)).ok()?;
     let padding = length.wrapping_neg() % ALIGN;
-    let tag = if padding == 0 { 0 } else { 0x80 | padding as u64 };
-    if length == 0 || field >> LENGTH_BITS != tag {
+    if length == 0 || field >> LENGTH_BITS != padding_tag(padding) {
         return None;
     }
     let end = start.checked_add(length)?.checked_add(padding)?;

@@ -22,6 +22,7 @@ from corum.pb import raftpb
 from corum.pb.scanner import Scanner, Unusual
 from corum.pb.varints import varint
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
+from corum.wal.codec import entry_heads
 
 FRAME_BYTES_MAX: Final = 512 * MIB
 """The longest message of a stream (as etcd)."""
@@ -44,12 +45,6 @@ class CodecError(Exception):
     """A peer sent malformed data. The connection is closed."""
 
 
-def _entry_head(entry: Entry) -> bytes:
-    """Return the bytes of a raftpb.Entry before its data. Empty data is left out, as in etcd."""
-    head = b"\x08%b\x10%b\x18%b" % (varint(entry.type), varint(entry.term), varint(entry.index))
-    return head + b'"' + varint(len(entry.data)) if entry.data else head
-
-
 def encode(message: Message) -> bytes:
     """Encode a raftpb.Message as etcd 3.5 does."""
     parts = [
@@ -63,9 +58,11 @@ def encode(message: Message) -> bytes:
             varint(message.index),
         )
     ]
-    for entry in message.entries:
-        head = _entry_head(entry)
-        parts += (b":", varint(len(head) + len(entry.data)), head, entry.data)
+    if message.entries:
+        heads = entry_heads(message.entries)
+        for at, entry in enumerate(message.entries):
+            parts.append(b":%b%b" % (varint(len(heads[at]) + len(entry.data)), heads[at]))
+            parts.append(entry.data)
     parts += (b"\x40", varint(message.commit))
     snapshot = message.snapshot
     if snapshot is None:
@@ -207,7 +204,11 @@ class MessageWriter:
 
 def frame(body: bytes) -> bytes:
     """Prefix the data with its length."""
-    return U64.pack(len(body)) + body
+    return _u64(len(body)) + body
+
+
+def _u64(number: int) -> bytes:
+    return number.to_bytes(8, "big")
 
 
 class AppWriter:
@@ -227,15 +228,16 @@ class AppWriter:
         for message in messages:
             entries = message.entries
             if message.index == self._index and message.log_term == self._term == message.term:
-                parts.append(b"\x01" + U64.pack(len(entries)))
-                for entry in entries:
-                    head = _entry_head(entry)
-                    parts += (U64.pack(len(head) + len(entry.data)), head, entry.data)
-                parts.append(U64.pack(message.commit))
+                parts.append(b"\x01" + _u64(len(entries)))
+                heads = entry_heads(entries)
+                for at, entry in enumerate(entries):
+                    parts.append(_u64(len(heads[at]) + len(entry.data)) + heads[at])
+                    parts.append(entry.data)
+                parts.append(_u64(message.commit))
                 self._index += len(entries)
             else:
                 body = encode(message)
-                parts += (b"\x02", U64.pack(len(body)), body)
+                parts += (b"\x02", _u64(len(body)), body)
                 self._term = message.term
                 self._index = entries[-1].index if entries else message.index
         return b"".join(parts)
@@ -301,7 +303,10 @@ class MessageReader:
 
 
 class AppReader:
-    """Decodes a `msgapp` stream into append messages."""
+    """Decodes a `msgapp` stream into append messages.
+
+    Entries are decoded as they arrive, so that a frame in many chunks is read only once.
+    """
 
     def __init__(self, local: int, remote: int) -> None:
         self._local = local
@@ -309,6 +314,9 @@ class AppReader:
         self._term = 0
         self._index = 0
         self._gathered = _Gathered()
+        self._entries: list[Entry] = []
+        self._parts_left = 0
+        """The current frame's entries that have yet to arrive, and one for its commit index."""
 
     def feed(self, data: bytes) -> list[Message]:
         """Consume `data` and return the messages that it completes. Raises CodecError."""
@@ -317,11 +325,12 @@ class AppReader:
         messages: list[Message] = []
         while at < end:
             kind = data[at]
-            if kind == _LINK_HEARTBEAT:
-                at += 1
-                continue
-            if kind == _APP_ENTRIES:
-                stop = self._entries(data, at + 1, messages)
+            if self._parts_left:
+                stop = self._part(data, at, messages)
+            elif kind == _LINK_HEARTBEAT:
+                stop = at + 1
+            elif kind == _APP_ENTRIES:
+                stop = self._count(data, at + 1)
             elif kind == _APP:
                 stop = self._whole(data, at + 1, messages)
             else:
@@ -333,30 +342,31 @@ class AppReader:
         self._gathered.keep(data[at:], missing)
         return messages
 
-    def _entries(self, data: bytes, at: int, messages: list[Message]) -> int:
-        """Parse an entries frame and return its end, or -n if at least n bytes are missing."""
-        end = len(data)
-        if end - at < 8:
-            return end - at - 8
-        (count,) = U64.unpack_from(data, at)
+    # These methods return the offset after their part, or -n if at least n bytes are missing.
+
+    def _count(self, data: bytes, at: int) -> int:
+        if len(data) - at < 8:
+            return len(data) - at - 8
+        count = _number(data, at)
         if count > ENTRIES_MAX:
             raise CodecError(f"a frame of {count} entries")
-        at += 8
-        places: list[tuple[int, int]] = []
-        for _ in range(count):
-            if end - at < 8:
-                return end - at - 8
-            start = at + 8
-            at = start + _length(data, at)
-            if at > end:
-                return end - at
-            places.append((start, at))
-        if end - at < 8:
-            return end - at - 8
-        try:
-            entries = [_entry(Scanner(data, start, stop)) for start, stop in places]
-        except (Unusual, LookupError) as error:
-            raise CodecError(f"no entry: {error!r}") from None
+        self._parts_left = count + 1
+        return at + 8
+
+    def _part(self, data: bytes, at: int, messages: list[Message]) -> int:
+        stop = at + 8
+        if self._parts_left > 1 and stop <= len(data):
+            stop += _length(data, at)
+        if stop > len(data):
+            return len(data) - stop
+        self._parts_left -= 1
+        if self._parts_left:
+            try:
+                self._entries.append(_entry(Scanner(data, at + 8, stop)))
+            except (Unusual, LookupError) as error:
+                raise CodecError(f"no entry: {error!r}") from None
+            return stop
+        entries, self._entries = self._entries, []
         messages.append(
             Message(
                 MessageType.APP,
@@ -366,11 +376,11 @@ class AppReader:
                 log_term=self._term,
                 index=self._index,
                 entries=entries,
-                commit=U64.unpack_from(data, at)[0],
+                commit=_number(data, at),
             )
         )
-        self._index += count
-        return at + 8
+        self._index += len(entries)
+        return stop
 
     def _whole(self, data: bytes, at: int, messages: list[Message]) -> int:
         if len(data) - at < 8:
@@ -386,8 +396,16 @@ class AppReader:
         return stop
 
 
+def _number(data: bytes, at: int) -> int:
+    """Read a `U64`. Compiled, this loop is faster than a call of `Struct`."""
+    number = 0
+    for place in range(at, at + 8):
+        number = number * 256 + data[place]
+    return number
+
+
 def _length(data: bytes, at: int) -> int:
-    (length,) = U64.unpack_from(data, at)
+    length = _number(data, at)
     if length > FRAME_BYTES_MAX:
         raise CodecError(f"a frame of {length} bytes")
     return length

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from corum.common.values import value
-from corum.pb.varints import PAIRS, VARINTS, varint
+from corum.pb.varints import varint
 from corum.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
 
 _ENTRY_TYPES: Final = tuple(EntryType)
@@ -90,30 +90,20 @@ def numbers_and_bytes(data: bytes) -> tuple[dict[int, int], dict[int, bytes]]:
 
 def encode_entry(entry: Entry) -> bytes:
     """Encode a raftpb.Entry, as in the log and in messages between members."""
-    return encode_entries((entry,))[0]
+    return entry_heads((entry,))[0] + entry.data
 
 
-def encode_entries(entries: Sequence[Entry]) -> list[bytes]:
-    """Encode each entry as raftpb.Entry: 0.5 us each, against 0.7 us with `encode_entry`."""
-    out: list[bytes] = []
-    term = kind = -1
-    head = b""
+def entry_heads(entries: Sequence[Entry]) -> list[bytes]:
+    """Return the bytes of each raftpb.Entry before its data. Empty data is left out, as in etcd."""
+    heads: list[bytes] = []
+    term, kind, shared = -1, EntryType.NORMAL, b""
     for entry in entries:
-        if entry.term != term or entry.type != kind:
+        if entry.term != term or entry.type is not kind:
             term, kind = entry.term, entry.type
-            head = b"\x08%b\x10%b\x18" % (VARINTS[kind], varint(term))
-        index, data = entry.index, entry.data
-        size = len(data)
-        if index < 16384 or index >> 28:
-            digits = varint(index)
-        else:
-            digits = PAIRS[index & 16383] + VARINTS[index >> 14]
-        if size:
-            tail = VARINTS[size] if size < 16384 else varint(size)
-            out.append(b"".join((head, digits, b'"', tail, data)))
-        else:
-            out.append(head + digits)
-    return out
+            shared = b"\x08%b\x10%b\x18" % (varint(kind), varint(term))
+        index, size = varint(entry.index), len(entry.data)
+        heads.append(b'%b%b"%b' % (shared, index, varint(size)) if size else shared + index)
+    return heads
 
 
 def decode_entry(data: bytes) -> Entry:

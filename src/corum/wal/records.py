@@ -16,13 +16,14 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final
 
-from corum._transport import crc32c, crc32c_chain, log_records
-from corum.pb.varints import PAIRS, VARINTS, varint
+from corum._transport import crc32c, log_frames, log_records
+from corum.pb.varints import VARINTS, varint
 from corum.raft.messages import Entry, HardState
 from corum.wal.codec import (
     CodecError,
-    encode_entries,
+    encode_entry,
     encode_hard_state,
+    entry_heads,
     numbers_and_bytes,
 )
 
@@ -47,32 +48,12 @@ _HEAD: Final = [b"\x08%b\x10" % VARINTS[kind] for kind in range(8)]
 
 def encode(records: Sequence[tuple[int, bytes]], crc: int) -> tuple[bytes, int]:
     """Encode (kind, data) records, continuing from `crc`. Return the frames and the new CRC."""
-    values = crc32c_chain([data for _, data in records], crc)
-    out: list[bytes] = []
-    for (kind, data), crc in zip(records, values, strict=True):  # noqa: PLR1704
-        size = len(data)
-        tail = VARINTS[size] if size < 16384 else varint(size)
-        if crc >> 28:
-            digits = PAIRS[crc & 16383] + PAIRS[crc >> 14 & 16383] + VARINTS[crc >> 28]
-        else:
-            digits = varint(crc)
-        length = 4 + len(digits) + len(tail) + size
-        odd = length & 7
-        out += (
-            _U64.pack(length | _PADDED[odd]),
-            _HEAD[kind],
-            digits,
-            b"\x1a",
-            tail,
-            data,
-            _PADDING[odd],
-        )
-    return b"".join(out), crc
+    return log_frames([(kind, b"", data) for kind, data in records], crc)
 
 
 def batch(hard_state: HardState | None, entries: Sequence[Entry]) -> list[tuple[int, bytes]]:
     """Return the records that persist one Ready: the entries, then the hard state."""
-    records = [(ENTRY, data) for data in encode_entries(entries)]
+    records = [(ENTRY, encode_entry(entry)) for entry in entries]
     if hard_state is not None:
         records.append((STATE, encode_hard_state(hard_state)))
     return records
@@ -81,8 +62,12 @@ def batch(hard_state: HardState | None, entries: Sequence[Entry]) -> list[tuple[
 def encode_batch(
     hard_state: HardState | None, entries: Sequence[Entry], crc: int
 ) -> tuple[bytes, int]:
-    """Encode the records of one Ready; returns the frames and the new running CRC."""
-    return encode(batch(hard_state, entries), crc)
+    """Like `encode` of `batch`, but copies each entry's data only once."""
+    heads = entry_heads(entries)
+    records = [(ENTRY, heads[at], entry.data) for at, entry in enumerate(entries)]
+    if hard_state is not None:
+        records.append((STATE, b"", encode_hard_state(hard_state)))
+    return log_frames(records, crc)
 
 
 def encode_crc(crc: int) -> bytes:
