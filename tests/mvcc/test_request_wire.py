@@ -87,6 +87,7 @@ def nested(depth: int) -> Any:
     [
         pytest.param(bytes_field(2, bytes_field(3, b"\x0a\x01a\x12\x00")), id="empty delete end"),
         pytest.param(bytes_field(2, bytes_field(1, b"\x0a\x01a\x12\x00")), id="empty range end"),
+        pytest.param(bytes_field(2, bytes_field(2, b"\x0a\x01a" * 2)), id="a put repeats a key"),
         pytest.param(bytes_field(1, b"\x1a\x01a\x82\x04\x00"), id="empty compare end"),
         pytest.param(bytes_field(2, 2 * bytes_field(2, b"\x0a\x01a")), id="two requests in one"),
         pytest.param(b"\x12\x00", id="empty operation"),

@@ -151,7 +151,7 @@ class Reader:
         """Return the value of `key`. Keys may have any length."""
         found = self.pending.get(key, _MISSING)
         if found is _MISSING:
-            found = self._sealed.get(key, _MISSING)
+            found = self._sealed.get(key, _MISSING) if self._sealed else _MISSING
             if found is _MISSING:
                 return self._base.get(key) if key else None
         return found

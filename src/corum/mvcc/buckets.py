@@ -12,17 +12,14 @@ from corum.backend import Backend, Bucket, schema
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc.counts import KeyCounts
 from corum.mvcc.index import (
-    BIRTH,
     DEAD,
-    HISTORY,
-    INVERT,
     LAST,
     LAST_STORED,
     LEASE,
     RECORD,
     STONE,
     STORED,
-    history_row,
+    history_key,
 )
 from corum.mvcc.revision import (
     MAIN,
@@ -57,22 +54,18 @@ class Buckets:
         self.index_meta: Bucket = backend.bucket(schema.INDEX_META)
         self.counts: Final = KeyCounts(thresholds)
 
-    def supersede_tombstone(self, record: bytes, main: int, compacted: int) -> tuple[int, int]:
+    def supersede_tombstone(self, record: bytes, main: int, compacted: int) -> None:
         """Move a deleted key's tombstone and last put to the history, for a new put at `main`.
 
-        The last put's value is deleted if the tombstone is at or before `compacted`. Returns the
-        key's birth revision as (main, sub).
+        The last put's value is deleted if the tombstone is at or before `compacted`.
         """
         stone, last = record[STONE], record[LAST_STORED]
-        put_main, _, put_sub, _, _, _, _, *birth = RECORD.unpack_from(record, LAST)
         self.dead.pending[stone] = None
-        row = HISTORY.pack(*birth, INVERT - put_main, INVERT - put_sub)
-        self.history.pending[row] = last + stone + MAIN.pack(main)
+        self.history.pending[history_key(record[LAST:])] = last + stone + MAIN.pack(main)
         # A running compaction would miss this put, because its tombstone has left the `_dead`
         # bucket.
         if main_of(stone) <= compacted:
             self.key.pending[last] = None
-        return birth[0], birth[1]
 
     def add_revision(self, stored: bytes, kv: bytes, compacted: int = -1) -> tuple[int, int]:
         """Index the next revision. Returns the change in the numbers of live and dead keys."""
@@ -87,16 +80,16 @@ class Buckets:
         last = b""  # the superseded put; b"" if there is none or compaction has deleted it
         live_before = dead_before = 0
         if old is not None:
+            birth = RECORD.unpack_from(old, LAST if old[DEAD] else 0)[-2:]
             if old[DEAD]:
                 dead_before = 1
-                birth = self.supersede_tombstone(old, main, compacted)
+                self.supersede_tombstone(old, main, compacted)
             else:
                 live_before = 1
-                birth = RECORD.unpack(old)[-2:]
                 last = old
                 self.leased.delete(old[STORED])
                 if not dead:
-                    self.history.put(*history_row(old[BIRTH], old[STORED], main))
+                    self.history.put(history_key(old), old[STORED] + MAIN.pack(main))
         record = RECORD.pack(main, b"_", sub, False, create, version, lease, *birth)
         if dead:
             self.dead.put(stored, kv)

@@ -28,16 +28,15 @@ from struct import Struct
 from typing import Final
 
 from corum.backend import Reader, schema
-from corum.mvcc.revision import MAIN, from_stored_key
+from corum.mvcc.revision import MAIN
 
 Row = tuple[bytes, bytes]
 
 # main, `_`, sub (together the stored key), dead, create, version, lease, birth's main and sub.
 RECORD: Final = Struct(">QcQ?QQqQQ")
 """Layout of the record of a live key. A deleted key's record has its `STONE` in front of that."""
-# key of a history row: the key's first revision (main, sub), then the inverted revision (main, sub)
-HISTORY: Final = Struct(">QQQQ")
-_INVERTED: Final = Struct(">QQ")
+STATE: Final = Struct(">18xQQq")
+"""The create revision, version and lease in a live key's record."""
 LEASE: Final = Struct(">q")
 NO_LEASE: Final = bytes(8)
 
@@ -62,6 +61,7 @@ ENDED_BY: Final = slice(17, -8)  # the tombstone's stored key, or nothing
 NEXT: Final = slice(-8, None)
 
 INVERT: Final = (1 << 64) - 1
+_INVERTED_BYTES: Final = bytes(range(255, -1, -1))
 _BIRTH_END: Final = b"\xff" * 17
 _REPLACED_MAX: Final = 1_024
 
@@ -126,7 +126,6 @@ class Index:
         return stone if stone and stone[MOD] <= bound else row[STORED]
 
 
-def history_row(birth: bytes, stored: bytes, superseded: int) -> Row:
-    """Return the history row for the put `stored`, which revision `superseded` replaces."""
-    main, sub = from_stored_key(stored)
-    return birth + _INVERTED.pack(INVERT - main, INVERT - sub), stored + MAIN.pack(superseded)
+def history_key(record: bytes) -> bytes:
+    """Return the key of the history row for the put that a live key's record describes."""
+    return record[BIRTH] + (record[MOD] + record[SUB]).translate(_INVERTED_BYTES)

@@ -77,11 +77,14 @@ def _read_compare(fields: Scanner) -> Compare:
 
 
 def read_put(fields: Scanner) -> Put:
-    """Decode a PutRequest."""
+    """Decode a PutRequest. Its fields must be in order, which bounds their number."""
     key = value = b""
-    lease = 0
+    lease = last_tag = 0
     prev_kv = ignore_value = ignore_lease = False
     while tag := _next_nonzero(fields):
+        if tag <= last_tag:
+            raise Unusual
+        last_tag = tag
         if tag == 0x0A:
             key = fields.content()
         elif tag == 0x12:

@@ -14,7 +14,7 @@ from struct import Struct
 from typing import Final
 
 from corum.common.values import value
-from corum.pb.varints import VARINTS, varint
+from corum.pb.varints import varint
 
 REVISION_BYTES: Final = 17
 TOMBSTONE: Final = b"t"
@@ -92,23 +92,16 @@ def encode_kv(
     key: bytes, create_revision: int, mod_revision: int, version: int, data: bytes, lease: int
 ) -> bytes:
     """Encode a live key's KeyValue, omitting zero and empty fields as Go does."""
-    size = len(key)
     mod = varint(mod_revision)
-    return b"".join(
-        (
-            b"\n",
-            VARINTS[size] if size < 16384 else varint(size),
-            key,
-            b"\x10",
-            mod if create_revision == mod_revision else varint(create_revision),
-            b"\x18",
-            mod,
-            b"\x20",
-            VARINTS[version] if version < 16384 else varint(version),
-            b"\x2a" + varint(len(data)) if data else b"",
-            data,
-            b"\x30" + varint(lease) if lease else b"",
-        )
+    return b"\n%b%b\x10%b\x18%b\x20%b%b%b%b" % (
+        varint(len(key)),
+        key,
+        mod if create_revision == mod_revision else varint(create_revision),
+        mod,
+        varint(version),
+        b"\x2a" + varint(len(data)) if data else b"",
+        data,
+        b"\x30" + varint(lease) if lease else b"",
     )
 
 

@@ -181,12 +181,6 @@ class Store:
                 reads.dead += dead
             buckets.index_meta.pending[INDEXED_KEY] = MAIN.pack(main_of(rows[-1][0]))
 
-    def advance(self, revision: int) -> None:
-        """Move to `revision`; called by `Write.end`."""
-        assert revision == self.reads.revision + 1, f"{revision} after {self.reads.revision}"
-        self.reads.revision = revision
-        self.buckets.index_meta.pending[INDEXED_KEY] = MAIN.pack(revision)
-
     # ---- reads
 
     def get(self, key: bytes) -> bytes | None:
@@ -296,7 +290,7 @@ class Store:
 
     def begin(self, *, listed: bool = True) -> Write:
         """Begin a write transaction. If `listed` is true, its `end` returns the changes."""
-        return Write(self, listed=listed)
+        return Write(self, self.reads, self.buckets, listed=listed)
 
     def compact(self, revision: int, *, retains: bool = False) -> Compaction:
         """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.

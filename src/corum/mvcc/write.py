@@ -9,33 +9,35 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import repeat
 from operator import add
-from typing import Protocol
+from typing import Final, Protocol
 
 from corum.backend import Backend
 from corum.backend.layers import Row
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.index import (
+    BIRTH,
+    CREATE,
     DEAD,
-    HISTORY,
     INDEXED_KEY,
-    INVERT,
     LEASE,
     LEASE_ID,
     NO_LEASE,
-    RECORD,
+    STATE,
     STORED,
+    history_key,
 )
 from corum.mvcc.large_deletion import LargeDeletion
 from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult, ReadView, bounds
 from corum.mvcc.revision import (
-    MAIN,
     Change,
     encode_kv,
     encode_tombstones,
-    stored_key,
     stored_tombstone,
     stored_tombstones,
 )
+
+_ZERO: Final = bytes(8)
+_LIVE: Final = bytes(1)
 
 LeaseChange = tuple[bytes, int, int]
 """(key, old lease, new lease) for a key whose lease changed. 0 means no lease."""
@@ -47,12 +49,7 @@ class Written(Protocol):
     @property
     def backend(self) -> Backend: ...
     @property
-    def reads(self) -> ReadView: ...
-    @property
-    def buckets(self) -> Buckets: ...
-    @property
     def between(self) -> Callable[[], None]: ...
-    def advance(self, revision: int) -> None: ...
 
 
 class Write:
@@ -69,13 +66,13 @@ class Write:
         "reads",
     )
 
-    def __init__(self, store: Written, *, listed: bool) -> None:
+    def __init__(self, store: Written, reads: ReadView, buckets: Buckets, *, listed: bool) -> None:
         """Begin a transaction. If `listed` is true, `end` returns its changes."""
         self._store = store
         self._listed = listed
-        self.reads = store.reads
-        self._buckets = store.buckets
-        self._main = store.reads.revision + 1
+        self.reads = reads
+        self._buckets = buckets
+        self._main = reads.revision + 1
         self._sub = 0
         self._changes: list[Change] = []
         self.lease_changes: list[LeaseChange] = []
@@ -122,39 +119,9 @@ class Write:
 
         The caller must check that the lease exists.
         """
-        main, sub, buckets = self._main, self._sub, self._buckets
+        main, sub = self._main, self._sub
         self._sub = sub + 1
-        stored = stored_key(main, sub)
-        old = self.reads.index.get(key)
-        prev = None
-        if old is None:
-            create, version, old_lease = main, 1, 0
-            birth_main, birth_sub = main, sub
-            self.reads.live += 1
-            if buckets.counts:
-                buckets.counts.changed((key,), 1)
-        elif old[DEAD]:
-            create, version, old_lease = main, 1, 0
-            birth_main, birth_sub = buckets.supersede_tombstone(old, main, self.reads.retained)
-            self.reads.dead -= 1
-            self.reads.live += 1
-            if buckets.counts:
-                buckets.counts.changed((key,), 1)
-        else:
-            fields = RECORD.unpack(old)
-            old_main, _, old_sub, _, create, version, old_lease, birth_main, birth_sub = fields
-            prev = old
-            version += 1
-            if old_lease:
-                buckets.leased.pending[old[STORED]] = None
-            history = HISTORY.pack(birth_main, birth_sub, INVERT - old_main, INVERT - old_sub)
-            buckets.history.pending[history] = old[STORED] + MAIN.pack(main)
-        record = RECORD.pack(main, b"_", sub, False, create, version, lease, birth_main, birth_sub)
-        buckets.current.pending[key] = record
-        kv = encode_kv(key, create, main, version, value, lease)
-        buckets.key.pending[stored] = kv
-        if lease:
-            buckets.leased.pending[stored] = LEASE.pack(lease) + key
+        prev, record, kv, old_lease = _put(self.reads, self._buckets, main, sub, key, value, lease)
         if lease != old_lease:
             self.lease_changes.append((key, old_lease, lease))
         if self._listed:
@@ -280,41 +247,58 @@ class Write:
     def end(self) -> list[Change]:
         """Advance the store's revision if anything was written. Returns the changes if `listed`."""
         if self._sub:
-            self._store.advance(self._main)
+            _advance(self.reads, self._buckets, self._main)
         return self._changes
 
 
-def put_alone(store: Written, key: bytes, value: bytes) -> tuple[Change, int]:
+def put_alone(reads: ReadView, buckets: Buckets, key: bytes, value: bytes) -> tuple[Change, int]:
     """Apply one put without a lease. Return its change and the key's previous lease, or 0.
 
     This combines `begin`, `put` and `end` for the most common write.
     """
-    reads, buckets = store.reads, store.buckets
     main = reads.revision + 1
-    stored = stored_key(main, 0)
+    _, _, kv, old_lease = _put(reads, buckets, main, 0, key, value, 0)
+    _advance(reads, buckets, main)
+    return (main, key, kv), old_lease
+
+
+def _advance(reads: ReadView, buckets: Buckets, revision: int) -> None:
+    assert revision == reads.revision + 1, f"{revision} after {reads.revision}"
+    reads.revision = revision
+    buckets.index_meta.pending[INDEXED_KEY] = revision.to_bytes(8, "big")
+
+
+def _put(
+    reads: ReadView, buckets: Buckets, main: int, sub: int, key: bytes, value: bytes, lease: int
+) -> tuple[bytes | None, bytes, bytes, int]:
+    """Write a put's rows. Returns the old live record, the new one, the KeyValue and the old lease.
+
+    The rows are spliced from bytes, which takes half the time of `RECORD.pack`.
+    """
+    main_bytes, sub_bytes = main.to_bytes(8, "big"), sub.to_bytes(8, "big") if sub else _ZERO
+    stored = b"%b_%b" % (main_bytes, sub_bytes)
     old = buckets.current.get(key)
-    if old is not None and old[DEAD]:  # a deleted key needs the general path
-        write = Write(store, listed=True)
-        write.put(key, value)
-        leases = write.lease_changes
-        return write.end()[0], leases[0][1] if leases else 0
-    packed = MAIN.pack(main)
-    if old is None:
-        create, version, lease, birth_main, birth_sub = main, 1, 0, main, 0
+    birth = main_bytes + sub_bytes if old is None else old[BIRTH]
+    if old is None or old[DEAD]:
+        if old is not None:
+            buckets.supersede_tombstone(old, main, reads.retained)
+            reads.dead -= 1
+        old, create, create_bytes, version, old_lease = None, main, main_bytes, 1, 0
         reads.live += 1
         if buckets.counts:
             buckets.counts.changed((key,), 1)
     else:
-        old_main, _, old_sub, _, create, version, lease, birth_main, birth_sub = RECORD.unpack(old)
-        version += 1
-        if lease:
+        create, version, old_lease = STATE.unpack_from(old)
+        create_bytes, version = old[CREATE], version + 1
+        if old_lease:
             buckets.leased.pending[old[STORED]] = None
-        history = HISTORY.pack(birth_main, birth_sub, INVERT - old_main, INVERT - old_sub)
-        buckets.history.pending[history] = old[STORED] + packed
-    record = RECORD.pack(main, b"_", 0, False, create, version, 0, birth_main, birth_sub)
+        buckets.history.pending[history_key(old)] = old[STORED] + main_bytes
+    lease_bytes = NO_LEASE
+    if lease:
+        lease_bytes = LEASE.pack(lease)
+        buckets.leased.pending[stored] = lease_bytes + key
+    version_bytes = version.to_bytes(8, "big")
+    record = b"%b%b%b%b%b%b" % (stored, _LIVE, create_bytes, version_bytes, lease_bytes, birth)
     buckets.current.pending[key] = record
-    kv = encode_kv(key, create, main, version, value, 0)
-    buckets.key.pending[stored] = kv
-    reads.revision = main
-    buckets.index_meta.pending[INDEXED_KEY] = packed
-    return (main, key, kv), lease
+    buckets.key.pending[stored] = kv = encode_kv(key, create, main, version, value, lease)
+    return old, record, kv, old_lease

@@ -8,9 +8,9 @@ from corum import errors
 from corum.api.grpc.bounds import check_operations
 from corum.api.grpc.decoding import decoded
 from corum.api.grpc.deep_txn import read_deep
-from corum.mvcc.request_checks import check_delete, check_range, check_stream, check_txn
-from corum.mvcc.request_wire import read_plan
-from corum.mvcc.requests import Plan, delete_of, is_read_only, plan_of
+from corum.mvcc.request_checks import check_delete, check_put, check_range, check_stream, check_txn
+from corum.mvcc.request_wire import read_plan, read_put
+from corum.mvcc.requests import Plan, delete_of, is_read_only, plan_of, put_of
 from corum.pb import rpc
 from corum.pb.scanner import Scanner, Unusual
 from corum.server.admission import LIGHT_BYTES
@@ -24,7 +24,6 @@ SERIALIZABLE: Final = b"\x38\x01"
 """Field 7 of a RangeRequest."""
 
 ONE_BYTE: Final = 0x80
-TWO_BYTES: Final = 0x4000
 
 
 class KvHandlers:
@@ -54,17 +53,13 @@ class KvHandlers:
         self._kv.range_stream(call, request, meta)
 
     def put(self, call: int, message: bytes, meta: Meta) -> None:
-        """Validate and propose a put. The size of a plain one leaves no room for unusual bytes."""
-        request = decoded(rpc.PutRequest, message)
-        key, value = request.key, request.value
-        if not key:
-            raise errors.EMPTY_KEY()
-        plain = len(message) == plain_put_bytes(len(key), len(value))
-        if not plain and request.ignore_value and value:
-            raise errors.VALUE_PROVIDED()
-        if not plain and request.ignore_lease and request.lease:
-            raise errors.LEASE_PROVIDED()
-        self._kv.put(call, message if plain else encoded(request), meta, request, key, value, plain)
+        try:
+            put = read_put(Scanner(message, 0, len(message)))
+        except Unusual:
+            request = decoded(rpc.PutRequest, message)
+            put, message = put_of(request), encoded(request)
+        check_put(put)
+        self._kv.put(call, message, meta, put)
 
     def delete_range(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete a key or a range in one revision."""
@@ -98,11 +93,3 @@ class KvHandlers:
                 raise
             return plan_of(deep[0]), deep[1]
         return plan_of(request), encoded(request)
-
-
-def plain_put_bytes(key: int, value: int) -> int:
-    """Return the size of a PutRequest with only a key and a value of these lengths."""
-    size = key + 2 if key < ONE_BYTE else key + 3
-    if value:
-        size += value + (2 if value < ONE_BYTE else 3 if value < TWO_BYTES else 4)
-    return size

@@ -11,7 +11,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from corum.mvcc.request_wire import read_delete, read_plan, read_put
-from corum.mvcc.requests import plan_of
+from corum.mvcc.requests import Put, plan_of
 from corum.pb import raft_internal
 from corum.pb.lenient import internal_request
 from corum.pb.scanner import Scanner, Unusual
@@ -69,19 +69,14 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
 
 
 def key_write(data: bytes) -> tuple[int, int, Any]:
-    """Decode a put, deletion or transaction without protobuf. Raises Unusual for other entries.
-
-    A put without options becomes a (key, value) pair, which is applied fastest.
-    """
+    """Decode a put, deletion or transaction without protobuf. Raises Unusual for other entries."""
     fields = Scanner(data, 0, len(data))
     tag = fields.advance()
     request: object
     if tag == _TXN_TAG:
         request = read_plan(fields.inner())
     elif tag == _PUT_TAG:
-        put = read_put(fields.inner())
-        has_options = put.lease != 0 or put.prev_kv or put.ignore_value or put.ignore_lease
-        request = put if has_options or not put.key else (put.key, put.value)
+        request = as_applied(read_put(fields.inner()))
     elif tag == _DELETE_TAG:
         request = read_delete(fields.inner())
     else:
@@ -92,6 +87,12 @@ def key_write(data: bytes) -> tuple[int, int, Any]:
         if header_tag not in (_USER_TAG, _AUTH_REVISION_TAG):
             raise Unusual
     return request_id, tag >> 3, request
+
+
+def as_applied(put: Put) -> object:
+    """Turn a put without options into a (key, value) pair, which is applied fastest."""
+    has_options = put.lease != 0 or put.prev_kv or put.ignore_value or put.ignore_lease
+    return put if has_options or not put.key else (put.key, put.value)
 
 
 def user_fields(data: bytes) -> bytes:

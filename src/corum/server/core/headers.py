@@ -12,6 +12,7 @@ class Headers:
         self._ids = b"\x08" + varint(cluster) + b"\x10" + varint(member)
         self._tail = b""
         self._heads: list[bytes] = []
+        self._last, self._last_revision = b"", -1
         self.term: int = -1
         self.bare = b""
         """The header without a revision, as the Cluster service sends it."""
@@ -21,7 +22,7 @@ class Headers:
         """Rebuild the cached bytes if the term has changed."""
         if term == self.term:
             return
-        self.term = term
+        self.term, self._last_revision = term, -1
         self._tail = b"\x20" + varint(term) if term else b""
         fixed = len(self._ids) + len(self._tail) + 1
         self._heads = [b"\x0a" + varint(fixed + size) + self._ids + b"\x18" for size in range(11)]
@@ -30,8 +31,11 @@ class Headers:
 
     def at(self, revision: int) -> bytes:
         """Return the encoded header field for `revision`, including its tag and length."""
-        number = varint(revision)
-        return self._heads[len(number)] + number + self._tail
+        if revision != self._last_revision:
+            number = varint(revision)
+            self._last = b"%b%b%b" % (self._heads[len(number)], number, self._tail)
+            self._last_revision = revision
+        return self._last
 
 
 def revision_only(revision: int) -> bytes:

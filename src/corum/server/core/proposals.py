@@ -20,7 +20,7 @@ from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
 from corum.server.core.compatibility import Compatibility, begins_with_header
-from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT
+from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT, TXN
 from corum.server.core.outbox import Call
 from corum.server.core.request_ids import ID_AT, RequestIds
 from corum.server.core.state import TurnClock
@@ -155,9 +155,7 @@ class Proposals:
         field = self._frames.get(op) or tag(op, BYTES)
         if user:
             header = _header_with(header, user)
-        if size < 0x80 and op != AUTH_ROLE_GRANT_PERMISSION:
-            data = b"%b%c%b%b" % (field, size, message, header)
-        elif op != PUT and begins_with_header(op, request):
+        if op not in (PUT, TXN) and begins_with_header(op, request):
             data = b"%b%b%b%b" % (header, field, varint(size), message)
         else:
             data = b"%b%b%b%b" % (field, varint(size), message, header)

@@ -37,4 +37,4 @@ class RequestIds:
             self._high = high
             self._tail = tail = varint(high)
             self._head = b"\xa2\x06" + bytes((2 + len(tail),)) + b"\x08"
-        return request, self._head + _LOW[request & _LOW_MASK] + self._tail
+        return request, b"%b%b%b" % (self._head, _LOW[request & _LOW_MASK], self._tail)

@@ -10,9 +10,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from corum.mvcc.requests import Plan, ranges_of
+from corum.mvcc.requests import Plan, Put, ranges_of
 from corum.server.admission import Admission
 from corum.server.core.callers import Meta
+from corum.server.core.entries import as_applied
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import COMPACTION, DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import Proposals
@@ -73,19 +74,10 @@ class KvService:
         else:
             self._reads.add(self._ranges.read_txn, call, plan, meta)
 
-    def put(
-        self,
-        call: int,
-        message: bytes,
-        meta: Meta,
-        request: Any,
-        key: bytes,
-        value: bytes,
-        plain: bool,
-    ) -> None:
-        """Propose a put. `plain` means that the request has only a key and a value."""
-        user = self._admission.authorize_put(message, meta, request, len(key) + len(value))
-        self._proposals.add(PUT, message, (key, value) if plain else request, call, None, user)
+    def put(self, call: int, message: bytes, meta: Meta, put: Put) -> None:
+        request = as_applied(put)
+        user = self._admission.authorize_put(message, meta, request, len(put.key) + len(put.value))
+        self._proposals.add(PUT, message, request, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
         user = self._admission.authorize_delete(message, meta, request)

@@ -76,6 +76,8 @@ class Applier:
             op.DOWNGRADE_VERSION_TEST: lambda request: b"",  # etcd's own tests write it
         }
         self.listeners = stores.listeners
+        self.is_awaited = True
+        """Whether the entry's caller waits at this member. If not, its answer may be left empty."""
         self._watched = False
         self._changes: list[Change] = []
         """Applied changes that watchers have not received yet."""
@@ -104,7 +106,9 @@ class Applier:
         if self.alarms.refuses_growth:
             return self.alarms.refusal()
         if type(request) is tuple:
-            return self.headers.at(self._put_alone(*cast("tuple[bytes, bytes]", request)))
+            key, value = cast("tuple[bytes, bytes]", request)
+            revision = self._put_alone(key, value)
+            return self.headers.at(revision) if self.is_awaited else b""
         put = request if isinstance(request, Put) else put_of(request)
         write = self._begin()
         try:
@@ -118,7 +122,7 @@ class Applier:
 
     def _put_alone(self, key: bytes, value: bytes) -> int:
         """Apply a put without options and return its revision."""
-        change, lease = put_alone(self.store, key, value)
+        change, lease = put_alone(self.store.reads, self.store.buckets, key, value)
         self.counted.put(key, value)
         if lease:
             self.lessor.detach(key)
@@ -148,7 +152,7 @@ class Applier:
             return error
         self._finish(write)
         self.counted.txn(plan, result)
-        return self.headers.at(self.store.revision) + txn_body(result)
+        return self.headers.at(self.store.revision) + txn_body(result) if self.is_awaited else b""
 
     def _lease_exists(self, lease: int) -> bool:
         return LeaseId(lease) in self.lessor

@@ -94,9 +94,10 @@ class CommittedEntries:
                     self.v2.replay(operation, request)
                     continue
                 refusal = self.auth.refusal(entry, operation, request) if users.enabled else None
+                self.applier.is_awaited = waiter is not None
                 result = operations[operation](request) if refusal is None else refusal
                 failed = type(result) is not bytes and isinstance(result, BaseException)
-                durations.count(operation, failed=failed, answered=waiter is not None)
+                durations.count(operation, failed=failed, answered=self.applier.is_awaited)
                 if waiter is None:
                     continue
                 if oldest is None:
