@@ -7,12 +7,18 @@ import struct
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import grpc
 import pytest
 
 from corum import _transport
+from corum.backend import schema
+from corum.backend.bbolt_transfer import commit
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.pb.varints import bytes_field
 
 from .conftest import EchoServer
 from .test_http2 import CANCEL, DATA, HEADERS, RST_STREAM, WINDOW_UPDATE, Connect, connect
@@ -79,6 +85,25 @@ def test_pieces_make_one_message(
     server.transport.reply([(unary[1], pieces)])
     assert call.result(timeout=20) == b"".join(pieces)
     assert watched.are_let_go(server)
+
+
+@pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
+def test_gathered_rows_make_one_message(
+    server: EchoServer, channel: grpc.Channel, tmp_path: Path, compression: Any
+) -> None:
+    """Small and large values, committed and pending, arrive in the order of their keys."""
+    rows = {b"%03d" % n: pattern((0, 100, 1_500, 9_000)[n % 4] + n) for n in range(200)}
+    with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
+        for number, (key, value) in enumerate(rows.items()):
+            backend.put(schema.KEY, key, value)
+            if number == 150:
+                commit(backend, 1, 1)
+        message = backend.gather(schema.KEY, list(rows), (b"head", b"\x12", b"tail"), 1 << 20)()
+    call = channel.unary_unary("/test.Echo/Never").future(b"", compression=compression)
+    (unary,) = server.wait_for(_transport.UNARY)
+    server.transport.reply([(unary[1], message)])
+    fields = [bytes_field(2, value) for value in rows.values()]
+    assert call.result(timeout=20) == b"".join([b"head", *fields, b"tail"])
 
 
 def test_a_batch_can_mix_large_and_small_messages(
