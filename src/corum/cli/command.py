@@ -14,6 +14,7 @@ from corum.cli import flags as flagging
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from typing import Any
 
     from corum.cli.flags import Flag, Values
 
@@ -43,12 +44,13 @@ class Command:
     """One command, with its flags and subcommands.
 
     usage: the line after the program's name ("get [options] <key> [range_end]"). run:
-    "package.module:function", called with an `Invocation`; it returns the exit status. sticky:
-    flags of this command that its sub-commands take too.
+    "package.module:function", called with an `Invocation`; it returns the exit status. context:
+    "package.module:Class"; if given, `run` is called inside `with Class(invocation) as it`, with
+    `it`. sticky: flags of this command that its sub-commands take too.
     """
 
     __slots__ = (
-        "aliases", "commands", "flags", "hidden", "long", "name", "run", "short",
+        "aliases", "commands", "context", "flags", "long", "name", "run", "short",
         "sticky", "usage",
     )  # fmt: skip
 
@@ -60,22 +62,22 @@ class Command:
         usage: str = "",
         long: str = "",
         run: str = "",
+        context: str = "",
         flags: Sequence[Flag] = (),
         sticky: Sequence[Flag] = (),
         commands: Sequence[Command] = (),
         aliases: Sequence[str] = (),
-        hidden: bool = False,
     ) -> None:
         self.name = name
         self.short = short
         self.usage = usage or name
         self.long = long
         self.run = run
+        self.context = context
         self.flags = flags
         self.sticky = sticky
         self.commands = commands
         self.aliases = aliases
-        self.hidden = hidden
 
     def find(self, word: str) -> Command | None:
         """Return the subcommand that `word` matches by name, alias or unique prefix, or None."""
@@ -151,16 +153,24 @@ def _dispatch(program: Command, words: Sequence[str]) -> int:
         sys.stdout.write(help_text(path))
         return EXIT_SUCCESS
     if command.run:
-        module, _, function = command.run.partition(":")
-        __import__(module)
-        result = getattr(sys.modules[module], function)(Invocation(path, values, arguments, dash))
-        return result or EXIT_SUCCESS
+        invocation = Invocation(path, values, arguments, dash)
+        if not command.context:
+            return imported(command.run)(invocation) or EXIT_SUCCESS
+        with imported(command.context)(invocation) as context:
+            return imported(command.run)(context) or EXIT_SUCCESS
     if arguments:
         return _unknown(path, arguments[0])
     if command is program and "version" in values and values.boolean("version"):
         return _dispatch(program, ["version"])
     sys.stdout.write(help_text(path))
     return EXIT_SUCCESS
+
+
+def imported(name: str) -> Any:
+    """Import "package.module:attribute" and return the attribute."""
+    module, _, attribute = name.partition(":")
+    __import__(module)
+    return getattr(sys.modules[module], attribute)
 
 
 def resolve(program: Command, words: Sequence[str]) -> tuple[list[Command], list[str]]:
@@ -234,8 +244,7 @@ def suggestions(parent: Command, word: str) -> list[str]:
     return [
         c.name
         for c in parent.commands
-        if not c.hidden
-        and (c.name.startswith(word.lower()) or _edit_distance(word.lower(), c.name.lower()) <= 2)
+        if c.name.startswith(word.lower()) or _edit_distance(word.lower(), c.name.lower()) <= 2
     ]
 
 
@@ -291,8 +300,6 @@ def _command_lines(command: Command) -> list[str]:
 def _leaves(command: Command, prefix: str) -> list[tuple[str, str]]:
     rows: list[tuple[str, str]] = []
     for child in command.commands:
-        if child.hidden:
-            continue
         name = f"{prefix}{child.name}"
         rows += _leaves(child, f"{name} ") if child.commands else [(name, child.short)]
     return rows

@@ -31,8 +31,8 @@ def script(program: Command, shell: str) -> str:
 def _rows(path: list[Command]) -> list[tuple[str, str]]:
     """List (words, completions) for a command and its subcommands."""
     command = path[-1]
-    follow = [c.name for c in command.commands if not c.hidden]
-    follow += [f"--{flag.name}" for flag in accepted(path) if not flag.hidden]
+    follow = [c.name for c in command.commands]
+    follow += [f"--{flag.name}" for flag in accepted(path)]
     rows = [(" ".join(c.name for c in path), " ".join(follow))]
     for child in command.commands:
         rows += _rows([*path, child])

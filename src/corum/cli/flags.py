@@ -36,7 +36,7 @@ class Flag:
     Its first occurrence replaces the default, and further occurrences append.
     """
 
-    __slots__ = ("choices", "default", "help", "hidden", "kind", "name", "short")
+    __slots__ = ("choices", "default", "help", "kind", "name", "short")
 
     def __init__(
         self,
@@ -46,7 +46,6 @@ class Flag:
         help: str,
         *,
         short: str = "",
-        hidden: bool = False,
         choices: Sequence[str] = (),
     ) -> None:
         self.name = name
@@ -54,7 +53,6 @@ class Flag:
         self.default = default
         self.help = help
         self.short = short
-        self.hidden = hidden
         self.choices = choices
 
     def parse(self, text: str) -> Value:
@@ -118,8 +116,7 @@ class Values:
         return self._flags.get(name)
 
     def names(self) -> list[str]:
-        """Return all flags that help shows."""
-        return [flag.name for flag in self._flags.values() if not flag.hidden]
+        return list(self._flags)
 
     def set(self, name: str, value: Value) -> None:
         previous = self._values[name]
@@ -244,9 +241,8 @@ def help_lines(flags: Iterable[Flag]) -> list[str]:
     """Return one aligned help line per flag, sorted by name."""
     rows: list[tuple[str, str]] = []
     for flag in sorted(flags, key=lambda f: f.name):
-        if not flag.hidden:
-            left = f"-{flag.short}, --{flag.name}" if flag.short else f"    --{flag.name}"
-            rows.append((left + _default_shown(flag), flag.help))
+        left = f"-{flag.short}, --{flag.name}" if flag.short else f"    --{flag.name}"
+        rows.append((left + _default_shown(flag), flag.help))
     width = max((len(left) for left, _ in rows), default=0) + 2
     return [f"  {left.ljust(width)}{right}".rstrip() for left, right in rows]
 

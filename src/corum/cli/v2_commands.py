@@ -13,13 +13,12 @@ from urllib.parse import quote
 import click
 
 from corum.cli.connection import cluster_options, connection_of
+from corum.client.errors import ClientError
 
 if TYPE_CHECKING:
-    from corum import Client
     from corum.client.options import Options
 
 REGISTRY: Final = "/v2/keys/_etcd/registry"
-TXN_KEYS: Final = 64  # puts per transaction; servers allow 128 operations by default
 TIMEOUT_S: Final = 60
 
 
@@ -58,86 +57,25 @@ def copy_v2(below: str, prefix: str, overwrite: bool, **options: object) -> None
     If a key changes during the copy, either its old or its new value is copied. Hidden directories
     (`_name`) are left out: copy each with --from.
     """
-    from corum.v2store.copying import of_json
+    from corum import Client
+    from corum.apps.edits.v2_copy import copy
 
     connection = connection_of(options)
     path = quote("/" + below.strip("/"))
     _, found = _request("GET", f"/v2/keys{path}?recursive=true&quorum=true", connection)
-    copied, leases, kept = _copy(connection, of_json(found["node"]), prefix, overwrite)
-    click.echo(f"copied {copied} keys, {leases} leases", nl=False)
-    click.echo(f"; {kept} keys already existed" if kept else "")
-
-
-def _copy(
-    connection: Options, keys: list[Any], prefix: str, overwrite: bool
-) -> tuple[int, int, int]:
-    """Copy the keys, and count (keys written, leases granted, keys that already existed).
-
-    Raises ClickException.
-    """
-    import time
-
-    from corum import Client
-    from corum.client.errors import ClientError
-    from corum.common.values import NS_PER_S
-    from corum.v2store.copying import end_s
-
-    granted: dict[int, int] = {}
-    copied = kept = 0
     try:
         with Client.from_options(connection) as client:
-            for at in range(0, len(keys), TXN_KEYS):
-                named = {
-                    (prefix + key.path).encode("utf-8", "replace"): key
-                    for key in keys[at : at + TXN_KEYS]
-                }
-                existing = set[bytes]() if overwrite else _existing(client, list(named))
-                kept += len(existing)
-                batch: list[tuple[bytes, str, int]] = []
-                for v3, key in named.items():
-                    end = end_s(key) if key.expire_ns else 0
-                    left_s = end - time.time_ns() // NS_PER_S
-                    if v3 in existing or (end and left_s <= 0):
-                        continue  # it exists already, or has expired meanwhile
-                    if end and end not in granted:
-                        granted[end] = client.lease(left_s).lease_id
-                    batch.append((v3, key.value, granted.get(end, 0)))
-                written = _put(client, batch, overwrite)
-                copied += written
-                kept += len(batch) - written
+            copied, leases, kept = copy(client, found["node"], prefix, overwrite)
     except ClientError as error:
         raise click.ClickException(str(error)) from None
-    return copied, len(granted), kept
-
-
-def _existing(client: Client, keys: list[bytes]) -> set[bytes]:
-    """Return the keys that already exist. They need no lease."""
-    from corum.client.requests import get
-
-    found = client.txn([], [get(key, keys_only=True) for key in keys]).results
-    return {key for key, one in zip(keys, found, strict=True) if one}
-
-
-def _put(client: Any, batch: list[tuple[bytes, str, int]], overwrite: bool) -> int:
-    """Write the keys and return how many were written.
-
-    Skips existing keys unless `overwrite` is set.
-    """
-    from corum.client.requests import put, txn, version
-
-    puts = [put(key, text, lease=lease) for key, text, lease in batch]
-    if overwrite:
-        client.txn([], puts)
-        return len(puts)
-    each = [txn([version(key) == 0], [one]) for (key, _, _), one in zip(batch, puts, strict=True)]
-    return sum(inner.succeeded for inner in client.txn([], each).results)
+    click.echo(f"copied {copied} keys, {leases} leases", nl=False)
+    click.echo(f"; {kept} keys already existed" if kept else "")
 
 
 def _request(
     verb: str, path: str, connection: Options, form: dict[str, str] | None = None
 ) -> tuple[str, dict[str, Any]]:
     """Send a v2 request; return the member's URL and the answer. Raises ClickException."""
-    from corum.client.errors import ClientError
     from corum.client.http import Http
 
     http = Http(connection)

@@ -4,35 +4,29 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corum.cli.command import bad_arguments
 from corum.cli.etcdctl.context import Context
 from corum.client import methods
 from corum.pb import rpc
 
 if TYPE_CHECKING:
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
 
 
-def list_alarms(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if context.arguments:
-            raise bad_arguments("alarm list command accepts no arguments")
-        _show(context.out, context.call(methods.ALARM, rpc.AlarmRequest()))
+def list_alarms(context: Context) -> None:
+    context.expect(0, "alarm list command accepts no arguments")
+    _show(context.out, context.call(methods.ALARM, rpc.AlarmRequest()))
 
 
-def disarm(invocation: Invocation) -> None:
+def disarm(context: Context) -> None:
     """Deactivate each active alarm, and print them."""
-    with Context(invocation) as context:
-        if context.arguments:
-            raise bad_arguments("alarm disarm command accepts no arguments")
-        ended = rpc.AlarmResponse()
-        for alarm in context.call(methods.ALARM, rpc.AlarmRequest()).alarms:
-            request = rpc.AlarmRequest(
-                action=rpc.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm
-            )
-            ended.alarms.extend(context.call(methods.ALARM, request).alarms)
-        _show(context.out, ended)
+    context.expect(0, "alarm disarm command accepts no arguments")
+    ended = rpc.AlarmResponse()
+    for alarm in context.call(methods.ALARM, rpc.AlarmRequest()).alarms:
+        request = rpc.AlarmRequest(
+            action=rpc.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm
+        )
+        ended.alarms.extend(context.call(methods.ALARM, request).alarms)
+    _show(context.out, ended)
 
 
 def _show(out: Printer, response: rpc.AlarmResponse) -> None:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from corum.cli.command import HELP_COMMAND, VERSION, Command
 from corum.cli.flags import Flag, boolean, duration, integer, text
+from corum.common.values import NS_PER_S as S
 
-S = 1_000_000_000
 HERE = "corum.cli.etcdctl"
 FORMATS = ("fields", "json", "protobuf", "simple", "table")
 CONSISTENCIES = ("l", "s")
@@ -114,10 +114,18 @@ def _noun(name: str, short: str, *commands: Command, sticky: tuple[Flag, ...] = 
 
 
 def _command(
-    name: str, arguments: str, short: str, run: str, *flags: Flag, long: str = ""
+    name: str,
+    arguments: str,
+    short: str,
+    run: str,
+    *flags: Flag,
+    long: str = "",
+    context: str = f"{HERE}.context:Context",
 ) -> Command:
     usage = f"{name} {arguments}".strip()
-    return Command(name, short, usage=usage, run=f"{HERE}.{run}", flags=flags, long=long)
+    return Command(
+        name, short, usage=usage, run=f"{HERE}.{run}", context=context, flags=flags, long=long
+    )
 
 
 KEYS = (
@@ -160,15 +168,11 @@ KEYS = (
         "kv:compaction",
         boolean("physical", "wait until the space is free on disk"),
     ),
-    Command(
-        "watch", "prints changes as they happen", run=f"{HERE}.watch:watch",
-        usage="watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-        flags=(
-            INTERACTIVE, PREFIX,
-            PREV_KV,
-            boolean("progress-notify", "also print where the watch is when nothing happens"),
-            integer("rev", 0, "begin at this revision"),
-        ),
+    _command(
+        "watch", "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
+        "prints changes as they happen", "watch:watch", INTERACTIVE, PREFIX, PREV_KV,
+        boolean("progress-notify", "also print where the watch is when nothing happens"),
+        integer("rev", 0, "begin at this revision"),
         long=WATCH_LONG,
     ),
     _noun(
@@ -324,9 +328,15 @@ AUTH = (
 )  # fmt: skip
 
 OTHERS = (
-    _command("version", "", "prints the version", "about:version"),
-    _command("options", "", "prints the flags of all commands", "about:options"),
-    _command("completion", "[bash|zsh|fish]", "prints a completion script", "about:completion"),
+    _command("version", "", "prints the version", "about:version", context=""),
+    _command("options", "", "prints the flags of all commands", "about:options", context=""),
+    _command(
+        "completion",
+        "[bash|zsh|fish]",
+        "prints a completion script",
+        "about:completion",
+        context="",
+    ),
 )
 
 PROGRAM = Command(

@@ -1,7 +1,7 @@
 """The context of one command: flags, environment, connection and output.
 
 `ETCDCTL_<FLAG>` variables supply flags that were not given. As in etcd, setting both is an error.
-Failed calls raise `ExitError`, so commands need to handle only special cases.
+A `ClientError` that leaves a command becomes an `ExitError`, so commands handle only special cases.
 """
 
 from __future__ import annotations
@@ -10,7 +10,13 @@ import os
 import sys
 from typing import TYPE_CHECKING, TypeVar
 
-from corum.cli.command import EXIT_BAD_CONNECTION, EXIT_ERROR, ExitError, bad_arguments
+from corum.cli.command import (
+    EXIT_BAD_CONNECTION,
+    EXIT_BAD_FEATURE,
+    EXIT_ERROR,
+    ExitError,
+    bad_arguments,
+)
 from corum.cli.etcdctl.printers import Printer
 from corum.client.errors import DEADLINE_TEXT, ClientError
 from corum.client.options import DEFAULT, LOGIN_ADVICE, RECV_MAX_BYTES, Options, Tls
@@ -25,6 +31,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from corum.cli.command import Invocation
+    from corum.cli.flags import Values
     from corum.client import Session
     from corum.client.methods import Method
 
@@ -57,9 +64,21 @@ class Context:
     def __enter__(self) -> Context:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         if self._session is not None:
             self._session.close()
+        if isinstance(error, ClientError):
+            raise self.failure(error) from None
+
+    def expect(self, count: int, usage: str) -> Sequence[str]:
+        """Return the arguments. Exits with the message `usage` unless there are `count` of them."""
+        if len(self.arguments) != count:
+            raise bad_arguments(usage)
+        return self.arguments
+
+    def argument(self, usage: str) -> str:
+        """Return the only argument, or exit with the message `usage`."""
+        return self.expect(1, usage)[0]
 
     # The cluster -----------------------------------------------------------------------------
 
@@ -97,7 +116,7 @@ class Context:
                 endpoints,
                 user=user,
                 password=password,
-                token=self._jwt(),
+                token=values.string("auth-jwt-token") or None,
                 tls=self._tls(),
                 timeout_s=timeout_s or self.timeout_s,
                 dial_timeout_s=values.integer("dial-timeout") / NS_PER_S,
@@ -155,9 +174,6 @@ class Context:
 
         return name, secret("Password: ")
 
-    def _jwt(self) -> str | None:
-        return self.values.string("auth-jwt-token") or None
-
     def _tls(self) -> Tls | None:
         values = self.values
         files: dict[str, str] = {}
@@ -206,6 +222,14 @@ def member_id(text: str) -> int:
         return parse_uint(text, 16)
     except GoSyntaxError as error:
         raise bad_arguments(f"bad member ID arg ({error}), expecting ID in Hex") from None
+
+
+def is_serializable(values: Values) -> bool:
+    """Parse --consistency."""
+    consistency = values.string("consistency")
+    if consistency not in ("l", "s"):
+        raise ExitError(EXIT_BAD_FEATURE, f'unknown consistency flag "{consistency}"')
+    return consistency == "s"
 
 
 def to_bytes(text: str) -> bytes:

@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
     from corum.client import Session
     from corum.client.methods import T
@@ -79,25 +78,22 @@ class Health(NamedTuple):
     error: str
 
 
-def health(invocation: Invocation) -> int:
+def health(context: Context) -> int:
     """Run a linearizable read on all endpoints in parallel."""
-    with Context(invocation) as context:
-        found = _each(context, endpoints(context), _health)
-        _show_health(context.out, found)
-        if all(one.healthy for one in found):
-            return 0
-        raise ExitError(EXIT_ERROR, "unhealthy cluster")
+    found = _health_of_each(context, endpoints(context))
+    _show_health(context.out, found)
+    if all(one.healthy for one in found):
+        return 0
+    raise ExitError(EXIT_ERROR, "unhealthy cluster")
 
 
-def _each(
-    context: Context, names: list[str], ask: Callable[[Context, str], Health]
-) -> list[Health]:
+def _health_of_each(context: Context, names: list[str]) -> list[Health]:
     from threading import Thread
 
     found: dict[int, Health] = {}
 
     def run(index: int, name: str) -> None:
-        found[index] = ask(context, name)
+        found[index] = _health(context, name)
 
     threads = [Thread(target=run, args=item, daemon=True) for item in enumerate(names)]
     for thread in threads:
@@ -173,9 +169,8 @@ def _show_health(out: Printer, found: list[Health]) -> None:
 # status --------------------------------------------------------------------------------------
 
 
-def status(invocation: Invocation) -> int:
-    with Context(invocation) as context:
-        return _ask_each(context, "status", methods.STATUS, rpc.StatusRequest(), _show_status)
+def status(context: Context) -> int:
+    return _ask_each(context, "status", methods.STATUS, rpc.StatusRequest(), _show_status)
 
 
 def _show_status(out: Printer, answers: list[tuple[str, rpc.StatusResponse]]) -> None:
@@ -250,10 +245,9 @@ def _status_fields(out: Printer, name: str, answer: rpc.StatusResponse, *, newer
 # hashkv --------------------------------------------------------------------------------------
 
 
-def hashkv(invocation: Invocation) -> int:
-    with Context(invocation) as context:
-        request = rpc.HashKVRequest(revision=context.values.integer("rev"))
-        return _ask_each(context, "hash", methods.HASH_KV, request, _show_hashes)
+def hashkv(context: Context) -> int:
+    request = rpc.HashKVRequest(revision=context.values.integer("rev"))
+    return _ask_each(context, "hash", methods.HASH_KV, request, _show_hashes)
 
 
 def _show_hashes(out: Printer, answers: list[tuple[str, rpc.HashKVResponse]]) -> None:

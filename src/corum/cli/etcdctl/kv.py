@@ -9,7 +9,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, lease_id, to_bytes
+from corum.cli.etcdctl.context import Context, is_serializable, lease_id, to_bytes
 from corum.client import methods
 from corum.client.options import DEFAULT
 from corum.common.gotext import GoSyntaxError, parse_int
@@ -18,7 +18,6 @@ from corum.pb import rpc
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
     from corum.cli.flags import Values
 
@@ -34,10 +33,9 @@ BOTH = "`--prefix` and `--from-key` cannot be set at the same time, choose one"
 # put -----------------------------------------------------------------------------------------
 
 
-def put(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        request = put_request(context.values, context.arguments, from_stdin=True)
-        show_put(context.out, context.call(methods.PUT, request))
+def put(context: Context) -> None:
+    request = put_request(context.values, context.arguments, from_stdin=True)
+    show_put(context.out, context.call(methods.PUT, request))
 
 
 def put_request(
@@ -99,20 +97,19 @@ def show_put(out: Printer, response: rpc.PutResponse) -> None:
 # get -----------------------------------------------------------------------------------------
 
 
-def get(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        values, form = context.values, context.out.form
-        request = get_request(values, context.arguments)
-        values_only = values.boolean("print-value-only")
-        if request.count_only and form != "fields":
-            raise bad_arguments("--count-only is only for `--write-out=fields`")
-        if values_only and form != "simple":
-            raise bad_arguments("print-value-only is only for `--write-out=simple`")
-        if values.boolean("stream"):
-            response = _streamed(context, request)
-        else:
-            response = context.call(methods.RANGE, request)
-        show_get(context.out, response, values_only=values_only)
+def get(context: Context) -> None:
+    values, form = context.values, context.out.form
+    request = get_request(values, context.arguments)
+    values_only = values.boolean("print-value-only")
+    if request.count_only and form != "fields":
+        raise bad_arguments("--count-only is only for `--write-out=fields`")
+    if values_only and form != "simple":
+        raise bad_arguments("print-value-only is only for `--write-out=simple`")
+    if values.boolean("stream"):
+        response = _streamed(context, request)
+    else:
+        response = context.call(methods.RANGE, request)
+    show_get(context.out, response, values_only=values_only)
 
 
 def get_request(values: Values, arguments: Sequence[str]) -> rpc.RangeRequest:
@@ -127,9 +124,6 @@ def get_request(values: Values, arguments: Sequence[str]) -> rpc.RangeRequest:
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one"
         )
     order, target = _sorting(values)
-    consistency = values.string("consistency")
-    if consistency not in ("l", "s"):
-        raise ExitError(EXIT_BAD_FEATURE, f'unknown consistency flag "{consistency}"')
     return rpc.RangeRequest(
         key=key,
         range_end=end,
@@ -137,7 +131,7 @@ def get_request(values: Values, arguments: Sequence[str]) -> rpc.RangeRequest:
         revision=max(values.integer("rev"), 0),
         sort_order=order,
         sort_target=target,
-        serializable=consistency == "s",
+        serializable=is_serializable(values),
         keys_only=keys_only,
         count_only=count_only,
         min_mod_revision=values.integer("min-mod-rev"),
@@ -205,12 +199,11 @@ def show_get(out: Printer, response: rpc.RangeResponse, *, values_only: bool = F
 # del -----------------------------------------------------------------------------------------
 
 
-def delete(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        request = delete_request(context.values, context.arguments)
-        if len(context.arguments) > 1 and not context.values.boolean("range"):
-            _warn_of_range(context.arguments)
-        show_delete(context.out, context.call(methods.DELETE_RANGE, request))
+def delete(context: Context) -> None:
+    request = delete_request(context.values, context.arguments)
+    if len(context.arguments) > 1 and not context.values.boolean("range"):
+        _warn_of_range(context.arguments)
+    show_delete(context.out, context.call(methods.DELETE_RANGE, request))
 
 
 def delete_request(values: Values, arguments: Sequence[str]) -> rpc.DeleteRangeRequest:
@@ -254,17 +247,13 @@ def show_delete(out: Printer, response: rpc.DeleteRangeResponse) -> None:
 # compaction ----------------------------------------------------------------------------------
 
 
-def compaction(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("compaction command needs 1 argument")
-        try:
-            revision = parse_int(context.arguments[0])
-        except GoSyntaxError as error:
-            raise ExitError(EXIT_ERROR, str(error)) from None
-        request = rpc.CompactionRequest(
-            revision=revision, physical=context.values.boolean("physical")
-        )
-        timeout_s = None if request.physical else DEFAULT  # physical compaction can be slow
-        context.call(methods.COMPACT, request, timeout_s=timeout_s)
-        context.out.line(f"compacted revision {revision}")
+def compaction(context: Context) -> None:
+    word = context.argument("compaction command needs 1 argument")
+    try:
+        revision = parse_int(word)
+    except GoSyntaxError as error:
+        raise ExitError(EXIT_ERROR, str(error)) from None
+    request = rpc.CompactionRequest(revision=revision, physical=context.values.boolean("physical"))
+    timeout_s = None if request.physical else DEFAULT  # physical compaction can be slow
+    context.call(methods.COMPACT, request, timeout_s=timeout_s)
+    context.out.line(f"compacted revision {revision}")

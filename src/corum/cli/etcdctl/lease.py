@@ -14,26 +14,23 @@ from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
 
 if TYPE_CHECKING:
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
 
 EXPIRED = -1
 LOOK_UP_S = 0.25  # how often `keep-alive` checks for an outage
 
 
-def grant(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("lease grant command needs TTL argument")
-        try:
-            ttl_s = parse_int(context.arguments[0])
-        except GoSyntaxError as error:
-            raise bad_arguments(f"bad TTL ({error})") from None
-        try:
-            response = context.session.call(methods.LEASE_GRANT, rpc.LeaseGrantRequest(TTL=ttl_s))
-        except ClientError as error:
-            raise context.failure(error, "failed to grant lease ({})") from None
-        _show_grant(context.out, response)
+def grant(context: Context) -> None:
+    word = context.argument("lease grant command needs TTL argument")
+    try:
+        ttl_s = parse_int(word)
+    except GoSyntaxError as error:
+        raise bad_arguments(f"bad TTL ({error})") from None
+    try:
+        response = context.session.call(methods.LEASE_GRANT, rpc.LeaseGrantRequest(TTL=ttl_s))
+    except ClientError as error:
+        raise context.failure(error, "failed to grant lease ({})") from None
+    _show_grant(context.out, response)
 
 
 def _show_grant(out: Printer, response: rpc.LeaseGrantResponse) -> None:
@@ -53,33 +50,23 @@ def _show_grant(out: Printer, response: rpc.LeaseGrantResponse) -> None:
     out.show(response.header, simple, fields=fields, json=json)
 
 
-def revoke(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("lease revoke command needs 1 argument")
-        identity = lease_id(context.arguments[0])
-        try:
-            request = rpc.LeaseRevokeRequest(ID=identity)
-            response = context.session.call(methods.LEASE_REVOKE, request)
-        except ClientError as error:
-            raise context.failure(error, "failed to revoke lease ({})") from None
-        out = context.out
-        out.show(
-            response,
-            lambda: out.line(f"lease {identity:016x} revoked"),
-            fields=lambda: out.header(response),
-        )
+def revoke(context: Context) -> None:
+    identity = lease_id(context.argument("lease revoke command needs 1 argument"))
+    try:
+        request = rpc.LeaseRevokeRequest(ID=identity)
+        response = context.session.call(methods.LEASE_REVOKE, request)
+    except ClientError as error:
+        raise context.failure(error, "failed to revoke lease ({})") from None
+    context.out.done(response, f"lease {identity:016x} revoked")
 
 
-def time_to_live(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("lease timetolive command needs lease ID as argument")
-        with_keys = context.values.boolean("keys")
-        request = rpc.LeaseTimeToLiveRequest(ID=lease_id(context.arguments[0]), keys=with_keys)
-        response = context.call(methods.LEASE_TIME_TO_LIVE, request)
-        response.keys.sort()  # Go etcd returns the keys unsorted
-        _show_time_to_live(context.out, response, with_keys=with_keys)
+def time_to_live(context: Context) -> None:
+    word = context.argument("lease timetolive command needs lease ID as argument")
+    with_keys = context.values.boolean("keys")
+    request = rpc.LeaseTimeToLiveRequest(ID=lease_id(word), keys=with_keys)
+    response = context.call(methods.LEASE_TIME_TO_LIVE, request)
+    response.keys.sort()  # Go etcd returns the keys unsorted
+    _show_time_to_live(context.out, response, with_keys=with_keys)
 
 
 def _show_time_to_live(
@@ -114,50 +101,39 @@ def _show_time_to_live(
     out.show(response.header, simple, fields=fields, json=json)
 
 
-def list_leases(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        out = context.out
-        response = context.call(methods.LEASE_LEASES, rpc.LeaseLeasesRequest())
-        identities = [lease.ID for lease in response.leases]
+def list_leases(context: Context) -> None:
+    out = context.out
+    response = context.call(methods.LEASE_LEASES, rpc.LeaseLeasesRequest())
+    identities = [lease.ID for lease in response.leases]
 
-        def simple() -> None:
-            out.line(f"found {len(identities)} leases")
-            for identity in identities:
-                out.line(f"{identity:016x}")
+    def simple() -> None:
+        out.line(f"found {len(identities)} leases")
+        for identity in identities:
+            out.line(f"{identity:016x}")
 
-        def fields() -> None:
-            out.header(response)
-            for identity in identities:
-                out.field("ID", identity)
+    def fields() -> None:
+        out.header(response)
+        for identity in identities:
+            out.field("ID", identity)
 
-        def json() -> str:
-            leases = [{"id": identity} for identity in identities]
-            return go_json({**flat_header(response), "leases": leases})
+    def json() -> str:
+        leases = [{"id": identity} for identity in identities]
+        return go_json({**flat_header(response), "leases": leases})
 
-        out.show(response.header, simple, fields=fields, json=json)
-
-
-def keep_alive(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("lease keep-alive command needs lease ID as argument")
-        identity = lease_id(context.arguments[0])
-        if context.values.boolean("once"):
-            response = renew_once(context, identity)
-            if response.TTL <= 0:
-                raise ExitError(EXIT_BAD_CONNECTION, "etcdserver: requested lease not found")
-            _show_renewal(context.out, response)
-            return
-        _keep_renewing(context, identity)
-        context.out.line(f"lease {identity:016x} expired or revoked.")
+    out.show(response.header, simple, fields=fields, json=json)
 
 
-def renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
-    request = rpc.LeaseKeepAliveRequest(ID=identity)
-    try:
-        return context.session.call_stream(methods.LEASE_KEEP_ALIVE, request)
-    except ClientError as error:
-        raise context.failure(error) from None
+def keep_alive(context: Context) -> None:
+    identity = lease_id(context.argument("lease keep-alive command needs lease ID as argument"))
+    if context.values.boolean("once"):
+        request = rpc.LeaseKeepAliveRequest(ID=identity)
+        response = context.session.call_stream(methods.LEASE_KEEP_ALIVE, request)
+        if response.TTL <= 0:
+            raise ExitError(EXIT_BAD_CONNECTION, "etcdserver: requested lease not found")
+        _show_renewal(context.out, response)
+        return
+    _keep_renewing(context, identity)
+    context.out.line(f"lease {identity:016x} expired or revoked.")
 
 
 def _keep_renewing(context: Context, identity: int) -> None:

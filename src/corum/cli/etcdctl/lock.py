@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from types import FrameType
 
-    from corum.cli.command import Invocation
 
 ELECTION_TTL_S = 60
 INTERRUPTED = "context canceled"
@@ -51,10 +50,7 @@ class Ownership:
     def __init__(self, context: Context, name: bytes, ttl_s: int) -> None:
         self._context = context
         client = Keys(context.session)
-        try:
-            self._lease = client.lease(ttl_s)
-        except ClientError as error:
-            raise context.failure(error) from None
+        self._lease = client.lease(ttl_s)
         self._lease.clock.trusts_server = True
         self._tenure = Tenure(client, self._lease)
         self.hold = Hold(self._tenure, Line(name + b"/", name + b"/"))
@@ -80,29 +76,33 @@ class Ownership:
                 self._lease.renew()
         except (SessionExpired, NotFound):
             raise ExitError(EXIT_ERROR, EXPIRED) from None
-        except ClientError as error:
-            raise self._context.failure(error) from None
 
     def held(self) -> rpc.RangeResponse:
         return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.hold.key))
 
 
-def lock(invocation: Invocation) -> int:
-    with Context(invocation) as context:
-        if not context.arguments:
-            raise bad_arguments(LOCK_USAGE)
-        name, command = to_bytes(context.arguments[0]), context.arguments[1:]
-        _on_signals()
-        try:
-            with Ownership(context, name, context.values.integer("ttl")) as own:
-                own.wait(b"")
-                if command:
-                    return _execute(own, command)
-                show_get(context.out, own.held())
-                _hold(own)
-        except _Interrupted:
-            raise ExitError(EXIT_ERROR, INTERRUPTED) from None
-        return 0
+def lock(context: Context) -> int:
+    if not context.arguments:
+        raise bad_arguments(LOCK_USAGE)
+    name, command = to_bytes(context.arguments[0]), context.arguments[1:]
+    _on_signals()
+    return _contend(context, name, b"", context.values.integer("ttl"), command)
+
+
+def _contend(
+    context: Context, name: bytes, value: bytes, ttl_s: int, command: Sequence[str] = ()
+) -> int:
+    """Wait for the name, then run the command or, without one, hold it until a signal."""
+    try:
+        with Ownership(context, name, ttl_s) as own:
+            own.wait(value)
+            if command:
+                return _execute(own, command)
+            show_get(context.out, own.held())
+            _hold(own)
+    except _Interrupted:
+        raise ExitError(EXIT_ERROR, INTERRUPTED) from None
+    return 0
 
 
 def _execute(own: Ownership, command: Sequence[str]) -> int:
@@ -146,31 +146,21 @@ def _run(own: Ownership, command: Sequence[str], environment: dict[str, str]) ->
                 was_lost = True
 
 
-def elect(invocation: Invocation) -> int:
-    with Context(invocation) as context:
-        words, listen = context.arguments, context.values.boolean("listen")
-        if not 1 <= len(words) <= 2:
-            raise bad_arguments(ELECT_USAGE)
-        if len(words) == 1 and not listen:
-            raise bad_arguments("no proposal argument but -l not set")
-        if len(words) == 2 and listen:
-            raise bad_arguments("proposal given but -l is set")
-        _on_signals()
-        name = to_bytes(words[0])
-        if listen:
-            try:
-                _observe(context, name + b"/")
-            except _Interrupted:
-                pass
-            return 0
-        try:
-            with Ownership(context, name, ELECTION_TTL_S) as own:
-                own.wait(to_bytes(words[1]))
-                show_get(context.out, own.held())
-                _hold(own)
-        except _Interrupted:
-            raise ExitError(EXIT_ERROR, INTERRUPTED) from None
-        return 0
+def elect(context: Context) -> int:
+    words, listen = context.arguments, context.values.boolean("listen")
+    if not 1 <= len(words) <= 2:
+        raise bad_arguments(ELECT_USAGE)
+    if len(words) == 1 and not listen:
+        raise bad_arguments("no proposal argument but -l not set")
+    if len(words) == 2 and listen:
+        raise bad_arguments("proposal given but -l is set")
+    _on_signals()
+    name = to_bytes(words[0])
+    if not listen:
+        return _contend(context, name, to_bytes(words[1]), ELECTION_TTL_S)
+    with suppress(_Interrupted):
+        _observe(context, name + b"/")
+    return 0
 
 
 def _observe(context: Context, prefix: bytes) -> None:
@@ -201,8 +191,6 @@ def _observe(context: Context, prefix: bytes) -> None:
                 next(r for r in responses(context, watching) if r.events)
         except Compacted:
             continue
-        except ClientError as error:
-            raise context.failure(error) from None
 
 
 def _hold(own: Ownership) -> None:

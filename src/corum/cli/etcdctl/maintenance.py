@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from time import monotonic_ns
-from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_ERROR, bad_arguments
 from corum.cli.etcdctl.context import Context, log_failure
@@ -14,22 +13,18 @@ from corum.client.errors import ClientError
 from corum.common.gotext import GoSyntaxError, format_duration, parse_uint
 from corum.pb import rpc
 
-if TYPE_CHECKING:
-    from corum.cli.command import Invocation
-
 ACTIONS = {"validate": 0, "enable": 1, "cancel": 2}
 
 
-def defrag(invocation: Invocation) -> int:
-    with Context(invocation) as context:
-        if context.values.string("data-dir"):
-            from corum.cli.etcdctl.offline import defragment
+def defrag(context: Context) -> int:
+    if context.values.string("data-dir"):
+        from corum.cli.etcdctl.offline import defragment
 
-            return defragment(context.values.string("data-dir"))
-        failures = 0
-        for name in endpoints(context):
-            failures += not _defragment(context, name)
-        return EXIT_ERROR if failures else 0
+        return defragment(context.values.string("data-dir"))
+    failures = 0
+    for name in endpoints(context):
+        failures += not _defragment(context, name)
+    return EXIT_ERROR if failures else 0
 
 
 def _defragment(context: Context, name: str) -> bool:
@@ -50,54 +45,43 @@ def _defragment(context: Context, name: str) -> bool:
     return True
 
 
-def move_leader(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("move-leader command needs 1 argument")
-        try:
-            target = parse_uint(context.arguments[0], 16)
-        except GoSyntaxError as error:
-            raise bad_arguments(str(error)) from None
-        leader, name = _leader(context)
-        try:
-            with context.connect([name]) as session:
-                session.call(methods.MOVE_LEADER, rpc.MoveLeaderRequest(targetID=target))
-        except ClientError as error:
-            raise context.failure(error) from None
-        context.out.line(f"Leadership transferred from {leader:x} to {target:x}")
+def move_leader(context: Context) -> None:
+    word = context.argument("move-leader command needs 1 argument")
+    try:
+        target = parse_uint(word, 16)
+    except GoSyntaxError as error:
+        raise bad_arguments(str(error)) from None
+    leader, name = _leader(context)
+    with context.connect([name]) as session:
+        session.call(methods.MOVE_LEADER, rpc.MoveLeaderRequest(targetID=target))
+    context.out.line(f"Leadership transferred from {leader:x} to {target:x}")
 
 
 def _leader(context: Context) -> tuple[int, str]:
     """Return the leader's id and its endpoint among --endpoints."""
     names = context.endpoints()
     for name in names:
-        try:
-            with context.connect([name]) as session:
-                answer = session.call(methods.STATUS, rpc.StatusRequest())
-        except ClientError as error:
-            raise context.failure(error) from None
+        with context.connect([name]) as session:
+            answer = session.call(methods.STATUS, rpc.StatusRequest())
         if answer.header.member_id == answer.leader:
             return answer.leader, name
     raise bad_arguments(f"no leader endpoint given at [{' '.join(names)}]")
 
 
-def downgrade(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        action = invocation.command.name
-        version = ""
-        if action != "cancel":
-            if not context.arguments:
-                raise bad_arguments("TARGET_VERSION not provided")
-            if len(context.arguments) > 1:
-                raise bad_arguments("too many arguments")
-            version = context.arguments[0]
-            if not version:
-                raise bad_arguments("target version not provided")
-        request = rpc.DowngradeRequest(action=ACTIONS[action], version=version)
-        response = context.call(methods.DOWNGRADE, request)
-        context.out.show(
-            response,
-            lambda: context.out.line(
-                f"Downgrade {action} success, cluster version {response.version}"
-            ),
-        )
+def downgrade(context: Context) -> None:
+    action = context.invocation.command.name
+    version = ""
+    if action != "cancel":
+        if not context.arguments:
+            raise bad_arguments("TARGET_VERSION not provided")
+        if len(context.arguments) > 1:
+            raise bad_arguments("too many arguments")
+        version = context.arguments[0]
+        if not version:
+            raise bad_arguments("target version not provided")
+    request = rpc.DowngradeRequest(action=ACTIONS[action], version=version)
+    response = context.call(methods.DOWNGRADE, request)
+    context.out.show(
+        response,
+        lambda: context.out.line(f"Downgrade {action} success, cluster version {response.version}"),
+    )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, member_id
+from corum.cli.command import EXIT_ERROR, ExitError, bad_arguments
+from corum.cli.etcdctl.context import Context, is_serializable, member_id
 from corum.cli.etcdctl.printers import go_json, message_object
 from corum.client import methods
 from corum.common.values import JsonObject
@@ -17,39 +17,34 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
 
 COLUMNS = ("ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner")
 SCHEMES = ("http", "https", "unix", "unixs")
 
 
-def list_members(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        out = context.out
-        consistency = context.values.string("consistency")
-        if consistency not in ("l", "s"):
-            raise ExitError(EXIT_BAD_FEATURE, f'unknown consistency flag "{consistency}"')
-        request = rpc.MemberListRequest(linearizable=consistency == "l")
-        response = context.call(methods.MEMBER_LIST, request)
-        rows = [_row(member) for member in response.members]
+def list_members(context: Context) -> None:
+    out = context.out
+    request = rpc.MemberListRequest(linearizable=not is_serializable(context.values))
+    response = context.call(methods.MEMBER_LIST, request)
+    rows = [_row(member) for member in response.members]
 
-        def simple() -> None:
-            for row in rows:
-                out.line(", ".join(row))
+    def simple() -> None:
+        for row in rows:
+            out.line(", ".join(row))
 
-        def fields() -> None:
-            out.header(response)
-            for member in response.members:
-                _member_fields(out, member)
+    def fields() -> None:
+        out.header(response)
+        for member in response.members:
+            _member_fields(out, member)
 
-        out.show(
-            response,
-            simple,
-            fields=fields,
-            table=lambda: out.table(COLUMNS, rows),
-            json=(lambda: go_json(_hexadecimal(response))) if out.hexadecimal else None,
-        )
+    out.show(
+        response,
+        simple,
+        fields=fields,
+        table=lambda: out.table(COLUMNS, rows),
+        json=(lambda: go_json(_hexadecimal(response))) if out.hexadecimal else None,
+    )
 
 
 def _row(member: rpc.Member) -> tuple[str, ...]:
@@ -86,20 +81,19 @@ def _hexadecimal(response: rpc.MemberListResponse) -> JsonObject:
     return whole
 
 
-def add(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if not context.arguments:
-            raise bad_arguments("member name not provided")
-        if len(context.arguments) > 1:
-            message = "too many arguments"
-            if any(_looks_like_url(word) for word in context.arguments[1:]):
-                message += f", did you mean --peer-urls={context.arguments[1]}"
-            raise bad_arguments(message)
-        name = context.arguments[0]
-        urls = _peer_urls(context)
-        request = rpc.MemberAddRequest(peerURLs=urls, isLearner=context.values.boolean("learner"))
-        response = context.call(methods.MEMBER_ADD, request)
-        _show_add(context.out, response, name)
+def add(context: Context) -> None:
+    if not context.arguments:
+        raise bad_arguments("member name not provided")
+    if len(context.arguments) > 1:
+        message = "too many arguments"
+        if any(_looks_like_url(word) for word in context.arguments[1:]):
+            message += f", did you mean --peer-urls={context.arguments[1]}"
+        raise bad_arguments(message)
+    name = context.arguments[0]
+    urls = _peer_urls(context)
+    request = rpc.MemberAddRequest(peerURLs=urls, isLearner=context.values.boolean("learner"))
+    response = context.call(methods.MEMBER_ADD, request)
+    _show_add(context.out, response, name)
 
 
 def _looks_like_url(word: str) -> bool:
@@ -155,36 +149,29 @@ def _show_add(out: Printer, response: rpc.MemberAddResponse, name: str) -> None:
     out.show(response, simple)
 
 
-def remove(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        identity = _one_id(context)
-        response = context.call(methods.MEMBER_REMOVE, rpc.MemberRemoveRequest(ID=identity))
-        _show_done(context.out, response, identity, "removed from")
+def remove(context: Context) -> None:
+    identity = _one_id(context)
+    response = context.call(methods.MEMBER_REMOVE, rpc.MemberRemoveRequest(ID=identity))
+    _show_done(context.out, response, identity, "removed from")
 
 
-def update(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        identity = _one_id(context)
-        urls = context.values.string("peer-urls")
-        if not urls:
-            raise bad_arguments("member peer urls not provided")
-        request = rpc.MemberUpdateRequest(ID=identity, peerURLs=urls.split(","))
-        _show_done(
-            context.out, context.call(methods.MEMBER_UPDATE, request), identity, "updated in"
-        )
+def update(context: Context) -> None:
+    identity = _one_id(context)
+    urls = context.values.string("peer-urls")
+    if not urls:
+        raise bad_arguments("member peer urls not provided")
+    request = rpc.MemberUpdateRequest(ID=identity, peerURLs=urls.split(","))
+    _show_done(context.out, context.call(methods.MEMBER_UPDATE, request), identity, "updated in")
 
 
-def promote(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        identity = _one_id(context)
-        response = context.call(methods.MEMBER_PROMOTE, rpc.MemberPromoteRequest(ID=identity))
-        _show_done(context.out, response, identity, "promoted in")
+def promote(context: Context) -> None:
+    identity = _one_id(context)
+    response = context.call(methods.MEMBER_PROMOTE, rpc.MemberPromoteRequest(ID=identity))
+    _show_done(context.out, response, identity, "promoted in")
 
 
 def _one_id(context: Context) -> int:
-    if len(context.arguments) != 1:
-        raise bad_arguments("member ID is not provided")
-    return member_id(context.arguments[0])
+    return member_id(context.argument("member ID is not provided"))
 
 
 def _show_done(out: Printer, response: Message, identity: int, what: str) -> None:

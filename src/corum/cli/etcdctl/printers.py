@@ -50,7 +50,7 @@ class Printer:
         if self.form == "simple":
             simple()
         elif self.form == "json" and (json or message is not None):
-            self.line(json() if json else message_json(message))
+            self.line(json() if json else go_json(message_object(message)))
         elif self.form == "protobuf" and message is not None:
             self.raw(message.SerializeToString())
         elif self.form == "fields" and fields:
@@ -123,11 +123,7 @@ def table_lines(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[st
     """Return the lines of an ASCII table with centred headings and right-aligned cells."""
     widths = [max(len(row[i]) for row in [header, *rows]) for i in range(len(header))]
     rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
-    head = (
-        "|"
-        + "|".join(f" {_centred(h.upper(), w)} " for h, w in zip(header, widths, strict=True))
-        + "|"
-    )
+    head = "|" + "|".join(f" {h.upper():^{w}} " for h, w in zip(header, widths, strict=True)) + "|"
     body = [
         "|" + "|".join(f" {cell.rjust(w)} " for cell, w in zip(row, widths, strict=True)) + "|"
         for row in rows
@@ -135,25 +131,15 @@ def table_lines(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[st
     return [rule, head, rule, *body, *([rule] if rows else [])]
 
 
-def _centred(text: str, width: int) -> str:
-    """Center text. An odd space goes to the right."""
-    left = (width - len(text)) // 2
-    return " " * left + text + " " * (width - len(text) - left)
-
-
 # JSON as Go writes it -------------------------------------------------------------------------
 
 
-def message_json(message: Message | None) -> str:
-    """Encode a message the way Go's encoding/json encodes etcd's structs.
+def message_object(message: Any) -> JsonObject:
+    """Convert a message to what Go's encoding/json makes of etcd's structs.
 
     Fields keep their proto names, int64 values and enums are numbers, and bytes are base64. Zero
     values are omitted. A oneof is nested under the name of its Go interface.
     """
-    return go_json({} if message is None else message_object(message))
-
-
-def message_object(message: Any) -> JsonObject:
     out: JsonObject = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)

@@ -13,7 +13,6 @@ from corum.pb import authpb, rpc
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
 
 READ, WRITE, READWRITE = 0, 1, 2
@@ -21,82 +20,73 @@ PERMISSIONS = {"read": READ, "write": WRITE, "readwrite": READWRITE}
 OPEN = b"\0"  # a range_end that means no upper bound
 
 
-def add(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        name = _one(context, "add")
-        response = context.call(methods.ROLE_ADD, rpc.AuthRoleAddRequest(name=name))
-        context.out.done(response, f"Role {name} created")
+def add(context: Context) -> None:
+    name = context.argument("role add command requires role name as its argument")
+    response = context.call(methods.ROLE_ADD, rpc.AuthRoleAddRequest(name=name))
+    context.out.done(response, f"Role {name} created")
 
 
-def delete(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        name = _one(context, "delete")
-        response = context.call(methods.ROLE_DELETE, rpc.AuthRoleDeleteRequest(role=name))
-        context.out.done(response, f"Role {name} deleted")
+def delete(context: Context) -> None:
+    name = context.argument("role delete command requires role name as its argument")
+    response = context.call(methods.ROLE_DELETE, rpc.AuthRoleDeleteRequest(role=name))
+    context.out.done(response, f"Role {name} deleted")
 
 
-def get(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        name = _one(context, "get")
-        response = context.call(methods.ROLE_GET, rpc.AuthRoleGetRequest(role=name))
-        show_role(context.out, response, name)
+def get(context: Context) -> None:
+    name = context.argument("role get command requires role name as its argument")
+    response = context.call(methods.ROLE_GET, rpc.AuthRoleGetRequest(role=name))
+    show_role(context.out, response, name)
 
 
-def list_roles(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        out = context.out
-        if context.arguments:
-            raise bad_arguments("role list command requires no arguments")
-        response = context.call(methods.ROLE_LIST, rpc.AuthRoleListRequest())
+def list_roles(context: Context) -> None:
+    out = context.out
+    context.expect(0, "role list command requires no arguments")
+    response = context.call(methods.ROLE_LIST, rpc.AuthRoleListRequest())
 
-        def simple() -> None:
-            for role in response.roles:
-                out.line(role)
+    def simple() -> None:
+        for role in response.roles:
+            out.line(role)
 
-        def fields() -> None:
-            out.header(response)
-            out.line('"Roles" :' + "".join(f' "{role}"' for role in response.roles))
+    def fields() -> None:
+        out.header(response)
+        out.line('"Roles" :' + "".join(f' "{role}"' for role in response.roles))
 
-        out.show(response, simple, fields=fields)
+    out.show(response, simple, fields=fields)
 
 
-def grant(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        words = context.arguments
-        if len(words) < 3:
-            raise bad_arguments(
-                "role grant command requires role name, permission type, and key [endkey] "
-                "as its argument"
-            )
-        if words[1].lower() not in PERMISSIONS:
-            raise bad_arguments(f"invalid permission type: {words[1]}")
-        key, end = _range(context, words[2:])
-        permission = authpb.Permission(
-            permType=PERMISSIONS[words[1].lower()], key=key, range_end=end
+def grant(context: Context) -> None:
+    words = context.arguments
+    if len(words) < 3:
+        raise bad_arguments(
+            "role grant command requires role name, permission type, and key [endkey] "
+            "as its argument"
         )
-        request = rpc.AuthRoleGrantPermissionRequest(name=words[0], perm=permission)
-        response = context.call(methods.ROLE_GRANT_PERMISSION, request)
-        context.out.done(response, f"Role {words[0]} updated")
+    if words[1].lower() not in PERMISSIONS:
+        raise bad_arguments(f"invalid permission type: {words[1]}")
+    key, end = _range(context, words[2:])
+    permission = authpb.Permission(permType=PERMISSIONS[words[1].lower()], key=key, range_end=end)
+    request = rpc.AuthRoleGrantPermissionRequest(name=words[0], perm=permission)
+    response = context.call(methods.ROLE_GRANT_PERMISSION, request)
+    context.out.done(response, f"Role {words[0]} updated")
 
 
-def revoke(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        words = context.arguments
-        if len(words) < 2:
-            raise bad_arguments(
-                "role revoke-permission command requires role name and key [endkey] as its argument"
-            )
-        key, end = _range(context, words[1:])
-        request = rpc.AuthRoleRevokePermissionRequest(role=words[0], key=key, range_end=end)
-        response = context.call(methods.ROLE_REVOKE_PERMISSION, request)
-        shown = _text(to_bytes(words[1]))  # as typed, so empty for all keys
-        if not end:
-            text = f"Permission of key {shown} is revoked from role {words[0]}"
-        elif end == OPEN:
-            text = f"Permission of range [{shown}, <open ended> is revoked from role {words[0]}"
-        else:
-            text = f"Permission of range [{shown}, {_text(end)}) is revoked from role {words[0]}"
-        context.out.done(response, text)
+def revoke(context: Context) -> None:
+    words = context.arguments
+    if len(words) < 2:
+        raise bad_arguments(
+            "role revoke-permission command requires role name and key [endkey] as its argument"
+        )
+    key, end = _range(context, words[1:])
+    request = rpc.AuthRoleRevokePermissionRequest(role=words[0], key=key, range_end=end)
+    response = context.call(methods.ROLE_REVOKE_PERMISSION, request)
+    shown = _text(to_bytes(words[1]))  # as typed, so empty for all keys
+    if not end:
+        text = f"Permission of key {shown} is revoked from role {words[0]}"
+    elif end == OPEN:
+        text = f"Permission of range [{shown}, <open ended> is revoked from role {words[0]}"
+    else:
+        text = f"Permission of range [{shown}, {_text(end)}) is revoked from role {words[0]}"
+    context.out.done(response, text)
 
 
 def _range(context: Context, words: Sequence[str]) -> tuple[bytes, bytes]:
@@ -114,12 +104,6 @@ def _range(context: Context, words: Sequence[str]) -> tuple[bytes, bytes]:
     if prefix:
         return (key, prefix_end(key)) if key else (b"\0", OPEN)
     return (key or b"\0", OPEN) if from_key else (key, b"")
-
-
-def _one(context: Context, verb: str) -> str:
-    if len(context.arguments) != 1:
-        raise bad_arguments(f"role {verb} command requires role name as its argument")
-    return context.arguments[0]
 
 
 def _text(key: bytes) -> str:

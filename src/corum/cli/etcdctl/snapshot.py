@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_INTERRUPTED, ExitError, bad_arguments
+from corum.cli.etcdctl import offline
 from corum.cli.etcdctl.context import Context, log
 from corum.cli.etcdctl.streams import messages
 from corum.client import methods
@@ -15,27 +15,22 @@ from corum.common import files
 from corum.common.gotext import human_bytes
 from corum.pb import rpc
 
-if TYPE_CHECKING:
-    from corum.cli.command import Invocation
-
 DEPRECATED = "Deprecated: Use `etcdutl snapshot {}` instead.\n\n"
 
 
-def save(invocation: Invocation) -> None:
+def save(context: Context) -> None:
     """Download a snapshot to FILE.part, then sync and rename it, so FILE is never partial."""
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("snapshot save expects one argument")
-        path, names = context.arguments[0], context.endpoints()
-        if len(names) != 1:
-            shown = " ".join(names)
-            raise bad_arguments(
-                f"snapshot must be requested to one selected node, not multiple [{shown}]"
-            )
-        version = _download(context, path, names[0])
-        context.out.line(f"Snapshot saved at {path}")
-        if version:
-            context.out.line(f"Server version {version}")
+    path = context.argument("snapshot save expects one argument")
+    names = context.endpoints()
+    if len(names) != 1:
+        shown = " ".join(names)
+        raise bad_arguments(
+            f"snapshot must be requested to one selected node, not multiple [{shown}]"
+        )
+    version = _download(context, path, names[0])
+    context.out.line(f"Snapshot saved at {path}")
+    if version:
+        context.out.line(f"Server version {version}")
 
 
 def _download(context: Context, path: str, endpoint: str) -> str:
@@ -68,21 +63,13 @@ def _check(size: int) -> None:
         raise ExitError(EXIT_INTERRUPTED, text)
 
 
-def status(invocation: Invocation) -> int:
-    from corum.cli.etcdctl.offline import snapshot_status
-
+def status(context: Context) -> int:
     sys.stderr.write(DEPRECATED.format("status"))
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("snapshot status requires exactly one argument")
-        return snapshot_status(context.out.form, context.arguments[0])
+    path = context.argument("snapshot status requires exactly one argument")
+    return offline.snapshot_status(context.out.form, path)
 
 
-def restore(invocation: Invocation) -> int:
-    from corum.cli.etcdctl.offline import snapshot_restore
-
+def restore(context: Context) -> int:
     sys.stderr.write(DEPRECATED.format("restore"))
-    with Context(invocation) as context:
-        if len(context.arguments) != 1:
-            raise bad_arguments("snapshot restore requires exactly one argument")
-        return snapshot_restore(context.values, context.arguments[0])
+    path = context.argument("snapshot restore requires exactly one argument")
+    return offline.snapshot_restore(context.values, path)

@@ -13,7 +13,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from corum.cli import flags as flagging
-from corum.cli.command import EXIT_INVALID_INPUT, ExitError, bad_arguments, usage_text
+from corum.cli.command import EXIT_INVALID_INPUT, ExitError, usage_text
 from corum.cli.etcdctl import kv
 from corum.cli.etcdctl.commands import PROGRAM
 from corum.cli.etcdctl.context import Context
@@ -25,7 +25,6 @@ from corum.pb import rpc
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
 
 TARGETS = {
@@ -43,14 +42,12 @@ NUMBERS = {"version": 0, "create_revision": 1, "mod_revision": 2, "value": 3, "l
 RESULTS = {"=": 0, ">": 1, "<": 2, "!=": 3}
 
 
-def txn(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if context.arguments:
-            raise bad_arguments("txn command does not accept argument")
-        lines = textfiles.lines(sys.stdin.buffer)
-        prompt = context.values.boolean("interactive")
-        request = read_request(lines, prompt=prompt, from_file=_is_file())
-        show(context.out, context.call(methods.TXN, request))
+def txn(context: Context) -> None:
+    context.expect(0, "txn command does not accept argument")
+    lines = textfiles.lines(sys.stdin.buffer)
+    prompt = context.values.boolean("interactive")
+    request = read_request(lines, prompt=prompt, from_file=_is_file())
+    show(context.out, context.call(methods.TXN, request))
 
 
 def read_request(

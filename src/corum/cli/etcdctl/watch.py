@@ -33,7 +33,6 @@ from corum.pb import rpc
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
     from corum.cli.flags import Values
     from corum.pb import kv as kvpb
@@ -42,15 +41,14 @@ NO_COMMANDS = "bad number of arguments (found separator --, but no commands)"
 _PRINTING = Lock()  # keeps the lines of one response together
 
 
-def watch(invocation: Invocation) -> None:
-    with Context(invocation) as context:
-        if context.values.boolean("interactive"):
-            _interactive(context)
-        words = list(context.arguments)
-        ranged, command = _split(words, invocation.dash)
-        key, end = _range(ranged, context.values)
-        _run(context, _state(context.values, key, end), command)
-        raise ExitError(EXIT_INTERRUPTED, "watch is canceled by the server")
+def watch(context: Context) -> None:
+    if context.values.boolean("interactive"):
+        _interactive(context)
+    words = list(context.arguments)
+    ranged, command = _split(words, context.invocation.dash)
+    key, end = _range(ranged, context.values)
+    _run(context, _state(context.values, key, end), command)
+    raise ExitError(EXIT_INTERRUPTED, "watch is canceled by the server")
 
 
 def _split(words: Sequence[str], dash: int) -> tuple[list[str], list[str]]:

@@ -13,6 +13,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode, urlsplit
 
+from corum.cli.command import ExitError
 from corum.client.http import Failover, NoAnswer
 from corum.client.http_pool import FAILURES, FORM, Answer, Connections, NeverSent, basic_auth
 from corum.client.options import Tls
@@ -38,18 +39,18 @@ NO_JSON = (
 )
 
 
-class Failure(Exception):
+class Failure(ExitError):
     """Exits the program with `code`, printing `text` and a newline to stderr."""
-
-    def __init__(self, code: int, text: str) -> None:
-        super().__init__(text)
-        self.code = code
-        self.text = text
 
 
 def error(code: int, text: str) -> Failure:
     """Format an error as the key commands do: "Error: <text>"."""
     return Failure(code, f"Error:  {text}")
+
+
+def complaint(text: str) -> Failure:
+    """Format an error as the commands about members and users do: only the text."""
+    return Failure(EXIT_BAD_ARGUMENTS, text)
 
 
 class ApiError(Exception):
@@ -181,6 +182,15 @@ class Api:
             raise error(EXIT_SERVER, problems[-1])
         raise Unavailable(problems, served=any(type(f) is _ServerError for _, f in failures))
 
+    def ask(self, verb: str, path: str, document: object = None, *, about: str = "") -> Answer:
+        """Send a request about members or users. On failure, exit with `about` and the error."""
+        try:
+            return self.request(verb, path, document=document)
+        except ApiError as refusal:
+            raise complaint(about + refusal.message) from None
+        except Unavailable as problem:
+            raise complaint(f"{about}{problem}") from None
+
     def _sync(self) -> None:
         """Switch to the client URLs that the members publish, if there are any."""
         if self._debug:
@@ -258,13 +268,12 @@ def _endpoints(values: Values) -> list[str]:
     """Return the endpoints from the flags, DNS, the environment, or the two old default ports."""
     domain = values.string("discovery-srv") or os.environ.get("ETCDCTL_DISCOVERY_SRV", "")
     if domain:
-        from corum.cli.command import ExitError
         from corum.cli.etcdctl.discovery import discover
 
         try:
             return list(discover(domain, "", accept_insecure=values.boolean("insecure-discovery")))
         except ExitError as problem:
-            raise Failure(EXIT_BAD_ARGUMENTS, str(problem)) from None
+            raise complaint(str(problem)) from None
     given = next(
         (values.string(n) for n in ("endpoints", "endpoint", "peers") if n in values.changed), ""
     )
@@ -273,4 +282,4 @@ def _endpoints(values: Values) -> list[str]:
     try:
         return [parse(one).url("http") for one in split(given) or split(DEFAULT_ENDPOINTS)]
     except BadAddress as error:
-        raise Failure(EXIT_BAD_ARGUMENTS, str(error)) from None
+        raise complaint(str(error)) from None

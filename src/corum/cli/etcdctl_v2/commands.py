@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from corum.cli import flags as flagging
-from corum.cli.command import Command
+from corum.cli.command import Command, imported
 from corum.cli.etcdctl.about import VERSION
 from corum.cli.etcdctl_v2.api import (
     DEFAULT_ENDPOINTS,
@@ -16,13 +17,13 @@ from corum.cli.etcdctl_v2.api import (
     Unavailable,
 )
 from corum.cli.flags import Flag, boolean, duration, integer, text
+from corum.common.values import NS_PER_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from corum.cli.flags import Values
 
-S = 1_000_000_000
 HERE = "corum.cli.etcdctl_v2"
 EXIT_NO_COMMAND = 3
 
@@ -51,8 +52,8 @@ GLOBAL_FLAGS = (
         "username", "", "provide username[:password] and prompt if password is not supplied.",
         short="u",
     ),
-    duration("timeout", 2 * S, "connection timeout per request"),
-    duration("total-timeout", 5 * S, "timeout for the command execution (except watch)"),
+    duration("timeout", 2 * NS_PER_S, "connection timeout per request"),
+    duration("total-timeout", 5 * NS_PER_S, "timeout for the command execution (except watch)"),
     boolean("help", "show help", short="h"),
     boolean("version", "print the version", short="v"),
 )  # fmt: skip
@@ -189,13 +190,10 @@ class Run:
         self.globals = globals_
         self.values = values
         self.arguments = arguments
-        self._api: Api | None = None
 
-    @property
+    @cached_property
     def api(self) -> Api:
-        if self._api is None:
-            self._api = Api(self.globals)
-        return self._api
+        return Api(self.globals)
 
     @property
     def output(self) -> str:
@@ -206,13 +204,10 @@ def run(words: Sequence[str]) -> int:
     """Run the command line and return the exit status."""
     try:
         return _dispatch(list(words))
-    except Failure as failure:
+    except (Failure, Unavailable) as problem:
+        failure = problem.failure() if isinstance(problem, Unavailable) else problem
         sys.stdout.flush()
         sys.stderr.write(failure.text + "\n" if failure.text else "")
-        return failure.code
-    except Unavailable as problem:
-        failure = problem.failure()
-        sys.stderr.write(failure.text + "\n")
         return failure.code
 
 
@@ -248,9 +243,7 @@ def _choose(globals_: Values, parent: Command, name: str, rest: list[str]) -> in
     word = rest[0] if rest else "help"
     if word in ("help", "h", "-h", "--help"):
         return _show_help(parent, name, rest[1:])
-    command = next((c for c in parent.commands if c.name == word), None)
-    if command is None:
-        raise Failure(EXIT_NO_COMMAND, f"No help topic for '{word}'")
+    command = _find(parent, word)
     full = f"{name} {command.name}"
     if command.commands:
         return _choose(globals_, command, full, rest[1:])
@@ -262,19 +255,21 @@ def _choose(globals_: Values, parent: Command, name: str, rest: list[str]) -> in
     if values.boolean("help"):
         print(_help(command, full))
         return 0
-    module, _, function = command.run.partition(":")
-    __import__(module)
-    result: int | None = getattr(sys.modules[module], function)(Run(globals_, values, arguments))
-    return result or 0
+    return imported(command.run)(Run(globals_, values, arguments)) or 0
+
+
+def _find(parent: Command, word: str) -> Command:
+    for command in parent.commands:
+        if command.name == word:
+            return command
+    raise Failure(EXIT_NO_COMMAND, f"No help topic for '{word}'")
 
 
 def _show_help(parent: Command, name: str, topics: list[str]) -> int:
     if not topics:
         print(_help(parent, name))
         return 0
-    command = next((c for c in parent.commands if c.name == topics[0]), None)
-    if command is None:
-        raise Failure(EXIT_NO_COMMAND, f"No help topic for '{topics[0]}'")
+    command = _find(parent, topics[0])
     print(_help(command, f"{name} {command.name}"))
     return 0
 

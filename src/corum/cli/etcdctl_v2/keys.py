@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from corum.cli.etcdctl.printers import go_json
 from corum.cli.etcdctl_v2.api import EXIT_MISSING_ARGUMENT, EXIT_SERVER, Answer, ApiError, error
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from corum.cli.etcdctl_v2.commands import Run
 
 GONE = ("delete", "compareAndDelete", "expire")
@@ -39,10 +37,10 @@ def keys_path(key: str) -> str:
     return "/v2/keys/" + key.lstrip("/")
 
 
-def asked(call: Callable[[], Answer]) -> Answer:
-    """Run a request. If the server refuses it, exit with status 4 and its message."""
+def _request(run: Run, verb: str, key: str, **options: Any) -> Answer:
+    """Send a request about a key. If the server refuses it, exit with status 4 and its message."""
     try:
-        return call()
+        return run.api.request(verb, keys_path(key), **options)
     except ApiError as refusal:
         raise error(EXIT_SERVER, refusal.key_text()) from None
 
@@ -58,11 +56,7 @@ def _write(run: Run, verb: str, key: str, *, quiet: bool = False, **fields: str 
         if name in form
     }
     compares = query.get("prevExist") == "false" or bool(query.keys() & {"prevIndex", "prevValue"})
-    answer = asked(
-        lambda: run.api.request(
-            verb, keys_path(key), query=query or None, form=form, once=verb == "POST" or compares
-        )
-    )
+    answer = _request(run, verb, key, query=query, form=form, once=verb == "POST" or compares)
     if not quiet or run.output != "simple":
         show(run, answer)
 
@@ -102,12 +96,7 @@ def updatedir(run: Run) -> None:
 
 
 def rmdir(run: Run) -> None:
-    key = _key(run)
-    answer = asked(
-        lambda: run.api.request("DELETE", keys_path(key), query={"dir": "true"}, once=True)
-    )
-    if run.output != "simple" or not answer.json()["node"].get("dir"):
-        show(run, answer)
+    _delete(run, _key(run), {"dir": "true"})
 
 
 def rm(run: Run) -> None:
@@ -120,18 +109,19 @@ def rm(run: Run) -> None:
         query["prevValue"] = values.string("with-value")
     if values.integer("with-index"):
         query["prevIndex"] = str(values.integer("with-index"))
-    answer = asked(
-        lambda: run.api.request("DELETE", keys_path(key), query=query or None, once=True)
-    )
-    body = answer.json()
-    if run.output != "simple" or not body["node"].get("dir"):
+    _delete(run, key, query)
+
+
+def _delete(run: Run, key: str, query: dict[str, str]) -> None:
+    answer = _request(run, "DELETE", key, query=query, once=True)
+    if run.output != "simple" or not answer.json()["node"].get("dir"):
         show(run, answer)
 
 
 def get(run: Run) -> int:
     key = _key(run)
     query = _read_query(run, recursive=False)
-    answer = asked(lambda: run.api.get(keys_path(key), query))
+    answer = _request(run, "GET", key, query=query)
     node: JsonObject = answer.json()["node"]
     if node.get("dir"):
         sys.stderr.write(f"{node.get('key', '')}: is a directory\n")
@@ -151,7 +141,7 @@ def _read_query(run: Run, *, recursive: bool) -> dict[str, str]:
 def ls(run: Run) -> None:
     key = run.arguments[0] if run.arguments else "/"
     query = _read_query(run, recursive=run.values.boolean("recursive"))
-    answer = asked(lambda: run.api.get(keys_path(key), query))
+    answer = _request(run, "GET", key, query=query)
     if run.output != "simple":
         show(run, answer)
         return
@@ -184,7 +174,7 @@ def show_event(output: str, body: JsonObject, index: int) -> None:
     previous: JsonObject | None = body.get("prevNode")
     if output == "json":
         whole = {"action": body["action"], "node": _node(node)}
-        print(_go_json({**whole, "prevNode": _node(previous) if previous else None}))
+        print(go_json({**whole, "prevNode": _node(previous) if previous else None}))
         return
     if output == "extended":
         print(f"Key: {node.get('key', '')}")
@@ -219,13 +209,6 @@ def _node(node: JsonObject) -> JsonObject:
     if node.get("ttl"):
         out["ttl"] = node["ttl"]
     return out
-
-
-def _go_json(value: object) -> str:
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False)
-    for char, escape in (("<", "\\u003c"), (">", "\\u003e"), ("&", "\\u0026")):
-        text = text.replace(char, escape)
-    return text
 
 
 def backup(run: Run) -> int:

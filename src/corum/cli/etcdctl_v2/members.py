@@ -8,13 +8,12 @@ from time import sleep
 from typing import TYPE_CHECKING
 
 from corum.cli.etcdctl_v2.api import (
-    EXIT_BAD_ARGUMENTS,
     EXIT_SERVER,
     EXIT_UNHEALTHY,
-    Answer,
     ApiError,
     Failure,
     Unavailable,
+    complaint,
     error,
 )
 from corum.common.values import JsonObject
@@ -27,22 +26,8 @@ ADD_USAGE = "Provide a name and a single member peerURL"
 UPDATE_USAGE = "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)"
 
 
-def _complain(text: str) -> Failure:
-    return Failure(EXIT_BAD_ARGUMENTS, text)
-
-
 def _members(run: Run, *, about: str = "") -> list[JsonObject]:
-    return _asked(run, "GET", "/v2/members", about=about).json().get("members") or []
-
-
-def _asked(run: Run, verb: str, path: str, document: object = None, *, about: str = "") -> Answer:
-    """Send a request. On failure, exit with the error prefixed by `about`."""
-    try:
-        return run.api.request(verb, path, document=document)
-    except ApiError as refusal:
-        raise _complain(about + refusal.message) from None
-    except Unavailable as problem:
-        raise _complain(f"{about}{problem}") from None
+    return run.api.ask("GET", "/v2/members", about=about).json().get("members") or []
 
 
 def _urls(member: JsonObject, field: str) -> list[str]:
@@ -52,7 +37,7 @@ def _urls(member: JsonObject, field: str) -> list[str]:
 def list_members(run: Run) -> None:
     members = _members(run)
     about = "Failed to get leader:  "
-    leader = _asked(run, "GET", "/v2/members/leader", about=about).json().get("id", "")
+    leader = run.api.ask("GET", "/v2/members/leader", about=about).json().get("id", "")
     for member in members:
         peers = ",".join(_urls(member, "peerURLs"))
         if not member.get("name"):
@@ -68,9 +53,9 @@ def list_members(run: Run) -> None:
 
 def add(run: Run) -> None:
     if len(run.arguments) != 2:
-        raise _complain(ADD_USAGE)
+        raise complaint(ADD_USAGE)
     name, url = run.arguments
-    new = _asked(run, "POST", "/v2/members", {"peerURLs": [url]}).json()
+    new = run.api.ask("POST", "/v2/members", {"peerURLs": [url]}).json()
     print(f"Added member named {name} with ID {new['id']} to cluster\n")
     parts = [
         f"{name if member['id'] == new['id'] else member['name']}={peer}"
@@ -84,21 +69,21 @@ def add(run: Run) -> None:
 
 def remove(run: Run) -> None:
     if len(run.arguments) != 1:
-        raise _complain("Provide a single member ID")
+        raise complaint("Provide a single member ID")
     identity = run.arguments[0]
     about = "Error while verifying ID against known members: "
     if identity not in [member["id"] for member in _members(run, about=about)]:
-        raise _complain(f"Couldn't find a member in the cluster with an ID of {identity}.")
+        raise complaint(f"Couldn't find a member in the cluster with an ID of {identity}.")
     about = f"Received an error trying to remove member {identity}: "
-    _asked(run, "DELETE", f"/v2/members/{identity}", about=about)
+    run.api.ask("DELETE", f"/v2/members/{identity}", about=about)
     print(f"Removed member {identity} from cluster")
 
 
 def update(run: Run) -> None:
     if len(run.arguments) != 2:
-        raise _complain(UPDATE_USAGE)
+        raise complaint(UPDATE_USAGE)
     identity, urls = run.arguments
-    _asked(run, "PUT", f"/v2/members/{identity}", {"peerURLs": urls.split(",")})
+    run.api.ask("PUT", f"/v2/members/{identity}", {"peerURLs": urls.split(",")})
     print(f"Updated member with ID {identity} in cluster")
 
 

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from corum.cli.etcdctl_v2.api import EXIT_BAD_ARGUMENTS, Answer, ApiError, Failure, Unavailable
+from corum.cli.etcdctl_v2.api import (
+    Answer,
+    ApiError,
+    Unavailable,
+    complaint,
+)
 from corum.cli.secret import secret
 from corum.common.values import JsonObject
 
@@ -14,23 +19,13 @@ if TYPE_CHECKING:
 UNAUTHORIZED = 401
 
 
-def _complain(text: str) -> Failure:
-    return Failure(EXIT_BAD_ARGUMENTS, text)
-
-
 def _ask(run: Run, verb: str, path: str, document: object = None) -> Answer:
-    """Send an auth request. On failure, exit with the error's message."""
-    try:
-        return run.api.request(verb, f"/v2/auth/{path}", document=document)
-    except ApiError as refusal:
-        raise _complain(refusal.message) from None
-    except Unavailable as problem:
-        raise _complain(str(problem)) from None
+    return run.api.ask(verb, f"/v2/auth/{path}", document)
 
 
 def _name(run: Run, what: str) -> str:
     if len(run.arguments) != 1:
-        raise _complain(f"Please provide a {what}")
+        raise complaint(f"Please provide a {what}")
     return run.arguments[0]
 
 
@@ -41,7 +36,7 @@ def _names(items: list[Any], field: str) -> list[str]:
 
 def list_users(run: Run) -> None:
     if run.arguments:
-        raise _complain("No arguments accepted")
+        raise complaint("No arguments accepted")
     for name in _names(_ask(run, "GET", "users").json().get("users") or [], "user"):
         print(name)
 
@@ -85,7 +80,7 @@ def revoke(run: Run) -> None:
 def _change_roles(run: Run, verb: str) -> None:
     roles = run.values.string("roles")
     if not roles:
-        raise _complain("No roles specified; please use `--roles`")
+        raise complaint("No roles specified; please use `--roles`")
     name = _name(run, "username")
     _ask(run, "GET", f"users/{name}")
     _ask(run, "PUT", f"users/{name}", {"user": name, verb: roles.split(",")})
@@ -97,7 +92,7 @@ def _change_roles(run: Run, verb: str) -> None:
 
 def role_list(run: Run) -> None:
     if run.arguments:
-        raise _complain("No arguments accepted")
+        raise complaint("No arguments accepted")
     for name in _names(_ask(run, "GET", "roles").json().get("roles") or [], "role"):
         print(name)
 
@@ -105,7 +100,7 @@ def role_list(run: Run) -> None:
 def role_add(run: Run) -> None:
     name = _name(run, "role name")
     if _exists(run, name):
-        raise _complain(f"Role {name} already exists")
+        raise complaint(f"Role {name} already exists")
     _ask(run, "PUT", f"roles/{name}", {"role": name, "permissions": _permissions([], [])})
     print(f"Role {name} created")
 
@@ -115,10 +110,10 @@ def _exists(run: Run, role: str) -> bool:
         run.api.request("GET", f"/v2/auth/roles/{role}")
     except ApiError as refusal:
         if refusal.status == UNAUTHORIZED:
-            raise _complain(refusal.message) from None
+            raise complaint(refusal.message) from None
         return False
     except Unavailable as problem:
-        raise _complain(str(problem)) from None
+        raise complaint(str(problem)) from None
     return True
 
 
@@ -154,13 +149,13 @@ def role_revoke(run: Run) -> None:
 def _change_permissions(run: Run, verb: str) -> None:
     path = run.values.string("path")
     if not path:
-        raise _complain("No path specified; please use `--path`")
+        raise complaint("No path specified; please use `--path`")
     if not path.startswith("/"):
-        raise _complain(f"Not canonical path; please use `--path=/{path}`")
+        raise complaint(f"Not canonical path; please use `--path=/{path}`")
     chosen = {n: run.values.boolean(n) for n in ("read", "write", "readwrite", "rw")}
     both = chosen["readwrite"] or chosen["rw"]
     if chosen["read"] + chosen["write"] + both != 1:
-        raise _complain("Please specify exactly one of --read, --write or --readwrite")
+        raise complaint("Please specify exactly one of --read, --write or --readwrite")
     read = [path] if chosen["read"] or both else []
     write = [path] if chosen["write"] or both else []
     name = _name(run, "role name")

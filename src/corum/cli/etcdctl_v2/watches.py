@@ -12,7 +12,6 @@ from corum.cli.etcdctl_v2.api import (
     EXIT_SERVER,
     Answer,
     ApiError,
-    Unavailable,
     error,
 )
 from corum.cli.etcdctl_v2.keys import keys_path, show_event
@@ -89,5 +88,3 @@ def _next(run: Run, key: str, query: dict[str, str]) -> Answer:
             if refusal.body.get("errorCode") != HISTORY_CLEARED:
                 raise error(EXIT_SERVER, refusal.key_text()) from None
             query["waitIndex"] = str(int(refusal.body.get("index", 0)) + 1)
-        except Unavailable as problem:
-            raise problem.failure() from None
