@@ -11,7 +11,6 @@ from typing import Final
 from corum import _transport
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy import srv
-from corum.apps.proxy.grpc.parts import METADATA_KEYS
 from corum.apps.proxy.grpc.proxy import GrpcProxy, ProxySettings, make
 from corum.cli.flags import Values
 from corum.client.options import KEEPALIVE_MIN_S
@@ -22,6 +21,7 @@ from corum.daemon import tls
 from corum.daemon.descriptors import raise_limit
 from corum.daemon.listeners import listen_all
 from corum.daemon.process import notify
+from corum.server.core.callers import METADATA_KEYS
 from corum.telemetry import logs
 
 _log = logs.get()

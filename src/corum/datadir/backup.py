@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
-from contextlib import ExitStack
+from contextlib import closing
 from typing import Final
 
 from corum import v2store
@@ -26,8 +25,16 @@ from corum.datadir.rewriting import (
     edit_lmdb,
     image_of_rows,
     image_with,
+    new_directory,
 )
-from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
+from corum.datadir.stopped import (
+    Log,
+    applied_term,
+    consistent_index,
+    read_log,
+    request_of,
+    v2_store_of,
+)
 from corum.membership.members import Member
 from corum.raft.conf_entry import encode
 from corum.raft.messages import (
@@ -68,12 +75,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
     WalError, BboltError, BackendError, ValueError (damaged).
     """
     who = Identity(_random_id(), _random_id(), _random_id())
-    with ExitStack() as undo:
-        undo.callback(shutil.rmtree, target.member, ignore_errors=True)
-        undo.callback(shutil.rmtree, target.wal, ignore_errors=True)
-        target.create()
-        if target.wal.exists():
-            target.wal.rmdir()  # `Wal.create` creates it atomically
+    with new_directory(target):
         # Read the log first, so that the backend is not older than the snapshot.
         log = read_log(source)
         if source.backend.exists() or not source.bbolt.exists():
@@ -82,7 +84,6 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
         else:
             index = _copy_bbolt(source, target, who, with_v3=with_v3, timeout_s=timeout_s)
         _write_log(target, read_log(source) if _grew(log, index) else log, who, index, with_v3)
-        undo.pop_all()
 
 
 def _grew(log: Log, index: int) -> bool:
@@ -108,18 +109,15 @@ def _edit(who: Identity) -> Edit:
 def _copy_lmdb(source: DataDir, target: DataDir, who: Identity, *, with_v3: bool) -> int:
     """Copy a corum backend and return the copy's consistent index."""
     with LmdbFile(source.backend) as saved:
-        index, term = consistent_index(saved), _term(saved)
+        index, term = consistent_index(saved), applied_term(saved)
         if with_v3:
             saved.copy_to(target.backend)
     if with_v3:
         edit_lmdb(target.backend, _edit(who))
         with LmdbFile(target.backend) as saved:
             return consistent_index(saved)
-    backend = LmdbBackend(target.backend)
-    try:
+    with closing(LmdbBackend(target.backend)) as backend:
         edit_backend(backend, _edit(who), index, term)
-    finally:
-        backend.close()
     return index
 
 
@@ -128,7 +126,7 @@ def _copy_bbolt(
 ) -> int:
     """Copy a Go backend and return the copy's consistent index."""
     with bbolt_locked(source.bbolt, timeout_s), Database(source.bbolt) as saved:
-        index, term = consistent_index(saved), _term(saved)
+        index, term = consistent_index(saved), applied_term(saved)
         if with_v3:
             write_database(target.bbolt, image_with(saved, _edit(who)))
             return index
@@ -201,13 +199,6 @@ def _sanitized(entry: Entry, with_v3: bool) -> Entry:
     else:
         keep = entry.type == EntryType.NORMAL
     return entry if keep else Entry(entry.term, entry.index)
-
-
-def _term(saved: LmdbFile | Database) -> int:
-    for bucket in saved.buckets():
-        if bucket.name == schema.META.encode():
-            return schema.from_u64(bucket.get(schema.TERM))
-    return 0
 
 
 def _json(body: object) -> bytes:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import tempfile
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -19,8 +20,15 @@ from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.files import sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
-from corum.datadir.rewriting import bbolt_locked, member_locked
-from corum.datadir.stopped import Log, consistent_index, current_v2_store, read_log, request_of
+from corum.datadir.rewriting import applied, bbolt_locked, member_locked
+from corum.datadir.stopped import (
+    Log,
+    applied_term,
+    consistent_index,
+    current_v2_store,
+    read_log,
+    request_of,
+)
 from corum.lease import encode_lease
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
@@ -56,52 +64,29 @@ def copy_v2(data: DataDir, copy: Copy, timeout_s: float) -> Done:
     """Copy the keys. Raises Refused, OSError, WalError, BboltError, BackendError, ValueError."""
     if data.backend.exists() or not data.bbolt.exists():
         data.backend.stat()
-        with member_locked(data, timeout_s):
-            return _into_lmdb(data, copy)
+        with member_locked(data, timeout_s), closing(LmdbBackend(data.backend)) as backend:
+            return _write(data, backend, copy)
     with bbolt_locked(data.bbolt, timeout_s):
         return _into_bbolt(data, copy)
-
-
-def _into_lmdb(data: DataDir, copy: Copy) -> Done:
-    backend = LmdbBackend(data.backend)
-    try:
-        return _write(data, backend, copy)
-    finally:
-        backend.close()
 
 
 def _into_bbolt(data: DataDir, copy: Copy) -> Done:
     """Write through a temporary backend, then replace the old file."""
     with tempfile.TemporaryDirectory(prefix="db.tmp", dir=data.snap) as folder:
-        backend = LmdbBackend(Path(folder) / "db.lmdb")
-        try:
+        with closing(LmdbBackend(Path(folder) / "db.lmdb")) as backend:
             with Database(data.bbolt) as saved:
-                index = consistent_index(saved)
-                term = next(
-                    (
-                        schema.from_u64(b.get(schema.TERM))
-                        for b in saved.buckets()
-                        if b.name == b"meta"
-                    ),
-                    0,
-                )
+                index, term = consistent_index(saved), applied_term(saved)
                 load(saved, backend, consistent_index=index, term=term)
             done = _write(data, backend, copy)
-            view = backend.view()
-            try:
+            with closing(backend.view()) as view:
                 write_database(Path(folder) / "db", image_of(view))
-            finally:
-                view.close()
-        finally:
-            backend.close()
         (Path(folder) / "db").rename(data.bbolt)
         sync_directory(data.snap)
     return done
 
 
 def _write(data: DataDir, backend: Backend, copy: Copy) -> Done:
-    index = schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
-    term = schema.from_u64(backend.get(schema.META, schema.TERM))
+    index, term = applied(backend)
     log = read_log(data)
     _check_caught_up(log, index)
     if needs_index(backend):

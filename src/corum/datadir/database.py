@@ -1,21 +1,26 @@
-"""Checks, rebuilds, defragments and hashes the database of a stopped member."""
+"""Checks, rebuilds, defragments, hashes and summarizes the database of a stopped member."""
 
 from __future__ import annotations
 
 import tempfile
 from collections import deque
 from contextlib import ExitStack, closing
+from itertools import chain
 from pathlib import Path
 
+from corum._transport import crc32c
 from corum.backend import schema
+from corum.backend.backend import Row
 from corum.backend.bbolt import Database, load
 from corum.backend.lmdb_backend import LmdbBackend, replace_database
 from corum.backend.lmdb_read import LmdbFile, check_database
-from corum.backend.saved import open_saved, value_in
+from corum.backend.saved import Saved, open_saved
+from corum.common.values import value
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
-from corum.datadir.stopped import read_log, v2_store_of
+from corum.datadir.stopped import applied_term, consistent_index, read_log, v2_store_of
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.rebuild import rebuild_index
+from corum.mvcc.revision import is_tombstone, key_of, main_of
 from corum.mvcc.store import Store
 from corum.wal import DataDir
 
@@ -46,8 +51,7 @@ def repair_index(data: DataDir) -> None:
     fresh.unlink(missing_ok=True)
     try:
         with LmdbFile(data.backend) as saved, closing(LmdbBackend(fresh, durable=False)) as backend:
-            index = schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
-            term = schema.from_u64(value_in(saved, schema.META, schema.TERM))
+            index, term = consistent_index(saved), applied_term(saved)
             load(saved, backend, consistent_index=index, term=term)
             rebuild_index(backend)
         replace_database(fresh, data.backend)
@@ -59,18 +63,14 @@ def repair_index(data: DataDir) -> None:
 def defragment_lmdb(data: DataDir, timeout_s: float) -> None:
     """Defragment a corum member's backend. Raises OSError, BackendError, DataDirLocked."""
     data.backend.stat()  # fail if missing, since LmdbBackend would create the file
-    with member_locked(data, timeout_s):
-        backend = LmdbBackend(data.backend)
-        try:
-            job = backend.defragment()
-            assert job is not None, "a batch in flight in a backend just opened"
-            error = job.run()
-            backend.defragmented(job)
-            job.free()
-            if error is not None:
-                raise error
-        finally:
-            backend.close()
+    with member_locked(data, timeout_s), closing(LmdbBackend(data.backend)) as backend:
+        job = backend.defragment()
+        assert job is not None, "a batch in flight in a backend just opened"
+        error = job.run()
+        backend.defragmented(job)
+        job.free()
+        if error is not None:
+            raise error
 
 
 def defragment_bbolt(path: Path, timeout_s: float) -> None:
@@ -93,3 +93,40 @@ def read_hashkv(path: Path, revision: int) -> HashKv:
         load(database, backend, consistent_index=1, term=1)
         rebuild_index(backend)
         return Store(backend).hash_kv(revision).run()
+
+
+@value
+class Status:
+    """Summary statistics of a snapshot."""
+
+    hash: int  # CRC-32C over names of buckets, keys and values
+    revision: int
+    live_keys: int
+    size: int  # bytes of pages
+    version: str  # of the storage schema; empty before etcd 3.6
+
+
+def read_status(database: Saved) -> Status:
+    """Scan a snapshot. Raises BboltError or BackendError if it is damaged."""
+    crc = revision = 0
+    live: set[bytes] = set()
+    version = ""
+    for bucket in database.buckets():
+        crc = crc32c(bucket.name, crc)
+        for rows in bucket.scan():
+            crc = crc32c(b"".join(chain.from_iterable(rows)), crc)
+            if bucket.name == schema.KEY.encode():
+                revision = main_of(rows[-1][0])
+                _follow(live, rows)
+        if bucket.name == schema.META.encode():
+            version = (bucket.get(schema.STORAGE_VERSION) or b"").decode("utf-8", "replace")
+    return Status(crc, revision, len(live), database.size, version)
+
+
+def _follow(live: set[bytes], rows: list[Row]) -> None:
+    """Apply these revisions to the set of keys that are alive."""
+    for stored, kv in rows:
+        if is_tombstone(stored):
+            live.discard(key_of(kv))
+        else:
+            live.add(key_of(kv))

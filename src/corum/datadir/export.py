@@ -9,16 +9,14 @@ entries that only corum or etcd up to 3.5 understands.
 from __future__ import annotations
 
 import json
-import shutil
 from collections.abc import Iterable
-from contextlib import ExitStack
 from typing import Any, Final
 
 from corum import v2store
 from corum.backend import schema
 from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
-from corum.datadir.rewriting import NOTHING, image_with
+from corum.datadir.rewriting import NOTHING, image_with, new_directory
 from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
 from corum.membership.members import Member
 from corum.pb import raftpb
@@ -42,13 +40,8 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
     """
     if not source.backend.exists():
         raise ValueError(f"{source.backend} does not exist: this is not a corum data directory")
-    with ExitStack() as undo:
-        undo.callback(shutil.rmtree, target.member, ignore_errors=True)
-        undo.callback(shutil.rmtree, target.wal, ignore_errors=True)
+    with new_directory(target):
         log = read_log(source)
-        target.create()
-        if target.wal.exists():
-            target.wal.rmdir()  # `Wal.create` creates it atomically
         with LmdbFile(source.backend) as saved:
             index = consistent_index(saved)
             rows = {
@@ -59,7 +52,6 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
             snapshot = _snapshot_at(log, index, rows, with_v2=with_v2)
             write_database(target.bbolt, image_with(saved, NOTHING))
         _write_log(target, log, snapshot)
-        undo.pop_all()
 
 
 def _is_metadata(bucket: Any) -> bool:
@@ -84,15 +76,15 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
     entries = [entry for entry in log.replay.entries if entry.index <= index]
     if index > known.index and (not entries or entries[-1].index != index):
         raise ValueError(f"the log ends before the backend's entry {index}")
-    told = V2Replay(v2_store_of(log.snapshot) if with_v2 else Store())
+    replayed = V2Replay(v2_store_of(log.snapshot) if with_v2 else Store())
     if with_v2:
         for entry in entries:
-            told.follow(entry)
-    told.agree(rows)
+            replayed.follow(entry)
+    replayed.agree(rows)
     found: Any = json.loads(rows[schema.META][schema.CONF_STATE])
     conf_state = ConfState(tuple(found["voters"]), tuple(found.get("learners", ())))
     term = entries[-1].term if entries else known.term
-    return Snapshot(index, term, conf_state, v2store.capture(told.store).encode())
+    return Snapshot(index, term, conf_state, v2store.capture(replayed.store).encode())
 
 
 class V2Replay:
@@ -116,9 +108,9 @@ class V2Replay:
         if isinstance(request, Request):
             v2store.apply(self.store, request, now_ns=0)
         elif request is not None and request.HasField("cluster_member_attr_set"):
-            said = request.cluster_member_attr_set
-            attributes = said.member_attributes
-            self._put(*_attributes(said.member_ID, attributes.name, attributes.client_urls))
+            update = request.cluster_member_attr_set
+            attributes = update.member_attributes
+            self._put(*_attributes(update.member_ID, attributes.name, attributes.client_urls))
         elif request is not None and request.HasField("cluster_version_set"):
             self._put(_VERSION, request.cluster_version_set.ver)
 

@@ -22,7 +22,7 @@ from corum.datadir.rewriting import (
     member_locked,
     rewrite_bbolt,
 )
-from corum.datadir.stopped import Log, read_log, request_of
+from corum.datadir.stopped import Log, applied_term, read_log, request_of
 from corum.telemetry import logs
 from corum.v2store import Request
 from corum.wal import DataDir
@@ -92,7 +92,7 @@ def storage_version(saved: Saved) -> Version:
         if version == INVALID:
             raise Refused(f"invalid storage version {text!r}")
         return version
-    if not schema.from_u64(value_in(saved, schema.META, schema.TERM)):
+    if not applied_term(saved):
         raise Refused("cannot detect storage schema version: missing term information")
     return OLDEST
 

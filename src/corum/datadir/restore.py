@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import json
 import shutil
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -145,8 +146,7 @@ def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision:
 
 def _write_backend(data: DataDir, first: FirstList, snapshot: Path, bump_revision: int) -> None:
     index = len(first.members)
-    backend = LmdbBackend(data.backend)
-    try:
+    with closing(LmdbBackend(data.backend)) as backend:
         with open_saved(snapshot) as database:
             unknown = load(
                 database,
@@ -172,8 +172,6 @@ def _write_backend(data: DataDir, first: FirstList, snapshot: Path, bump_revisio
         commit(backend, index, TERM)
         if needs_index(backend):
             rebuild_index(backend)
-    finally:
-        backend.close()
 
 
 def _bump(backend: Backend, bump_revision: int) -> None:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -89,13 +90,28 @@ def edit_backend(backend: Backend, edit: Edit, consistent_index: int, term: int)
 
 def edit_lmdb(path: Path, edit: Edit) -> None:
     """Edit an LMDB file that no member is using. Raises BackendError."""
-    backend = LmdbBackend(path)
+    with closing(LmdbBackend(path)) as backend:
+        edit_backend(backend, edit, *applied(backend))
+
+
+def applied(backend: Backend) -> tuple[int, int]:
+    """Return the index and term of the last entry applied to the backend."""
+    index = schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
+    return index, schema.from_u64(backend.get(schema.META, schema.TERM))
+
+
+@contextmanager
+def new_directory(target: DataDir) -> Generator[None]:
+    """Create a data directory for the block to fill, and remove its files if the block fails."""
     try:
-        index = schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
-        term = schema.from_u64(backend.get(schema.META, schema.TERM))
-        edit_backend(backend, edit, index, term)
-    finally:
-        backend.close()
+        target.create()
+        if target.wal.exists():
+            target.wal.rmdir()  # `Wal.create` creates it atomically
+        yield
+    except BaseException:
+        shutil.rmtree(target.member, ignore_errors=True)
+        shutil.rmtree(target.wal, ignore_errors=True)
+        raise
 
 
 def rewrite_bbolt(path: Path, saved: Saved, edit: Edit) -> None:

@@ -18,8 +18,10 @@ from corum.datadir.force_new_cluster import members_after
 from corum.pb.lenient import internal_request
 from corum.raft.messages import Entry, EntryType, Snapshot
 from corum.server.core.v2_entries import decode as decode_v2
-from corum.v2store import Request
+from corum.server.v2.store import AUTH_PREFIX
+from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX, Request
 from corum.v2store.store import Store
+from corum.v2store.tree import Node
 from corum.wal import DataDir, Replay, SnapshotFiles, WalSnapshot, newest_snapshot
 from corum.wal.replay import replay, segments_from
 
@@ -56,6 +58,11 @@ def open_backend(data: DataDir) -> Saved:
 def consistent_index(saved: Saved) -> int:
     """Return the index of the last entry applied to the backend."""
     return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
+
+
+def applied_term(saved: Saved) -> int:
+    """Return the term of the last entry applied to the backend."""
+    return schema.from_u64(value_in(saved, schema.META, schema.TERM))
 
 
 def request_of(entry: Entry) -> Request | Any | None:
@@ -97,3 +104,25 @@ def current_v2_store(log: Log, consistent_index: int) -> Store:
     for request in v2_requests(log.committed(consistent_index)):
         v2store.apply(store, request, now_ns=0)
     return store
+
+
+def has_v2_content(store: Store) -> bool:
+    """Whether there is anything but members: keys, or users and roles of the v2 API."""
+    for name, root in (store.tree.root.children or {}).items():
+        if f"/{name}" == CLUSTER_PREFIX:
+            continue
+        if f"/{name}" == KEYS_PREFIX and root.children:
+            return True
+        if f"/{name}" == AUTH_PREFIX and _has_auth_data(root):
+            return True
+    return False
+
+
+def _has_auth_data(root: Node) -> bool:
+    """Whether there are users or roles. Empty directories and `enabled` = false remain when all
+    were deleted."""
+    children = root.children or {}
+    enabled = children.get("enabled")
+    if enabled is not None and enabled.value not in ("", "false"):
+        return True
+    return any(node.children for node in children.values())

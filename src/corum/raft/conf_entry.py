@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from corum.pb.wire import BYTES, VARINT, bytes_field, read_varint, varint
 from corum.raft.messages import (
     ConfChange,
     ConfChangeCorrupt,
@@ -24,8 +25,6 @@ from corum.raft.messages import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_VARINT: Final = 0
-_BYTES: Final = 2
 _FIXED_SIZE: Final = {1: 8, 5: 4}
 
 
@@ -37,15 +36,15 @@ def encode(change: ConfChange | ConfChangeV2) -> tuple[EntryType, bytes]:
     if isinstance(change, ConfChange):
         data = _uint(1, change.id) + _uint(2, change.type) + _uint(3, change.node_id)
         if change.context:
-            data += _bytes(4, change.context)
+            data += bytes_field(4, change.context)
         return EntryType.CONF_CHANGE, data
     if change == ConfChangeV2():
         return EntryType.CONF_CHANGE_V2, b""
     data = _uint(1, change.transition)
     for single in change.changes:
-        data += _bytes(2, _uint(1, single.type) + _uint(2, single.node_id))
+        data += bytes_field(2, _uint(1, single.type) + _uint(2, single.node_id))
     if change.context:
-        data += _bytes(3, change.context)
+        data += bytes_field(3, change.context)
     return EntryType.CONF_CHANGE_V2, data
 
 
@@ -97,53 +96,27 @@ def _decode_v2(data: bytes) -> ConfChangeV2:
 
 
 def _uint(number: int, value: int) -> bytes:
-    return _varint(number << 3 | _VARINT) + _varint(value)
-
-
-def _bytes(number: int, value: bytes) -> bytes:
-    return _varint(number << 3 | _BYTES) + _varint(len(value)) + value
-
-
-def _varint(value: int) -> bytes:
-    out = bytearray()
-    while value > 0x7F:
-        out.append(value & 0x7F | 0x80)
-        value >>= 7
-    out.append(value)
-    return bytes(out)
-
-
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    value = shift = 0
-    while True:
-        byte = data[at]
-        at += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return value & (2**64 - 1), at
-        shift += 7
-        if shift > 63:
-            raise ValueError("varint longer than ten bytes")
+    return varint(number << 3 | VARINT) + varint(value)
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
     at = 0
     while at < len(data):
-        key, at = _read_varint(data, at)
+        key, at = read_varint(data, at)
         kind = key & 7
-        if kind == _VARINT:
-            value, at = _read_varint(data, at)
+        if kind == VARINT:
+            value, at = read_varint(data, at)
             yield key >> 3, value
             continue
-        if kind == _BYTES:
-            size, at = _read_varint(data, at)
+        if kind == BYTES:
+            size, at = read_varint(data, at)
         elif kind in _FIXED_SIZE:
             size = _FIXED_SIZE[kind]
         else:
             raise ValueError(f"wire type {kind}")
         if at + size > len(data):
             raise ValueError("field longer than the data")
-        if kind == _BYTES:
+        if kind == BYTES:
             yield key >> 3, data[at : at + size]
         at += size
 

@@ -9,21 +9,18 @@ import sys
 
 from corum.backend import BackendCorrupt
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
-from corum.cli.etcdutl.output import data_dir, require, timeout_s, told
+from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_s
 from corum.datadir.database import check_files, repair_index
 from corum.datadir.rewriting import member_locked
-from corum.datadir.stopped import read_log, v2_requests, v2_store_of
-from corum.server.v2.store import AUTH_PREFIX
-from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX
-from corum.v2store.store import Store
-from corum.v2store.tree import Node
+from corum.datadir.stopped import has_v2_content, read_log, v2_requests, v2_store_of
+from corum.v2store import CLUSTER_PREFIX
 
 
 def run_files(invocation: Invocation) -> int:
     """Run `etcdutl check files --data-dir D [--wal-dir W] [--repair-index]`."""
     require(invocation, "data-dir")
     data = data_dir(invocation)
-    with told("open"), member_locked(data, timeout_s(invocation)):
+    with exit_on_errors("open"), member_locked(data, timeout_s(invocation)):
         try:
             check_files(data)
         except BackendCorrupt as error:
@@ -42,9 +39,9 @@ def run_files(invocation: Invocation) -> int:
 def run_v2store(invocation: Invocation) -> int:
     """Run `etcdutl check v2store --data-dir D [--wal-dir W]`."""
     require(invocation, "data-dir")
-    with told("open"):
+    with exit_on_errors("open"):
         log = read_log(data_dir(invocation))
-        in_store = has_content(v2_store_of(log.snapshot))
+        in_store = has_v2_content(v2_store_of(log.snapshot))
         in_log = any(
             request.method not in ("QGET", "SYNC")
             and not request.path.startswith(CLUSTER_PREFIX + "/")
@@ -61,25 +58,3 @@ def run_v2store(invocation: Invocation) -> int:
             sys.stdout.write("No custom content found in both v2store and WAL records.\n")
             return 0
     raise ExitError(EXIT_ERROR, text)
-
-
-def has_content(store: Store) -> bool:
-    """Whether there is anything but members: keys, or users and roles of the v2 API."""
-    for name, root in (store.tree.root.children or {}).items():
-        if f"/{name}" == CLUSTER_PREFIX:
-            continue
-        if f"/{name}" == KEYS_PREFIX and root.children:
-            return True
-        if f"/{name}" == AUTH_PREFIX and _has_auth_data(root):
-            return True
-    return False
-
-
-def _has_auth_data(root: Node) -> bool:
-    """Whether there are users or roles. Empty directories and `enabled` = false remain when all
-    were deleted."""
-    children = root.children or {}
-    enabled = children.get("enabled")
-    if enabled is not None and enabled.value not in ("", "false"):
-        return True
-    return any(node.children for node in children.values())

@@ -194,7 +194,7 @@ PROGRAM = Command(
         Command(
             "version",
             "Prints the version of etcdutl",
-            run="corum.cli.etcdutl.upkeep:version",
+            run="corum.cli.etcdctl.about:version",
         ),
     ),
 )

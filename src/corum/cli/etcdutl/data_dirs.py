@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from corum.cli.command import EXIT_BAD_ARGUMENTS, EXIT_ERROR, ExitError, Invocation
-from corum.cli.etcdutl.output import data_dir, require, timeout_s, told
+from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_s
 from corum.common.gotext import GoSyntaxError, parse_int
 from corum.common.versions import Version
 from corum.datadir import backup, copy_v2, export, migrate
@@ -22,7 +22,7 @@ def run_backup(invocation: Invocation) -> int:
     source = data_dir(invocation)
     target = data_dir(invocation, "backup-dir", "backup-wal-dir")
     with_v3 = invocation.values.boolean("with-v3")
-    with told("open"):
+    with exit_on_errors("open"):
         _check_empty(target)
         backup.backup(source, target, with_v3=with_v3, timeout_s=timeout_s(invocation))
     return 0
@@ -42,7 +42,7 @@ def run_copy_v2(invocation: Invocation) -> int:
     require(invocation, "data-dir")
     values = invocation.values
     copy = copy_v2.Copy(values.string("prefix"), values.boolean("overwrite"))
-    with told("open", copy_v2.Refused):
+    with exit_on_errors("open", copy_v2.Refused):
         done = copy_v2.copy_v2(data_dir(invocation), copy, timeout_s(invocation))
     sys.stdout.write(summary(done.copied, done.leases, done.kept))
     return 0
@@ -62,7 +62,7 @@ def run_export(invocation: Invocation) -> int:
     for path in (target.path, target.wal):
         if path.exists() and any(path.iterdir()):
             raise ExitError(EXIT_ERROR, f'expected "{path}" to be empty')
-    with told("open"), member_locked(source, timeout_s(invocation)):
+    with exit_on_errors("open"), member_locked(source, timeout_s(invocation)):
         export.export(source, target, with_v2=invocation.values.boolean("with-v2"))
     print(f"Exported {source.path} to {target.path}; start only one of the two")
     return 0
@@ -75,7 +75,7 @@ def run_migrate(invocation: Invocation) -> int:
     target = parse_target(values.string("target-version"))
     data = DataDir(Path(values.string("data-dir")))
     logs.configure(console=True, outputs=("stderr",))
-    with told("stat", migrate.Refused):
+    with exit_on_errors("stat", migrate.Refused):
         force = values.boolean("force")
         migrate.migrate(data, target, force=force, timeout_s=timeout_s(invocation))
     return 0

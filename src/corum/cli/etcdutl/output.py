@@ -26,7 +26,7 @@ class Shown:
     field: str
     key: str  # in JSON
     number_or_text: int | str
-    cell: str  # the value in the simple and table formats
+    cell: str = ""  # the value in the simple and table formats, if it differs
 
 
 def check_format(form: str) -> None:
@@ -44,7 +44,7 @@ def render(form: str, items: Sequence[Shown]) -> str:
         return json.dumps(found, separators=(",", ":")) + "\n"
     if form == "fields":
         return "".join(f'"{item.field}" : {item.number_or_text}\n' for item in items)
-    cells = [item.cell for item in items]
+    cells = [item.cell or str(item.number_or_text) for item in items]
     if form == "simple":
         return ", ".join(cells) + "\n"
     from corum.cli.etcdctl.printers import table_lines  # imported late: it loads protobuf
@@ -77,7 +77,7 @@ def timeout_s(invocation: Invocation) -> float:
 
 
 @contextmanager
-def told(verb: str, *more: type[Exception]) -> Generator[None]:
+def exit_on_errors(verb: str, *more: type[Exception]) -> Generator[None]:
     """Convert errors about a missing, damaged or locked data directory to ExitError.
 
     The exception types in `more` are converted too. `verb` is the operation that Go names in file

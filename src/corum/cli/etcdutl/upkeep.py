@@ -1,4 +1,4 @@
-"""`etcdutl defrag`, `hashkv` and `version`."""
+"""`etcdutl defrag` and `hashkv`."""
 
 from __future__ import annotations
 
@@ -9,19 +9,10 @@ from corum.backend.backend import BackendError
 from corum.backend.bbolt import BboltError
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import Shown, check_format, refused, render, require, timeout_s
-from corum.common import versions
 from corum.datadir.database import defragment_bbolt, defragment_lmdb, read_hashkv
 from corum.errors import EtcdError
 from corum.telemetry import logs
 from corum.wal import DataDir, DataDirLocked
-
-
-def version(invocation: Invocation) -> int:
-    """Run `etcdutl version`."""
-    emulated = versions.EMULATED[versions.DEFAULT]
-    sys.stdout.write(f"etcdutl version: {emulated.server}\nAPI version: {emulated.minor}\n")
-    return 0
-
 
 # --- hashkv -----------------------------------------------------------------------------------
 
@@ -42,21 +33,9 @@ def hashkv(invocation: Invocation) -> int:
     except (BboltError, BackendError) as error:
         raise ExitError(EXIT_ERROR, str(error)) from None
     items = [
-        Shown("hash", "Hash", "hash", found.hash, str(found.hash)),
-        Shown(
-            "hash revision",
-            "Hash revision",
-            "hashRevision",
-            found.hash_revision,
-            str(found.hash_revision),
-        ),
-        Shown(
-            "compact revision",
-            "Compact revision",
-            "compactRevision",
-            found.compact_revision,
-            str(found.compact_revision),
-        ),
+        Shown("hash", "Hash", "hash", found.hash),
+        Shown("hash revision", "Hash revision", "hashRevision", found.hash_revision),
+        Shown("compact revision", "Compact revision", "compactRevision", found.compact_revision),
     ]
     sys.stdout.write(render(form, items))
     return 0

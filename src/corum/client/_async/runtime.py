@@ -11,15 +11,13 @@ import sys
 from asyncio import Lock, sleep
 from collections import deque
 from contextlib import nullcontext as Guard
-from typing import TYPE_CHECKING, Generic, Protocol, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar, cast
 
 from corum._transport import (
     RESPONSE,
     RESPONSE_END,
     RESPONSE_MESSAGE,
     Channel,
-    ChannelSettings,
-    ClientTls,
     RpcError,
     Settings,
     Transport,
@@ -27,6 +25,14 @@ from corum._transport import (
 from corum.client.deadline import GRACE_S
 from corum.client.enterable import enterable
 from corum.client.errors import CLOSED_TEXT, Canceled
+from corum.client.streams import (
+    PATIENT_BYTES_MAX,
+    PENDING_BYTES_MAX,
+    POLL_EVENTS_MAX,
+    Sink,
+    StreamState,
+    channel_settings,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -55,12 +61,6 @@ __all__ = [
 T = TypeVar("T")
 Work: TypeAlias = "Callable[[], Awaitable[None]]"  # a job for `Background`
 
-PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
-PATIENT_BYTES_MAX = 4 * 1024 * 1024  # polling pauses when a download has more unread data
-POLL_EVENTS_MAX = 1024
-BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
-TOO_SLOW_TEXT = "the stream was cancelled because its responses were not read"
-
 
 class Network:
     """The transport of one client, bound to the running event loop.
@@ -84,26 +84,7 @@ class Network:
 
         The channel closes once neither the caller nor a running call refers to it.
         """
-        options = self._options
-        tls = None
-        if options.tls is not None:
-            tls = ClientTls(
-                ca_file=options.tls.ca_file,
-                cert_file=options.tls.cert_file,
-                key_file=options.tls.key_file,
-                server_name=options.tls.server_name,
-                skip_verify=options.tls.skip_verify,
-            )
-        settings = ChannelSettings(
-            tls=tls,
-            recv_max_bytes=options.recv_max_bytes,
-            connect_timeout_ms=max(1, int(options.dial_timeout_s * 1000)),
-            backoff_max_ms=BACKOFF_MAX_MS,
-            connects_early=len(options.endpoints) == 1,
-            keepalive_time_ms=int(options.keepalive_s * 1000),
-            keepalive_timeout_ms=int(options.keepalive_timeout_s * 1000),
-        )
-        return self._opened().connect(address, settings)
+        return self._opened().connect(address, channel_settings(self._options))
 
     def _opened(self) -> Transport:
         if self._closed:
@@ -149,7 +130,7 @@ class Network:
         """
         self._attach()
         call = channel.start_stream(path, metadata)
-        stream = self._streams[call] = Stream(self, self._opened(), channel, call, sink)
+        stream = self._streams[call] = Stream(self, self._opened(), channel, call, sink, Mailbox())
         return stream
 
     async def aclose(self) -> None:
@@ -250,9 +231,7 @@ class Network:
             if pending > PATIENT_BYTES_MAX:
                 self._pause()
         elif pending > PENDING_BYTES_MAX:
-            # Set the error before cancelling, because a stream keeps only its first error.
-            stream.ended(RpcError(14, TOO_SLOW_TEXT))
-            stream.cancel()
+            stream.overflowed()
 
 
 class Waiters:
@@ -332,48 +311,12 @@ class Mailbox(Generic[T]):
         return self._items.popleft()
 
 
-class Sink(Protocol):
-    """Receives the events of a stream at once, on the event loop."""
+class Stream(StreamState):
+    """Only one task may read a stream."""
 
-    def received(self, stream: Stream, message: bytes) -> None: ...
-
-    def ended(self, stream: Stream, error: RpcError | None) -> None: ...
-
-
-class Stream:
-    """A streaming call to the endpoint at `index`. Only one task may read it."""
-
-    __slots__ = (
-        "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",
-        "is_over", "pending_bytes", "token", "was_answered",
-    )  # fmt: skip
-
-    def __init__(
-        self,
-        network: Network,
-        transport: Transport,
-        channel: Channel,
-        call: int,
-        sink: Sink | None,
-    ) -> None:
-        self._network = network
-        self._transport = transport
-        self._channel = channel  # keeps the channel open
-        self._call = call
-        self._sink = sink
-        self._mailbox: Mailbox[bytes | None] = Mailbox()
-        self._end: RpcError | None = None
-        self.is_over = False
-        self.was_answered = False
-        self.index = 0
-        self.token: str | None = None
-        self.pending_bytes = 0
+    __slots__ = ()
 
     async def send(self, message: bytes) -> None:
-        self._transport.stream_send(self._call, message)
-
-    def post(self, message: bytes) -> None:
-        """Like `send`, for code that cannot await."""
         self._transport.stream_send(self._call, message)
 
     async def half_close(self) -> None:
@@ -381,42 +324,10 @@ class Stream:
 
     async def receive(self, timeout_s: float | None = None) -> bytes | None:
         """Return the next message, or None at a clean end. Raises RpcError, TimeoutError."""
-        message = await self._mailbox.get(timeout_s)
-        if message is None:
-            self._mailbox.put(None)  # later reads must see the end too
-            if self._end is not None:
-                raise self._end
-            return None
-        self.pending_bytes -= len(message)
-        self._network.drained(self)
+        message = self._taken(await self._mailbox.get(timeout_s))
+        if message is not None:
+            self._network.drained(self)
         return message
-
-    def cancel(self) -> None:
-        """Cancel the call; waiting callers get RpcError 1."""
-        self._network.forget(self._call)
-        self._transport.cancel(self._call)
-        self.ended(RpcError(1, "canceled"))
-
-    # Called by the network -------------------------------------------------------------------
-
-    def received(self, message: bytes) -> int:
-        """Queue a message and return the number of unread bytes."""
-        self.was_answered = True
-        if self._sink is not None:
-            self._sink.received(self, message)
-            return 0
-        self.pending_bytes += len(message)
-        self._mailbox.put(message)
-        return self.pending_bytes
-
-    def ended(self, error: RpcError | None) -> None:
-        if self.is_over:
-            return
-        self._end = error
-        self.is_over = True
-        self._mailbox.put(None)
-        if self._sink is not None:
-            self._sink.ended(self, error)
 
 
 _tasks: set[asyncio.Future[None]] = set()  # an event loop refers to its tasks only weakly

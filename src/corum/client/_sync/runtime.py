@@ -16,24 +16,33 @@ from time import monotonic
 from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from corum._transport import RpcError, TransportError
+from corum._transport import (
+    RESPONSE,
+    RESPONSE_END,
+    RESPONSE_MESSAGE,
+    Channel,
+    RpcError,
+    Settings,
+    Transport,
+    TransportError,
+)
 from corum.client.errors import CLOSED_TEXT, Canceled
 from corum.client.forks import Lock
+from corum.client.streams import (
+    PATIENT_BYTES_MAX,
+    PENDING_BYTES_MAX,
+    POLL_EVENTS_MAX,
+    Sink,
+    StreamState,
+    channel_settings,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from threading import Thread
-    from typing import Protocol, TypeAlias
+    from typing import TypeAlias
 
-    from corum._transport import Channel, Transport
     from corum.client.options import Options
-
-    class Sink(Protocol):
-        """Receives the events of a stream at once, on the pump's thread."""
-
-        def received(self, stream: Stream, message: bytes) -> None: ...
-
-        def ended(self, stream: Stream, error: RpcError | None) -> None: ...
 
 
 __all__ = [
@@ -60,15 +69,10 @@ Guard = Lock  # for short critical sections that never block
 
 Work: TypeAlias = "Callable[[], None]"  # a job for `Background`
 
-PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
 LOOK_UP_S = 1.0
 """Waiting threads wake up at this interval to check for signals, because a Ctrl-C that arrives just
 before a wait starts does not interrupt it.
 """
-PATIENT_BYTES_MAX = 4 * 1024 * 1024  # the pump waits when a download has more unread data
-POLL_EVENTS_MAX = 1024
-BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
-TOO_SLOW_TEXT = "the stream was cancelled because its responses were not read"
 
 
 def sleep(seconds: float) -> None:
@@ -120,27 +124,7 @@ class Network:
 
         The channel closes once neither the caller nor a running call refers to it.
         """
-        from corum._transport import ChannelSettings, ClientTls
-
-        options = self._options
-        tls = None
-        if options.tls is not None:
-            tls = ClientTls(
-                ca_file=options.tls.ca_file,
-                cert_file=options.tls.cert_file,
-                key_file=options.tls.key_file,
-                server_name=options.tls.server_name,
-                skip_verify=options.tls.skip_verify,
-            )
-        settings = ChannelSettings(
-            tls=tls,
-            recv_max_bytes=options.recv_max_bytes,
-            connect_timeout_ms=max(1, int(options.dial_timeout_s * 1000)),
-            backoff_max_ms=BACKOFF_MAX_MS,
-            connects_early=len(options.endpoints) == 1,
-            keepalive_time_ms=int(options.keepalive_s * 1000),
-            keepalive_timeout_ms=int(options.keepalive_timeout_s * 1000),
-        )
+        settings = channel_settings(self._options)
         transport = self._opened()
         return self._unless_closed(lambda: transport.connect(address, settings))
 
@@ -157,8 +141,6 @@ class Network:
             raise Canceled(CLOSED_TEXT)
 
     def _opened(self) -> Transport:
-        from corum._transport import Settings, Transport
-
         with self._lock:
             self._check_open()
             if self._transport is None:
@@ -213,7 +195,7 @@ class Network:
             if self._pump is None and not self._closed:
                 self._start_pump(transport)
             call = self._unless_closed(start)
-            stream = self._streams[call] = Stream(self, transport, channel, call, sink)
+            stream = self._streams[call] = Stream(self, transport, channel, call, sink, Mailbox())
         return stream
 
     def close(self) -> None:
@@ -246,8 +228,6 @@ class Network:
         self._pump.start()
 
     def _run_pump(self, transport: Transport) -> None:
-        from corum._transport import RESPONSE, RESPONSE_END, RESPONSE_MESSAGE
-
         while not self._closed:
             for event in self._arrived(transport):
                 kind, call = event[0], event[1]
@@ -279,8 +259,7 @@ class Network:
             while stream.pending_bytes > PATIENT_BYTES_MAX and not self._closed:
                 sleep(0.002)
         elif pending > PENDING_BYTES_MAX:
-            stream.ended(RpcError(14, TOO_SLOW_TEXT))  # first: a stream keeps its first error
-            stream.cancel()
+            stream.overflowed()
 
 
 class Notifier:
@@ -336,40 +315,10 @@ class Mailbox(Generic[T]):
                     raise TimeoutError from None
 
 
-class Stream:
-    """A streaming call to the endpoint at `index`."""
-
-    __slots__ = (
-        "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",
-        "is_over", "pending_bytes", "token", "was_answered",
-    )  # fmt: skip
-
-    def __init__(
-        self,
-        network: Network,
-        transport: Transport,
-        channel: Channel,
-        call: int,
-        sink: Sink | None,
-    ) -> None:
-        self._network = network
-        self._transport = transport
-        self._channel = channel  # keeps the channel open
-        self._call = call
-        self._sink = sink
-        self._mailbox: Mailbox[bytes | None] = Mailbox()
-        self._end: RpcError | None = None
-        self.is_over = False
-        self.was_answered = False
-        self.index = 0
-        self.token: str | None = None
-        self.pending_bytes = 0
+class Stream(StreamState):
+    __slots__ = ()
 
     def send(self, message: bytes) -> None:
-        self._transport.stream_send(self._call, message)
-
-    def post(self, message: bytes) -> None:
-        """Like `send`, for callers that cannot wait."""
         self._transport.stream_send(self._call, message)
 
     def half_close(self) -> None:
@@ -377,41 +326,7 @@ class Stream:
 
     def receive(self, timeout_s: float | None = None) -> bytes | None:
         """Return the next message, or None at a clean end. Raises RpcError, TimeoutError."""
-        message = self._mailbox.get(timeout_s)
-        if message is None:
-            self._mailbox.put(None)  # later reads must see the end too
-            if self._end is not None:
-                raise self._end
-            return None
-        self.pending_bytes -= len(message)
-        return message
-
-    def cancel(self) -> None:
-        """Cancel the call; waiting callers get RpcError 1."""
-        self._network.forget(self._call)
-        self._transport.cancel(self._call)
-        self.ended(RpcError(1, "canceled"))
-
-    # The pump's side -------------------------------------------------------------------------
-
-    def received(self, message: bytes) -> int:
-        """Queue a message and return the number of unread bytes."""
-        self.was_answered = True
-        if self._sink is not None:
-            self._sink.received(self, message)
-            return 0
-        self.pending_bytes += len(message)
-        self._mailbox.put(message)
-        return self.pending_bytes
-
-    def ended(self, error: RpcError | None) -> None:
-        if self.is_over:
-            return
-        self._end = error
-        self.is_over = True
-        self._mailbox.put(None)
-        if self._sink is not None:
-            self._sink.ended(self, error)
+        return self._taken(self._mailbox.get(timeout_s))
 
 
 class Background:

@@ -100,10 +100,7 @@ class ProxyRegistry:
     # ---- the proxy's own calls
 
     def _own(self, path: str, request: Any, ended: Any) -> None:
-        message = request.SerializeToString()
-        namespace = self._parts.namespace
-        if namespace is not None and path in namespace.requests:
-            message = namespace.requests[path](message)
+        message = self._parts.namespaced(path, request.SerializeToString())
         self._parts.own(path, message, ASK_NS, ended)
 
     def _translated(self, answer: bytes) -> bytes:

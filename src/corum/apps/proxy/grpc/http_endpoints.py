@@ -136,8 +136,7 @@ class SelfCheck:
     def received(self, message: bytes) -> None:
         """Report success once the watch is created."""
         if self._is_watching:
-            self._parts.streams.pop(self._call, None)
-            self._parts.transport.cancel(self._call)
+            self._parts.cancel_stream(self._call)
             self._done("")
 
     def ended(self, code: int, text: str) -> None:

@@ -8,10 +8,11 @@ from __future__ import annotations
 from typing import Any, Final
 
 from corum import errors
+from corum.api.grpc.decoding import decoded
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.grpc.leasing import Plan
 from corum.apps.proxy.grpc.leasing_kv import LeasingKV
-from corum.apps.proxy.grpc.parts import DEADLINE, Parts, decoded, token_of
+from corum.apps.proxy.grpc.parts import DEADLINE, Parts, token_of
 from corum.apps.proxy.grpc.range_cache import Confirmations, Question, RangeCache, end_of
 from corum.apps.proxy.grpc.upstream import UnaryCall
 from corum.common.values import NS_PER_S
@@ -206,8 +207,7 @@ class _ForwardedCall:
         if leasing is not None and not (self._is_plain or self._path in PLAIN):
             self._plan = leasing.plan(self._path, message, self.question)
             self._path, message = self._plan.path, self._plan.message
-        if parts.namespace is not None and self._path in parts.namespace.requests:
-            message = parts.namespace.requests[self._path](message)
+        message = parts.namespaced(self._path, message)
         parts.forward(self.call, self.method, message, self._meta, self.ended, self._path)
 
     def _try_again(self) -> None:

@@ -152,9 +152,7 @@ class RenewalStream:
 
     def close(self) -> None:
         """Close the unused stream."""
-        if self.call:
-            self._parts.streams.pop(self.call, None)
-            self._parts.transport.cancel(self.call)
+        self._parts.cancel_stream(self.call)
 
     def received(self, message: bytes) -> None:
         """Handle a LeaseKeepAliveResponse."""

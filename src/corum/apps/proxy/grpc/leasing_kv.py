@@ -78,9 +78,7 @@ class LeasingKV:
             if code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
                 self._later(lambda: self._parts.own(path, message, ASK_NS, ended))
 
-        namespace = self._parts.namespace
-        if namespace is not None and path in namespace.requests:
-            message = namespace.requests[path](message)
+        message = self._parts.namespaced(path, message)
         self._parts.own(path, message, ASK_NS, ended)
 
     def _later(self, act: Callable[[], None]) -> None:
@@ -124,10 +122,8 @@ class LeasingKV:
 
     def _lost(self) -> None:
         self._leasing.begin(0)
-        if self._watch:
-            self._parts.streams.pop(self._watch, None)
-            self._parts.transport.cancel(self._watch)
-            self._watch = 0
+        self._parts.cancel_stream(self._watch)
+        self._watch = 0
 
     # ---- the loop
 

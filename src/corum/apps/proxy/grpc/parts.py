@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
-from google.protobuf.message import DecodeError
-
-from corum import _transport, errors
+from corum import _transport
+from corum.api.grpc.decoding import decoded
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.grpc.upstream import Ended, Metadata, UnaryCall, Upstream
 from corum.client.namespace import Namespace
 from corum.common.versions import DEFAULT, EMULATED, go_version
 from corum.pb.methods import methods
-from corum.server.core.callers import Meta
+from corum.server.core.callers import METADATA_KEYS, Meta
 from corum.server.core.outbox import Outbox
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 
-METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-version")
-"""Headers of clients that are passed on to members."""
 _TOKEN, _AUTHORIZATION, _HAS_LEADER = 0, 1, 2
 DEADLINE: Final = -1
 METADATA_MAX: Final = 10_000
@@ -122,6 +119,18 @@ class Parts:
             UnaryCall(path, message, metadata or [], deadline_ns=deadline_ns, ended=ended)
         )
 
+    def namespaced(self, path: str, message: bytes) -> bytes:
+        """Put the keys of a request into the namespace, if there is one."""
+        if self.namespace is not None and path in self.namespace.requests:
+            return self.namespace.requests[path](message)
+        return message
+
+    def cancel_stream(self, call: int) -> None:
+        """Cancel an upstream stream without telling its receiver. 0 stands for no stream."""
+        if call:
+            self.streams.pop(call, None)
+            self.transport.cancel(call)
+
     def answer(self, call: int, method: int, message: bytes) -> None:
         """Complete a client's call with a response."""
         self.grpc.handled[method][0] += 1
@@ -150,13 +159,3 @@ class Parts:
             fields[name] = MessageToDict(decoded(kind, message))
         what = "response" if is_answer else "request"
         self.logger("info", f"server {what} payload logged as {name} field", **fields)
-
-
-def decoded(kind: Any, message: bytes) -> Any:
-    """Decode `message` as `kind`. Raises Internal with grpc-go's text if it is malformed."""
-    try:
-        return kind.FromString(message)
-    except DecodeError as error:
-        raise errors.EtcdError(
-            errors.INTERNAL, f"grpc: error unmarshalling request: {error}"
-        ) from None

@@ -31,6 +31,7 @@ from corum.apps.proxy.grpc.watch import Watches
 from corum.client.namespace import Namespace
 from corum.client.retry import never_sent
 from corum.common.values import NS_PER_MS, TransportEvent, value
+from corum.pb import rpc
 from corum.server.core.callers import Meta
 from corum.telemetry import handshakes
 from corum.telemetry.logger import Logger
@@ -180,8 +181,7 @@ class GrpcProxy:
 
     def _pass_stream(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         parts, path = self._parts, METHODS[method][0]
-        if parts.namespace is not None and path in parts.namespace.requests:
-            message = parts.namespace.requests[path](message)
+        message = parts.namespaced(path, message)
         relayed = ServerStream(parts, call, method)
         timeout_ms = 0
         if meta[DEADLINE] is not None:
@@ -298,8 +298,7 @@ class GrpcProxy:
             if ask.ended is None:
                 self._parts.upstream.give_up(ask)
         elif relayed is not None:
-            self._parts.streams.pop(relayed.call, None)
-            self._transport.cancel(relayed.call)
+            self._parts.cancel_stream(relayed.call)
         else:
             self._close(call)
 
@@ -370,8 +369,6 @@ class GrpcProxy:
         if code:
             self._parts.logger("warn", "failed to sync endpoints", error=text)
             return
-        from corum.pb import rpc
-
         members = rpc.MemberListResponse.FromString(answer).members
         found = [url for one in members if one.name and not one.isLearner for url in one.clientURLs]
         if found and sorted(found) != sorted(self._parts.upstream.endpoints):

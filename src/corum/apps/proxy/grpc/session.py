@@ -91,9 +91,7 @@ class Session:
         logger = self._parts.logger
         logger("warn", "session expired; possible network partition or server restart", error=why)
         logger("warn", "creating a new session to rejoin")
-        if self._renewal:
-            self._parts.streams.pop(self._renewal, None)
-            self._parts.transport.cancel(self._renewal)
+        self._parts.cancel_stream(self._renewal)
         self._lease = self._renewal = self.alive_until_ns = 0
         self._is_asked = False
         self.due_ns = self._parts.upstream.now_ns + RETRY_NS

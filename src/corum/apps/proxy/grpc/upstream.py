@@ -17,7 +17,6 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 
 GIVE_UP_NS: Final = 5 * NS_PER_S
 """Timeout of calls without a deadline while no member is reachable."""
-DEADLINE_EXCEEDED: Final = 4
 _REPEATABLE: Final = frozenset(
     each.path
     for each in vars(methods).values()

@@ -14,7 +14,8 @@ from functools import partial
 from typing import Any, Final
 
 from corum import errors
-from corum.apps.proxy.grpc.parts import Parts, decoded, needs_leader, token_of
+from corum.api.grpc.decoding import decoded
+from corum.apps.proxy.grpc.parts import Parts, needs_leader, token_of
 from corum.apps.proxy.grpc.upstream import Ended, Metadata
 from corum.apps.proxy.grpc.watch_sharing import QUEUE_MAX, Broadcast, Request, Sharing, parts
 from corum.apps.proxy.grpc.watch_sharing import Stream as Client
@@ -297,9 +298,7 @@ class Watches:
         if not feed.broadcasts:
             del self._feeds[feed.key]
             self._reopen.pop(feed, None)
-            if feed.call:
-                self._parts.streams.pop(feed.call, None)
-                self._parts.transport.cancel(feed.call)
+            self._parts.cancel_stream(feed.call)
         elif feed.call and is_there:
             self._cancel(feed, broadcast)
 

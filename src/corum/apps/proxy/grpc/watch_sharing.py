@@ -65,10 +65,8 @@ class Broadcast:
         self.id = number
         self.spec = spec
         self.next = start
-        self.target = (
-            # The upstream revision at the broadcast's start. Past it, the broadcast is up to date.
-            target
-        )
+        # The upstream revision at the broadcast's start. Past it, the broadcast is up to date.
+        self.target = target
         self.level: dict[Watcher, None] = {}  # watchers that need every event
         self.ahead: dict[Watcher, None] = {}  # watchers that start at a later revision
 

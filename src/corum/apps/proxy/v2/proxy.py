@@ -175,9 +175,8 @@ class ProxyRuntime:
         else:
             left_out = HOP_BY_HOP
             if not browsers.foreign_origin(dict(headers), ()):
-                left_out |= {
-                    "origin"
-                }  # a member would mistake the proxy's origin for a foreign one
+                # A member would mistake the proxy's origin for a foreign one.
+                left_out |= {"origin"}
             passed = [(name, text) for name, text in headers if name not in left_out]
             address = peer.address.rpartition(":")[0]
             before = dict(headers).get("x-forwarded-for")
