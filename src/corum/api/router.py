@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from corum import _transport
+from corum._transport import Peer
 from corum.api.grpc.dispatch import Calls, Handler
 from corum.common.values import TransportEvent
 from corum.server.services.interface import Services
 from corum.telemetry import handshakes
-
-if TYPE_CHECKING:
-    from corum._transport import Peer
 
 PEER_KINDS: Final = (
     *(_transport.HTTP_OPEN, _transport.HTTP_CHUNK, _transport.HTTP_END),

@@ -5,15 +5,10 @@ Each script contains a table of all commands and flags, so it never has to run t
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
-from corum.cli.command import accepted
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from corum.cli.command import Command
-    from corum.cli.flags import Flag
+from corum.cli.command import Command, accepted
+from corum.cli.flags import Flag
 
 SHELLS = ("bash", "zsh", "fish")
 

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import functools
 import sys
-from typing import TYPE_CHECKING, TextIO
+from collections.abc import Iterator
+from typing import TextIO
 
 from corum.common import textfiles
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def secret(prompt: str) -> str:

@@ -7,16 +7,14 @@ cluster register there and so find each other (v2-store.md §11).
 from __future__ import annotations
 
 import uuid
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
 
 from corum.cli.connection import cluster_options, connection_of
 from corum.client.errors import ClientError
-
-if TYPE_CHECKING:
-    from corum.client.options import Options
+from corum.client.options import Options
 
 REGISTRY: Final = "/v2/keys/_etcd/registry"
 TIMEOUT_S: Final = 60

@@ -6,10 +6,8 @@ Each cause is either temporary, like "connection refused", or permanent, like "n
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final
 
 NO_ANSWER: Final = "no answer in time"
 CLOSED: Final = "connection closed by the other side"

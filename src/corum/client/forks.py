@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import _thread
 import os
+from _thread import LockType
 from _weakref import ref  # `weakref` costs every command a millisecond
 from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from _thread import LockType
 
 
 class Forkable(Protocol):

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 from urllib.parse import urlencode
 
 from corum.client import forks, sockets
 from corum.client.causes import NO_ANSWER
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
-from corum.client.http_pool import FAILURES, FORM, Connections, NeverSent, basic_auth
-from corum.client.options import DEFAULT, target
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Mapping
-
-    from corum.client.http_pool import Answer, Response
-    from corum.client.options import Options
+from corum.client.http_pool import (
+    FAILURES,
+    FORM,
+    Answer,
+    Connections,
+    NeverSent,
+    Response,
+    basic_auth,
+)
+from corum.client.options import DEFAULT, Options, target
 
 T = TypeVar("T")
 TOKEN_REFUSALS = (400, 401)  # the statuses of an outdated and of an expired token

@@ -6,10 +6,8 @@ Out: `Address`, or `BadAddress` with a sentence that says what is wrong.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 AROUND: Final = " \t\r\n\v\f\xa0\u200b\ufeff\"'\u201c\u201d\u201e\u2018\u2019"
 """Characters that files, shells and editors leave around an address."""

@@ -8,11 +8,8 @@ this module.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, TypeVar
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from typing import BinaryIO
+from collections.abc import Callable, Iterator
+from typing import BinaryIO, Final, TypeVar
 
 T = TypeVar("T")
 

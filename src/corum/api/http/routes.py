@@ -7,11 +7,11 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 from corum import errors
-from corum._transport import Transport
+from corum._transport import Peer, Transport
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, profiling, reports, status
 from corum.api.http.gateway_calls import Gateway
@@ -47,9 +47,6 @@ from corum.server.services.interface import Services
 from corum.server.traffic.meter import Meter
 from corum.telemetry import process_metrics
 from corum.telemetry.metrics import Metrics
-
-if TYPE_CHECKING:
-    from corum._transport import Peer
 
 Headers = Sequence[tuple[str, str]]
 

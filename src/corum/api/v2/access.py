@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
+from corum._transport import Peer
 from corum.api.http.rules import JSON, Answer
 from corum.api.v2 import permissions
 from corum.api.v2.callers import Caller, basic, hash_of
@@ -24,9 +25,6 @@ from corum.server.services.interface import Services
 from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import NodeView, V2Error
 from corum.v2store import errors as v2_errors
-
-if TYPE_CHECKING:
-    from corum._transport import Peer
 
 BASIC: Final = "basic"
 ANONYMOUS: Final = Caller()

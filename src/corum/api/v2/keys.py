@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from corum import errors as grpc_errors
+from corum._transport import Peer
 from corum.api.http.rules import JSON, Answer, canonical, lines_of, wrong_verb
 from corum.api.v2 import forms
 from corum.api.v2.access import ANONYMOUS, Access
@@ -15,9 +16,6 @@ from corum.server.core.streams import Delegate
 from corum.server.services.interface import Services
 from corum.v2store import KEYS_PREFIX, Event, V2Error, Waiter, errors
 from corum.v2store.store import COMPONENTS_MAX
-
-if TYPE_CHECKING:
-    from corum._transport import Peer
 
 VERBS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")
 READS: Final = ("GET", "HEAD")

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
+from corum._transport import Peer
 from corum.api.http.rules import not_found, wrong_verb
 from corum.api.v2 import permissions
 from corum.api.v2.access import Access, Answers, Privilege, Then
@@ -21,9 +22,6 @@ from corum.server.services.v2 import V2Service
 from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import Event, Request, V2Error
 from corum.v2store import errors as v2_errors
-
-if TYPE_CHECKING:
-    from corum._transport import Peer
 
 PREFIX: Final = "/v2/auth"
 _VERBS: Final = ("GET", "PUT", "DELETE")

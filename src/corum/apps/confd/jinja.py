@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from jinja2.ext import Extension
 from jinja2.lexer import Token, TokenStream
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _MARK: Final = "\x1d"
 """Replaces carriage returns while Jinja2 parses a template. It also counts as whitespace."""

@@ -6,12 +6,14 @@ import asyncio
 import secrets
 import socket
 import struct
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 import dns.exception
 import dns.message
 from dns.rcode import NOTIMP, REFUSED, SERVFAIL
 
+from corum.apps.dns.answers import Question, Record
 from corum.apps.dns.messages import (
     EDNS_BYTES,
     TCP_BYTES,
@@ -20,11 +22,6 @@ from corum.apps.dns.messages import (
     rcode_of,
     records_in,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from corum.apps.dns.answers import Question, Record
 
 TIMEOUT_S: Final = 2.0
 """How long to wait for one server before asking the next."""

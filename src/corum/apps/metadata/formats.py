@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from corum.apps.http_server import JSON, Reply
+from corum.apps.http_server import JSON, Reply, Request
 from corum.apps.metadata.tree import flat
 from corum.common.values import JsonObject
-
-if TYPE_CHECKING:
-    from corum.apps.http_server import Request
 
 TEXT: Final = "text/plain"
 YAML: Final = "application/yaml"

@@ -6,10 +6,8 @@ a value.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple, cast
 
 Found = str | dict[str, "Found"]
 """A value, or a directory that maps names to their contents."""

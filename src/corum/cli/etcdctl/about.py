@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
 
 from corum.cli import flags as flagging
-from corum.cli.command import EXIT_ERROR, print_error, usage_text
-
-if TYPE_CHECKING:
-    from corum.cli.command import Invocation
+from corum.cli.command import EXIT_ERROR, Invocation, print_error, usage_text
 
 VERSION = "3.7.3"  # the etcdctl version that these commands match
 API_VERSION = VERSION.rpartition(".")[0]

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from corum.cli.etcdctl.context import Context
+from corum.cli.etcdctl.printers import Printer
 from corum.client import methods
 from corum.pb import rpc
-
-if TYPE_CHECKING:
-    from corum.cli.etcdctl.printers import Printer
 
 
 def list_alarms(context: Context) -> None:

@@ -6,20 +6,16 @@ Building a request is separate from sending it, because `txn` builds the same re
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, is_serializable, lease_id, to_bytes
+from corum.cli.etcdctl.printers import Printer
+from corum.cli.flags import Values
 from corum.client import methods
 from corum.client.options import DEFAULT
 from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from corum.cli.etcdctl.printers import Printer
-    from corum.cli.flags import Values
 
 ORDERS = {"": 0, "ASCEND": 1, "DESCEND": 2}
 TARGETS = {"": 0, "KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VALUE": 4}

@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from time import monotonic_ns
-from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_BAD_CONNECTION, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, lease_id
-from corum.cli.etcdctl.printers import flat_header, go_json
+from corum.cli.etcdctl.printers import Printer, flat_header, go_json
 from corum.client import methods
 from corum.client.errors import ClientError
 from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
-
-if TYPE_CHECKING:
-    from corum.cli.etcdctl.printers import Printer
 
 EXPIRED = -1
 LOOK_UP_S = 0.25  # how often `keep-alive` checks for an outage

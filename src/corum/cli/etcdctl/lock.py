@@ -8,9 +8,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic_ns, sleep
-from typing import TYPE_CHECKING
+from types import FrameType
 
 from corum.cli.command import EXIT_ERROR, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, log, to_bytes
@@ -22,11 +23,6 @@ from corum.client.errors import ClientError, Compacted, NotFound, SessionExpired
 from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from types import FrameType
-
 
 ELECTION_TTL_S = 60
 INTERRUPTED = "context canceled"

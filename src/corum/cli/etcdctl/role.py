@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from corum.cli.command import bad_arguments
 from corum.cli.etcdctl.context import Context, to_bytes
+from corum.cli.etcdctl.printers import Printer
 from corum.client import methods
 from corum.client.requests import prefix_end
 from corum.pb import authpb, rpc
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from corum.cli.etcdctl.printers import Printer
 
 READ, WRITE, READWRITE = 0, 1, 2
 PERMISSIONS = {"read": READ, "write": WRITE, "readwrite": READWRITE}

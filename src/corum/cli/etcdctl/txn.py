@@ -10,22 +10,19 @@ from __future__ import annotations
 import os
 import stat
 import sys
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Iterator
+from typing import Any
 
 from corum.cli import flags as flagging
 from corum.cli.command import EXIT_INVALID_INPUT, ExitError, usage_text
 from corum.cli.etcdctl import kv
 from corum.cli.etcdctl.commands import PROGRAM
 from corum.cli.etcdctl.context import Context
+from corum.cli.etcdctl.printers import Printer
 from corum.client import methods
 from corum.common import textfiles
 from corum.common.gotext import GoSyntaxError, parse_int, unquote
 from corum.pb import rpc
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from corum.cli.etcdctl.printers import Printer
 
 TARGETS = {
     "ver": "version",

@@ -8,22 +8,19 @@ from __future__ import annotations
 import json
 import os
 import sys
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
 from corum.cli.command import ExitError
+from corum.cli.flags import Values
 from corum.client.http import Failover, NoAnswer
 from corum.client.http_pool import FAILURES, FORM, Answer, Connections, NeverSent, basic_auth
 from corum.client.options import Tls
 from corum.common.addresses import BadAddress, parse, split
 from corum.common.values import NS_PER_S, JsonObject
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from corum.cli.flags import Values
 
 EXIT_BAD_ARGUMENTS = 1
 EXIT_BAD_CONNECTION = 2

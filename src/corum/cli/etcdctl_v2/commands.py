@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from corum.cli import flags as flagging
 from corum.cli.command import Command, imported
@@ -16,13 +16,8 @@ from corum.cli.etcdctl_v2.api import (
     Failure,
     Unavailable,
 )
-from corum.cli.flags import Flag, boolean, duration, integer, text
+from corum.cli.flags import Flag, Values, boolean, duration, integer, text
 from corum.common.values import NS_PER_S
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from corum.cli.flags import Values
 
 HERE = "corum.cli.etcdctl_v2"
 EXIT_NO_COMMAND = 3

@@ -10,8 +10,9 @@ import asyncio
 import sys
 from asyncio import Lock, sleep
 from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext as Guard
-from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar, cast
+from typing import Generic, TypeAlias, TypeVar, cast
 
 from corum._transport import (
     RESPONSE,
@@ -25,6 +26,7 @@ from corum._transport import (
 from corum.client.deadline import GRACE_S
 from corum.client.enterable import enterable
 from corum.client.errors import CLOSED_TEXT, Canceled
+from corum.client.options import Options
 from corum.client.streams import (
     PATIENT_BYTES_MAX,
     PENDING_BYTES_MAX,
@@ -33,11 +35,6 @@ from corum.client.streams import (
     StreamState,
     channel_settings,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
-
-    from corum.client.options import Options
 
 __all__ = [
     "Background",
