@@ -99,7 +99,6 @@ def _replace(self: Any, /, **changes: object) -> object:
 MemberId = NewType("MemberId", int)
 ClusterId = NewType("ClusterId", int)
 LeaseId = NewType("LeaseId", int)
-Term = NewType("Term", int)
 Index = NewType("Index", int)
 
 TransportEvent: TypeAlias = tuple[Any, ...]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from corum import errors
 from corum._transport import Transport
@@ -17,6 +17,8 @@ from corum.api.http import gateway
 from corum.api.http.bodies import check_json, check_size
 from corum.api.http.rules import (
     Answer,
+    Answers,
+    HttpRequest,
     canonical,
     text_answer,
 )
@@ -31,7 +33,6 @@ from corum.server.core.outbox import Outbox
 from corum.server.services.interface import Services
 
 if TYPE_CHECKING:
-    from corum._transport import Peer
     from corum.api.http.websocket_streams import Sockets
 
 NAME_IGNORED: Final = (
@@ -39,13 +40,6 @@ NAME_IGNORED: Final = (
     "and not used as expected"
 )
 """The error for clients whose certificate names a user. The gateway accepts only tokens."""
-
-
-class Answers(Protocol):
-    """Sends whole answers, and knows the CORS headers for streamed ones."""
-
-    def answer(self, call: int, answer: Answer) -> None: ...
-    def cors(self, call: int) -> list[tuple[str, str]]: ...
 
 
 class Gateway:
@@ -68,15 +62,9 @@ class Gateway:
         self._emulated = emulated
         self._sockets: Sockets | None = None
 
-    def request(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        headers: dict[str, str],
-        body: bytes,
-        peer: Peer,
-    ) -> None:
+    def request(self, request: HttpRequest) -> None:
+        call, verb, path, peer = request.call, request.verb, request.path, request.peer
+        headers = dict(request.headers)
         method = gateway.find(path)
         asks_for_socket = method is not None and method.kind == "bidi" and is_upgrade(headers)
         if asks_for_socket:
@@ -108,7 +96,8 @@ class Gateway:
             end_ns = self._services.deadlines.set(
                 call, timeout_ns, lambda: self._late(call, method)
             )
-        self._ask(call, method, (*gateway.metadata(headers), HTTP_CONNECTION, peer, end_ns), body)
+        meta = (*gateway.metadata(headers), HTTP_CONNECTION, peer, end_ns)
+        self._ask(call, method, meta, request.body)
 
     def _websockets(self) -> Sockets:
         if self._sockets is None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
 from corum import errors
-from corum.api.http.rules import JSON, NOSNIFF, Answer, wrong_verb
+from corum.api.http.rules import JSON, NOSNIFF, Answer, HttpRequest, wrong_verb
 from corum.common import browsers
 from corum.mvcc.usage import Query
 from corum.server.core.callers import Meta, Postponed, http_meta
@@ -17,7 +17,6 @@ from corum.server.policies import MAINTENANCE, POLICIES
 from corum.server.services.interface import Services
 
 if TYPE_CHECKING:
-    from corum._transport import Peer
     from corum.api.audit import Audit
 
 TOP: Final = "/corum/top"
@@ -38,17 +37,17 @@ class Reports:
         self._answer = answer
         self._audit = audit
 
-    def request(
-        self, call: int, verb: str, path: str, query: str, headers: dict[str, str], peer: Peer
-    ) -> None:
-        if verb != "GET":
+    def request(self, request: HttpRequest) -> None:
+        call, headers = request.call, dict(request.headers)
+        if request.verb != "GET":
             self._answer(call, wrong_verb("GET"))
             return
         token = headers.get("authorization", "")
         # A browser sends its client certificate on behalf of any web page, so its certificate
         # counts only together with a token.
         is_anonymous = not token and browsers.is_browser(headers)
-        self._serve(call, path, query, http_meta(token, None if is_anonymous else peer), None)
+        meta = http_meta(token, None if is_anonymous else request.peer)
+        self._serve(call, request.path, request.query, meta, None)
 
     def _serve(
         self, call: int, path: str, query: str, meta: Meta, overdue: errors.EtcdError | None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
 from typing import Final
@@ -20,6 +20,7 @@ from corum.api.http.rules import (
     BAD_ESCAPE,
     TEXT,
     Answer,
+    HttpRequest,
     canonical,
     clean_path,
     cors_headers,
@@ -41,7 +42,7 @@ from corum.common.values import KIB, value
 from corum.common.versions import Emulated
 from corum.server import policies
 from corum.server.admission import Admission
-from corum.server.core.callers import Postponed, http_meta
+from corum.server.core.callers import Meta, Postponed, http_meta
 from corum.server.core.outbox import Outbox
 from corum.server.services.interface import Services
 from corum.server.traffic.meter import Meter
@@ -182,15 +183,15 @@ class HttpRouter:
             where = quote(cleaned, safe="/$&+,:;=@")
             self.answer(call, moved(verb, f"{where}?{query}" if query else where))
         elif path.startswith("/v2/") and self._rules.v2:
-            self._v2(call, verb, path, query, headers, body, peer)
+            self._v2(HttpRequest(call, verb, path, query, headers, body, peer))
         elif gateway.is_gateway(path) and self._rules.gateway:
-            self._gateway.request(call, verb, path, dict(headers), body, peer)
+            self._gateway.request(HttpRequest(call, verb, path, query, headers, body, peer))
         elif path.startswith("/console") and self._rules.console:
             self._console(call, verb, path, dict(headers))
         elif path == "/" and verb in ("GET", "HEAD") and self._rules.console:
             self.answer(call, Answer(302, (("location", "console/"),), b""))
         elif path in reports.PATHS:
-            self._reports.request(call, verb, path, query, dict(headers), peer)
+            self._reports.request(HttpRequest(call, verb, path, query, headers, body, peer))
         else:
             self._status(call, verb, path, query, headers)
 
@@ -199,55 +200,44 @@ class HttpRouter:
 
         self.answer(call, app.answer(verb, path, headers, self._services.cluster.client_urls()))
 
-    def _v2(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        query: str,
-        headers: Headers,
-        body: bytes,
-        peer: Peer,
-    ) -> None:
+    def _v2(self, request: HttpRequest) -> None:
+        call, verb, path, peer = request.call, request.verb, request.path, request.peer
         method = verb if verb in V2_VERBS else "other"
         self._metrics.v2.http_received_total.labels(method).add()
         if self._calls.audit:
-            self._calls.audit.note_v2(call, verb, path, dict(headers), peer)
-        credentials = _authorization(headers)
+            self._calls.audit.note_v2(call, verb, path, dict(request.headers), peer)
+        credentials = _authorization(request.headers)
         user = basic(credentials)[0] if credentials else ""
         key = unescaped(path[len(KEYS) :]) if path.startswith(KEYS) else ""
-        size = len(path) + len(query) + len(body)
-        self._meter.v2_request(call, method, key, size, http_meta(credentials, peer), user)
-        self._admit_v2(call, verb, path, query, headers, body, peer)
+        size = len(path) + len(request.query) + len(request.body)
+        meta = http_meta(credentials, peer)
+        self._meter.v2_request(call, method, key, size, meta, user)
+        self._admit_v2(request, meta)
 
-    def _admit_v2(
-        self, call: int, verb: str, path: str, query: str, headers: Headers, body: bytes, peer: Peer
-    ) -> None:
+    def _admit_v2(self, request: HttpRequest, meta: Meta) -> None:
+        call, path, body = request.call, request.path, request.body
         is_key = path == KEYS or path.startswith(KEYS + "/")
-        is_status = not is_key and verb in ("GET", "HEAD") and not path.startswith(SECURITY)
-        meta = http_meta(_authorization(headers), peer)
+        is_status = not is_key and request.verb in ("GET", "HEAD") and not path.startswith(SECURITY)
         try:
             self._admission.admit(policies.V2_STATUS if is_status else policies.V2, body, meta)
         except Postponed as reason:
-            retry = partial(self._admit_v2, call, verb, path, query, headers, body, peer)
+            retry = partial(self._retry, request, meta)
             refuse = partial(self._refuse_v2, call, is_key)
-            self._access.wait(
-                call, reason, partial(self._retry, call, path, retry), refuse, len(body)
-            )
+            self._access.wait(call, reason, retry, refuse, len(body))
             return
         except errors.EtcdError as error:
             self._refuse_v2(call, is_key, error)
             return
         if is_key:
-            self._keys.request(call, verb, path, query, headers, body, peer)
+            self._keys.request(request)
         else:
-            self._v2_beside_keys(call, verb, path, dict(headers), body, peer)
+            self._v2_beside_keys(request)
 
-    def _retry(self, call: int, path: str, handle: Callable[[], None]) -> None:
+    def _retry(self, request: HttpRequest, meta: Meta) -> None:
         try:
-            handle()
+            self._admit_v2(request, meta)
         except Exception as error:
-            self._bug(call, path, error)
+            self._bug(request.call, request.path, error)
 
     def _refuse_v2(self, call: int, is_key: bool, error: errors.EtcdError) -> None:
         if is_key:
@@ -255,42 +245,15 @@ class HttpRouter:
         else:
             self._access.error(call, error)
 
-    def _v2_beside_keys(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        headers: dict[str, str],
-        body: bytes,
-        peer: Peer,
-    ) -> None:
-        if len(body) > V2_DOCUMENT_MAX:
-            self.answer(call, text_answer(413, "Request Entity Too Large"))
-        elif path.startswith(SECURITY + "/"):
-            self._security.request(call, verb, path, headers, body, peer)
+    def _v2_beside_keys(self, request: HttpRequest) -> None:
+        if len(request.body) > V2_DOCUMENT_MAX:
+            self.answer(request.call, text_answer(413, "Request Entity Too Large"))
+        elif request.path.startswith(SECURITY + "/"):
+            self._security.request(request)
         else:
-            self._v2_cluster(call, verb, path, headers, body, peer)
-
-    def _v2_cluster(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        headers: dict[str, str],
-        body: bytes,
-        peer: Peer,
-    ) -> None:
-        changes = path.startswith(MEMBERS) and verb not in ("GET", "HEAD")
-        privilege = Privilege.MEMBERS if changes else Privilege.LOOK
-        self._access.with_privilege(
-            call, privilege, headers, peer, lambda: self._v2_admin(call, verb, path, headers, body)
-        )
-
-    def _v2_admin(
-        self, call: int, verb: str, path: str, headers: dict[str, str], body: bytes
-    ) -> None:
-        if not self._admin.request(call, verb, path, headers, body):
-            self.answer(call, not_found())
+            changes = request.path.startswith(MEMBERS) and request.verb not in ("GET", "HEAD")
+            privilege = Privilege.MEMBERS if changes else Privilege.VIEW
+            self._access.with_privilege(request, privilege, lambda: self._admin.request(request))
 
     def answer(self, call: int, answer: Answer) -> None:
         """Send a complete response, adding the CORS headers."""

@@ -10,11 +10,14 @@ import posixpath
 import re
 from collections.abc import Iterable, Sequence
 from html import escape
-from typing import Final
+from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import unquote
 
 from corum.common.browsers import is_among
 from corum.common.values import value
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 Headers = tuple[tuple[str, str], ...]
 
@@ -27,12 +30,35 @@ NOSNIFF: Final = ("x-content-type-options", "nosniff")
 
 
 @value
+class HttpRequest:
+    """A request on its way to a handler. `path` is still percent-encoded."""
+
+    call: int
+    verb: str
+    path: str
+    query: str
+    headers: Sequence[tuple[str, str]]
+    body: bytes
+    peer: Peer
+
+
+@value
 class Answer:
     """A whole HTTP answer; header names are lower-case."""
 
     status: int
     headers: Headers
     body: bytes
+
+
+class Answers(Protocol):
+    """Sends complete HTTP responses, and knows the CORS headers for streamed ones."""
+
+    def answer(self, call: int, answer: Answer) -> None: ...
+
+    def answer_with(self, call: int, status: int, lines: bytes, body: bytes) -> None: ...
+
+    def cors(self, call: int) -> list[tuple[str, str]]: ...
 
 
 def text_answer(status: int, text: str, *more: tuple[str, str]) -> Answer:

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
 from corum._transport import Peer
-from corum.api.http.rules import JSON, Answer
+from corum.api.http.rules import JSON, Answer, Answers, HttpRequest
 from corum.api.v2 import permissions
 from corum.api.v2.callers import Caller, basic, hash_of
 from corum.api.v2.permissions import INSUFFICIENT, ROOT, Document, Permissions, Refused
@@ -32,16 +32,10 @@ ANONYMOUS: Final = Caller()
 Then: TypeAlias = Callable[[], None]
 
 
-class Answers(Protocol):
-    """Sends complete HTTP responses."""
-
-    def answer(self, call: int, answer: Answer) -> None: ...
-
-
 class Privilege(Enum):
     """The privilege that a route needs, for routes other than keys."""
 
-    LOOK = auto()
+    VIEW = auto()
     """Viewing members and statistics requires a valid user while v3 authentication is on."""
     USERS = auto()
     """Viewing and changing v2 users requires the v2 or v3 root role."""
@@ -81,14 +75,7 @@ class Access:
         """Whether requests need credentials."""
         return self._auth.enabled or self.permissions.enabled
 
-    def with_privilege(
-        self,
-        call: int,
-        privilege: Privilege,
-        headers: dict[str, str],
-        peer: Peer | None,
-        then: Then,
-    ) -> None:
+    def with_privilege(self, request: HttpRequest, privilege: Privilege, then: Then) -> None:
         """Call `then()` if the caller has the privilege or authentication is off; otherwise answer
         401."""
 
@@ -96,42 +83,33 @@ class Access:
             if self._has(caller, privilege):
                 then()
             else:
-                self.error(call, Refused(401, INSUFFICIENT))
+                self.error(request.call, Refused(401, INSUFFICIENT))
 
-        if self._auth.enabled or (self.permissions.enabled and privilege != Privilege.LOOK):
-            self._identify(call, headers, peer, known)
+        if self._auth.enabled or (self.permissions.enabled and privilege != Privilege.VIEW):
+            self._identify(request, known)
         else:
             then()
 
     def _has(self, caller: Caller, privilege: Privilege) -> bool:
         if caller.is_root:
             return True
-        if privilege == Privilege.LOOK:
+        if privilege == Privilege.VIEW:
             return bool(caller.user or caller.v2_user)
         return caller.is_v2_root and (privilege == Privilege.USERS or not self._auth.enabled)
 
-    def with_key(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        recursive: bool,
-        headers: dict[str, str],
-        peer: Peer | None,
-        then: Known,
-    ) -> None:
+    def with_key(self, request: HttpRequest, recursive: bool, then: Known) -> None:
         """Call `then(caller)` if the caller may use the key with this verb; else answer 401."""
-        key = _key_of(path)
-        write = verb not in ("GET", "HEAD")
+        key = _key_of(request.path)
+        write = request.verb not in ("GET", "HEAD")
 
         def known(caller: Caller) -> None:
             if self._may(caller, key, write, recursive):
                 then(caller)
             else:
-                self._deny_key(call)
+                self._deny_key(request.call)
 
         if self.enabled:
-            self._identify(call, headers, peer, known)
+            self._identify(request, known)
         else:
             then(ANONYMOUS)
 
@@ -147,16 +125,16 @@ class Access:
         is_root = self._auth.enabled and self._auth.is_root(caller.user)
         return self._may(Caller(caller.user, is_root, v2_user), _key_of(path), False, recursive)
 
-    def with_user(self, call: int, headers: dict[str, str], peer: Peer | None, then: Then) -> None:
+    def with_user(self, request: HttpRequest, then: Then) -> None:
         """Call `then()` for any user, else answer 401 (code 110). Needs v3 authentication on."""
 
         def known(caller: Caller) -> None:
             if caller.user or caller.v2_user or self._is_guest(caller):
                 then()
             else:
-                self._deny_key(call)
+                self._deny_key(request.call)
 
-        self._identify(call, headers, peer, known)
+        self._identify(request, known)
 
     def _deny_key(self, call: int) -> None:
         error = V2Error(v2_errors.UNAUTHORIZED, INSUFFICIENT)
@@ -210,11 +188,10 @@ class Access:
 
     # ---- authentication
 
-    def _identify(
-        self, call: int, headers: dict[str, str], peer: Peer | None, known: Known
-    ) -> None:
+    def _identify(self, request: HttpRequest, known: Known) -> None:
         """Identify the caller by password, token or certificate. `known` may be called later."""
-        header = headers.get("authorization", "")
+        call, peer = request.call, request.peer
+        header = dict(request.headers).get("authorization", "")
         guarded = self._auth.enabled
         if header.partition(" ")[0].lower() == BASIC or (header and not guarded):
             self._by_password(call, *basic(header), peer, known)

@@ -6,10 +6,21 @@ import json
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol, cast
+from typing import Final, cast
 
 from corum import errors
-from corum.api.http.rules import JSON, TEXT, Answer, text_answer, unescaped, wrong_verb
+from corum.api.http.rules import (
+    JSON,
+    TEXT,
+    Answer,
+    Answers,
+    HttpRequest,
+    not_found,
+    text_answer,
+    unescaped,
+    wrong_verb,
+)
+from corum.api.v2.permissions import Refused
 from corum.common.values import JsonObject, MemberId
 from corum.config import urls as urls_of_flags
 from corum.membership.members import Member
@@ -18,12 +29,6 @@ from corum.server.services.interface import Services
 MEMBERS: Final = "/v2/members"
 STATISTICS: Final = ("/v2/stats/self", "/v2/stats/store", "/v2/stats/leader")
 _ID: Final = re.compile("[0-9A-Fa-f]+")
-
-
-class Answers(Protocol):
-    """Sends complete HTTP responses."""
-
-    def answer(self, call: int, answer: Answer) -> None: ...
 
 
 class Admin:
@@ -36,15 +41,13 @@ class Admin:
         self._http = http
         self._cluster_id = ("x-etcd-cluster-id", f"{services.cluster.id:x}")
 
-    def request(
-        self, call: int, verb: str, path: str, headers: dict[str, str], body: bytes
-    ) -> bool:
-        """Handle the request. Return False if the path is not an admin route."""
+    def request(self, request: HttpRequest) -> None:
+        call, verb, path = request.call, request.verb, request.path
         if path == MEMBERS or path.startswith(MEMBERS + "/"):
             rest = unescaped(path)[len(MEMBERS) :].removeprefix("/")
             try:
-                self._members(call, verb, rest, headers, body)
-            except (_Refused, errors.EtcdError) as error:
+                self._members(request, rest)
+            except (Refused, errors.EtcdError) as error:
                 self._refuse(call, error, rest)
         elif path in STATISTICS:
             self._stats(call, verb, path)
@@ -54,8 +57,7 @@ class Admin:
             urls = sorted(self._cluster.client_urls())
             self._http.answer(call, Answer(200, (TEXT,), ", ".join(urls).encode()))
         else:
-            return False
-        return True
+            self._http.answer(call, not_found())
 
     def _answer(self, call: int, status: int, text: str) -> None:
         self._http.answer(call, Answer(status, (JSON, self._cluster_id), text.encode()))
@@ -65,19 +67,18 @@ class Admin:
 
     # ---- members
 
-    def _members(
-        self, call: int, verb: str, rest: str, headers: dict[str, str], body: bytes
-    ) -> None:
+    def _members(self, request: HttpRequest, rest: str) -> None:
+        call, verb = request.call, request.verb
         if verb == "GET":
             self._list(call, rest)
         elif verb == "POST":  # with any text after the path, as in etcd
-            self._add(call, headers, body)
+            self._add(call, self._urls(request))
         elif verb not in ("PUT", "DELETE"):
             self._http.answer(call, wrong_verb("GET", "POST", "DELETE", "PUT"))
         elif not rest:
             self._http.answer(call, text_answer(405, "Method Not Allowed", self._cluster_id))
         elif verb == "PUT":
-            self._update(call, rest, headers, body)
+            self._update(request, rest)
         else:
             self._remove(call, rest)
 
@@ -94,29 +95,29 @@ class Admin:
         else:
             self._error(call, 404, "Not found")
 
-    def _urls(self, headers: dict[str, str], body: bytes) -> list[str]:
-        """Parse and validate the peer URLs in a request body. Raises _Refused."""
-        kind = headers.get("content-type", "")
+    def _urls(self, request: HttpRequest) -> list[str]:
+        """Parse and validate the peer URLs in a request body. Raises Refused."""
+        kind = dict(request.headers).get("content-type", "")
         if kind.partition(";")[0].strip() != "application/json":
-            raise _Refused(415, f"Bad Content-Type {kind}, accept application/json")
-        listed = _listed_urls(body)
+            raise Refused(415, f"Bad Content-Type {kind}, accept application/json")
+        listed = _listed_urls(request.body)
         try:
             urls = {urls_of_flags.check(url) for url in listed}
         except urls_of_flags.BadUrl as error:
-            raise _Refused(400, str(error)) from None
+            raise Refused(400, str(error)) from None
         if not urls:
-            raise _Refused(400, "no valid URLs given")
+            raise Refused(400, "no valid URLs given")
         return sorted(urls)
 
-    def _add(self, call: int, headers: dict[str, str], body: bytes) -> None:
-        member = self._cluster.new_member(self._urls(headers, body))
+    def _add(self, call: int, urls: list[str]) -> None:
+        member = self._cluster.new_member(urls)
         done = partial(self._answer, call, 201, _dumps(_as_json(member)) + "\n")
         change = _Change(done, partial(self._refuse, call))
         self._cluster.add(member, change, change.answer)
 
-    def _update(self, call: int, rest: str, headers: dict[str, str], body: bytes) -> None:
-        member = Member(MemberId(self._known(rest)), self._urls(headers, body))
-        change = self._change(call, rest)
+    def _update(self, request: HttpRequest, rest: str) -> None:
+        member = Member(MemberId(self._known(rest)), self._urls(request))
+        change = self._change(request.call, rest)
         self._cluster.update(member, change, change.answer)
 
     def _remove(self, call: int, rest: str) -> None:
@@ -126,13 +127,13 @@ class Admin:
     def _known(self, text: str) -> int:
         identity = int(text, 16) if _ID.fullmatch(text) else 2**64
         if identity >= 2**64:
-            raise _Refused(404, f"No such member: {text}")
+            raise Refused(404, f"No such member: {text}")
         if self._cluster.was_removed(identity):
-            raise _Refused(410, f"Member permanently removed: {text}")
+            raise Refused(410, f"Member permanently removed: {text}")
         return identity
 
     def _refuse(self, call: int, error: Exception, member: str = "") -> None:
-        if isinstance(error, _Refused):
+        if isinstance(error, Refused):
             self._error(call, error.status, error.text)
         elif isinstance(error, errors.MEMBER_NOT_FOUND):
             self._error(call, 404, f"No such member: {member}")
@@ -167,15 +168,6 @@ class Admin:
         self._plain(call, 200 if stats else 403, _dumps(stats or {"message": "not current leader"}))
 
 
-class _Refused(Exception):
-    """An error response with its HTTP status and message."""
-
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(text)
-        self.status = status
-        self.text = text
-
-
 class _Change:
     """Receives the result of a membership change in place of a gRPC call."""
 
@@ -203,24 +195,24 @@ def _as_json(member: Member) -> JsonObject:
 
 
 def _listed_urls(body: bytes) -> list[str]:
-    """Return the strings in the case-insensitive field peerURLs. Raises _Refused."""
+    """Return the strings in the case-insensitive field peerURLs. Raises Refused."""
     try:
         found: object = json.loads(body)
     except ValueError as error:
         at_end = isinstance(error, json.JSONDecodeError) and not error.doc[error.pos :].strip()
         text = "unexpected end of JSON input" if at_end else f"invalid JSON: {error}"
-        raise _Refused(400, text) from None
+        raise Refused(400, text) from None
     except RecursionError:
-        raise _Refused(400, "invalid JSON: exceeded max depth") from None
+        raise Refused(400, "invalid JSON: exceeded max depth") from None
     if found is None:
         return []
     if not isinstance(found, dict):
-        raise _Refused(400, "json: the body is no object")
+        raise Refused(400, "json: the body is no object")
     fields = {name.lower(): one for name, one in cast("dict[str, object]", found).items()}
     listed = _as_list(fields.get("peerurls") or [])
     urls = [url for url in listed if isinstance(url, str)]
     if len(urls) < len(listed):
-        raise _Refused(400, "json: peerURLs is no list of texts")
+        raise Refused(400, "json: peerURLs is no list of texts")
     return urls
 
 

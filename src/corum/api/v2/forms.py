@@ -9,11 +9,10 @@ from urllib.parse import unquote
 
 from corum.api.http.rules import BAD_ESCAPE
 from corum.common import textfiles
+from corum.common.gotext import GoSyntaxError, parse_bool
 from corum.common.values import NS_PER_S, value
 from corum.v2store import KEYS_PREFIX, Request, V2Error, errors
 
-_TRUE: Final = frozenset(("1", "t", "T", "TRUE", "true", "True"))
-_FALSE: Final = frozenset(("0", "f", "F", "FALSE", "false", "False"))
 _NUMBER: Final = re.compile(r"[0-9]{1,99}")  # int() refuses thousands of digits
 _LAST_LINES: Final = re.compile(r"[\r\n]\s*\Z")
 _U64_MAX: Final = 2**64 - 1
@@ -163,12 +162,10 @@ def _number(form: Form, name: str) -> int:
 
 
 def _as_bool(text: str, shown: str) -> bool:
-    text = text.strip()
-    if text in _TRUE:
-        return True
-    if text in _FALSE:
-        return False
-    raise V2Error(errors.INVALID_FIELD, f"invalid value for {shown}")
+    try:
+        return parse_bool(text.strip())
+    except GoSyntaxError:
+        raise V2Error(errors.INVALID_FIELD, f"invalid value for {shown}") from None
 
 
 def _expiration(form: Form, now_ns: int) -> int:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final, Protocol
 
 from corum import errors as grpc_errors
-from corum._transport import Peer
-from corum.api.http.rules import JSON, Answer, canonical, lines_of, wrong_verb
+from corum.api.http.rules import JSON, Answer, Answers, HttpRequest, canonical, lines_of, wrong_verb
 from corum.api.v2 import forms
 from corum.api.v2.access import ANONYMOUS, Access
 from corum.api.v2.callers import Caller
@@ -34,15 +32,6 @@ class Streams(Protocol):
     def http_finish(self, call: int) -> None: ...
 
 
-class Answers(Protocol):
-    """Sends complete HTTP responses."""
-
-    def answer(self, call: int, answer: Answer) -> None: ...
-
-    def answer_with(self, call: int, status: int, lines: bytes, body: bytes) -> None: ...
-    def cors(self, call: int) -> list[tuple[str, str]]: ...
-
-
 class Keys:
     """Handles requests to the v2 key space."""
 
@@ -64,58 +53,28 @@ class Keys:
         self._cluster = ("x-etcd-cluster-id", f"{services.cluster.id:x}")
         self._fixed = lines_of(canonical((JSON, self._cluster)))
 
-    def request(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        query: str,
-        headers: Sequence[tuple[str, str]],
-        body: bytes,
-        peer: Peer | None,
-    ) -> None:
-        """Handle a key request.
-
-        `path` is still percent-encoded. A long body is parsed only after authentication.
-        """
-        if verb not in VERBS:
-            self._http.answer(call, wrong_verb(*VERBS))
-        elif len(body) > LIGHT_BYTES and self._auth.enabled:
-            self._access.with_user(
-                call,
-                dict(headers),
-                peer,
-                lambda: self._read_form(call, verb, path, query, headers, body, peer),
-            )
+    def request(self, request: HttpRequest) -> None:
+        """Handle a key request. A long body is parsed only after authentication."""
+        if request.verb not in VERBS:
+            self._http.answer(request.call, wrong_verb(*VERBS))
+        elif len(request.body) > LIGHT_BYTES and self._auth.enabled:
+            self._access.with_user(request, lambda: self._read_form(request))
         else:
-            self._read_form(call, verb, path, query, headers, body, peer)
+            self._read_form(request)
 
-    def _read_form(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        query: str,
-        headers: Sequence[tuple[str, str]],
-        body: bytes,
-        peer: Peer | None,
-    ) -> None:
+    def _read_form(self, request: HttpRequest) -> None:
+        call, verb, path = request.call, request.verb, request.path
         try:
-            kind = "" if verb in READS else dict(headers).get("content-type", "")
-            form = forms.form_of(query, kind, body, verb)
+            kind = "" if verb in READS else dict(request.headers).get("content-type", "")
+            form = forms.form_of(request.query, kind, request.body, verb)
             wanted = forms.parse(verb, path, form, self._clock.unix_time_ns())
         except V2Error as error:
             self._refuse(call, error)
             return
         if self._access.enabled:
-            recursive = wanted.request.recursive
             self._access.with_key(
-                call,
-                verb,
-                path,
-                recursive,
-                dict(headers),
-                peer,
+                request,
+                wanted.request.recursive,
                 lambda caller: self._carry_out(call, verb, path, wanted, caller),
             )
         else:

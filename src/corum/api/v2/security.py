@@ -12,10 +12,9 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
-from corum._transport import Peer
-from corum.api.http.rules import not_found, wrong_verb
+from corum.api.http.rules import Answers, HttpRequest, not_found, wrong_verb
 from corum.api.v2 import permissions
-from corum.api.v2.access import Access, Answers, Privilege, Then
+from corum.api.v2.access import Access, Privilege
 from corum.api.v2.permissions import ROOT, Document, Permissions, Refused, wrong
 from corum.auth.passwords import check_length
 from corum.server.services.v2 import V2Service
@@ -38,27 +37,20 @@ class Security:
         self._http = http
         self._access = access
 
-    def request(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        headers: dict[str, str],
-        body: bytes,
-        peer: Peer | None,
-    ) -> None:
+    def request(self, request: HttpRequest) -> None:
         """Handle a request below `/v2/auth`."""
+        call, verb, path = request.call, request.verb, request.path
         parts = posixpath.normpath(unquote(path)).removeprefix(PREFIX).split("/")[1:]
         kind = parts[0] if parts else ""
         if kind == "enable" and path == PREFIX + "/enable":
             handle = self._switch(verb)
-            privilege = Privilege.LOOK if verb == "GET" else Privilege.USERS
+            privilege = Privilege.VIEW if verb == "GET" else Privilege.USERS
         elif kind in ("users", "roles"):
             if len(parts) > 2:
                 self._access.error(call, Refused(400, "Invalid path"))
                 return
             name = parts[1] if len(parts) == 2 else ""
-            handle = self._listed(kind) if not name else self._one(kind, name, verb, body)
+            handle = self._listed(kind) if not name else self._one(kind, name, verb, request.body)
             privilege = Privilege.USERS
         else:
             self._http.answer(call, not_found())
@@ -68,19 +60,16 @@ class Security:
             self._http.answer(call, wrong_verb(*allowed))
             return
 
-        def read() -> None:
-            waiting = self._access.waiting(call)
-            self._v2.linearize(
-                lambda *_: self._access.go_on(call, lambda: handle(call)), waiting, None
-            )
+        def handle_latest(*_: object) -> None:
+            self._access.go_on(call, lambda: handle(call))
 
         def begin() -> None:
             try:
-                read()
+                self._v2.linearize(handle_latest, self._access.waiting(call), None)
             except errors.EtcdError as error:
                 self._access.error(call, error)
 
-        self._access.with_privilege(call, privilege, headers, peer, begin)
+        self._access.with_privilege(request, privilege, begin)
 
     def _switch(self, verb: str) -> Callable[[int], None]:
         def handle(call: int) -> None:
@@ -93,7 +82,7 @@ class Security:
                 raise wrong(409, "already disabled")
             else:
                 change = Request("PUT", AUTH_PREFIX + "/enabled", "false", prev_exist=True)
-                self._change(call, [(change, False)], lambda: self._access.answer(call, 200, ""))
+                self._change(call, [(change, False)], 200, "")
 
         return handle
 
@@ -109,7 +98,7 @@ class Security:
                 "roles", permissions.GUEST, permissions.role_json(permissions.GUEST_ROLE)
             )
         changes.append((Request("PUT", AUTH_PREFIX + "/enabled", "true", prev_exist=True), False))
-        self._change(call, changes, lambda: self._access.answer(call, 200, ""))
+        self._change(call, changes, 200, "")
 
     def _listed(self, kind: str) -> Callable[[int], None]:
         def handle(call: int) -> None:
@@ -160,9 +149,7 @@ class Security:
             answer = permissions.role_json(asked)
             changes = self._create("roles", name, answer)
             exists = wrong(409, f"Role {name} already exists.")
-            self._change(
-                call, changes, lambda: self._access.answer(call, 201, answer + "\n"), exists
-            )
+            self._change(call, changes, 201, answer + "\n", exists)
             return
         old = self._access.permissions.roles.get(name)
         if old is None:
@@ -172,13 +159,13 @@ class Security:
             raise wrong(400, "Role not updated. Use grant/revoke to update the role.")
         answer = permissions.role_json(new)
         change = Request("PUT", f"{AUTH_PREFIX}/roles/{name}", answer, prev_exist=True)
-        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, answer + "\n"))
+        self._change(call, [(change, False)], 200, answer + "\n")
 
     def _delete_role(self, call: int, name: str) -> None:
         self._not_root(name)
         missing = wrong(404, f"Role {name} doesn't exist.")
         change = Request("DELETE", f"{AUTH_PREFIX}/roles/{name}")
-        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, ""), missing)
+        self._change(call, [(change, False)], 200, "", missing)
 
     def _not_root(self, name: str) -> None:
         if name == ROOT:
@@ -232,9 +219,7 @@ class Security:
         changes = self._create("users", name, permissions.user_json(user))
         exists = wrong(409, f"User {name} already exists.")
         answer = permissions.user_json({**user, "password": ""})
-        self._change(
-            call, changes, lambda: self._access.answer(call, status, answer + "\n"), exists
-        )
+        self._change(call, changes, status, answer + "\n", exists)
 
     def _update_user(self, call: int, name: str, asked: Document) -> None:
         old = self._access.permissions.user(name)
@@ -246,14 +231,14 @@ class Security:
             "PUT", f"{AUTH_PREFIX}/users/{name}", permissions.user_json(new), prev_exist=True
         )
         answer = permissions.user_json({**new, "password": ""})
-        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, answer + "\n"))
+        self._change(call, [(change, False)], 200, answer + "\n")
 
     def _delete_user(self, call: int, name: str) -> None:
         if self._access.permissions.enabled and name == ROOT:
             raise wrong(403, "Cannot delete root user while auth is enabled.")
         missing = wrong(404, f"User {name} does not exist")
         change = Request("DELETE", f"{AUTH_PREFIX}/users/{name}")
-        self._change(call, [(change, False)], lambda: self._access.answer(call, 200, ""), missing)
+        self._change(call, [(change, False)], 200, "", missing)
 
     # ---- the store
 
@@ -272,9 +257,12 @@ class Security:
         return [*changes, (request, False)]
 
     def _change(
-        self, call: int, changes: list[Put], done: Then, refusal: Refused | None = None
+        self, call: int, changes: list[Put], status: int, text: str, refusal: Refused | None = None
     ) -> None:
-        """Replicate the changes in order; `refusal` replaces the store's own error."""
+        """Replicate the changes in order, then answer with `status` and `text`.
+
+        `refusal` replaces the store's own error.
+        """
         (request, may_exist), rest = changes[0], changes[1:]
 
         def answer(_: object, result: object) -> None:
@@ -282,11 +270,11 @@ class Security:
                 may_exist and result.code == v2_errors.NODE_EXISTS
             ):
                 self._access.failed(call, refusal or result)
-            elif isinstance(result, Event | V2Error):
-                self._access.go_on(
-                    call, (lambda: self._change(call, rest, done, refusal)) if rest else done
-                )
-            else:
+            elif not isinstance(result, Event | V2Error):
                 self._access.failed(call, result)
+            elif rest:
+                self._access.go_on(call, lambda: self._change(call, rest, status, text, refusal))
+            else:
+                self._access.go_on(call, lambda: self._access.answer(call, status, text))
 
         self._v2.propose(request, self._access.waiting(call), answer)

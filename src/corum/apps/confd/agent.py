@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from queue import Empty, SimpleQueue
 from random import Random
+from time import monotonic_ns
 from typing import Literal
 
 from corum.apps.confd.reconciler import Reconciler, log
@@ -68,19 +68,19 @@ class Agent:
 
     def watch(self, resync_s: float | None = None) -> Ending:
         """Render everything, then follow changes; `resync_s` is the interval of full renders."""
-        schedule = Schedule(self._resources.values(), _now())
+        schedule = Schedule(self._resources.values(), monotonic_ns())
         resync_ns = int((resync_s or 0) * 1e9)
-        next_ns = _now() + resync_ns
+        next_ns = monotonic_ns() + resync_ns
         while True:
             self._bring_up_to_date(schedule)
             due_ns = schedule.next_ns()
             if resync_ns:
-                if _now() >= next_ns:
-                    schedule.all_due(_now())
-                    next_ns = _now() + resync_ns
+                if monotonic_ns() >= next_ns:
+                    schedule.all_due(monotonic_ns())
+                    next_ns = monotonic_ns() + resync_ns
                     continue
                 due_ns = next_ns if due_ns is None else min(due_ns, next_ns)
-            timeout_s = None if due_ns is None else max(due_ns - _now(), 0) / 1e9
+            timeout_s = None if due_ns is None else max(due_ns - monotonic_ns(), 0) / 1e9
             try:
                 item = self._inbox.get(timeout=timeout_s)
             except Empty:
@@ -93,7 +93,7 @@ class Agent:
                 self._handle(schedule, change)
 
     def _bring_up_to_date(self, schedule: Schedule) -> None:
-        names = schedule.due(_now())
+        names = schedule.due(monotonic_ns())
         if not names:
             return
         try:
@@ -103,7 +103,7 @@ class Agent:
             return
         if self._unwatched.intersection(names) - refused.keys():  # access has been granted
             self._stop()
-            schedule.all_due(_now())
+            schedule.all_due(monotonic_ns())
             return
         if self._watching is None:
             self._watch_from(snapshot.revision, refused)
@@ -111,9 +111,9 @@ class Agent:
         results = self._reconciler.reconcile_all(wanted, snapshot)
         for name in names:
             if results.get(name) is not None:
-                schedule.done(name, snapshot.revision, _now())
+                schedule.done(name, snapshot.revision, monotonic_ns())
             else:
-                pause = schedule.failed(name, snapshot.revision, _now(), self._rng)
+                pause = schedule.failed(name, snapshot.revision, monotonic_ns(), self._rng)
                 log.info("%s: again in %.1f s, or when its keys change", name, pause / 1e9)
 
     def _watch_from(self, revision: int, refused: Mapping[str, str]) -> None:
@@ -132,7 +132,7 @@ class Agent:
             self._schedule_resync(schedule, change.error)
         else:
             self._breaks = 0
-            schedule.changed(change.keys, change.revision, _now())
+            schedule.changed(change.keys, change.revision, monotonic_ns())
 
     def _schedule_resync(self, schedule: Schedule, why: str) -> None:
         """Schedule a full read and a new watch, backing off after consecutive failures."""
@@ -140,7 +140,7 @@ class Agent:
         self._breaks += 1
         pause = retry_ns(self._breaks, self._rng)
         log.error("%s; reading everything again in %.1f s", why, pause / 1e9)
-        schedule.all_due(_now() + pause)
+        schedule.all_due(monotonic_ns() + pause)
 
     def _stop(self) -> None:
         self._source.stop()
@@ -167,7 +167,3 @@ class Agent:
                     log.error("%s: %s", name, error)
                     refused[name] = str(error)
         return self._source.read(self._roots(set(names) - refused.keys())), refused
-
-
-def _now() -> int:
-    return time.monotonic_ns()

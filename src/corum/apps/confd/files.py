@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import difflib
 import errno
 import glob
@@ -45,8 +44,7 @@ def attributes(resource: Resource, dest: Path) -> Attributes:
     current user.
     """
     try:
-        found = dest.stat()
-        old = Attributes(stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid)
+        old = _attributes_of(dest)
     except FileNotFoundError:
         old = Attributes(NEW_MODE, os.geteuid(), os.getegid())
     uid, gid = resource.uid, resource.gid
@@ -116,7 +114,7 @@ def stage(dest: Path, data: bytes, wanted: Attributes) -> Path:
             _apply(file.fileno(), dest, wanted)
             system.sync(file.fileno())
     except BaseException:
-        discard(Path(name))
+        Path(name).unlink(missing_ok=True)
         raise
     return Path(name)
 
@@ -147,7 +145,7 @@ def install(staged: Path, dest: Path, *, keep: bool) -> None:
                 raise
             _write_in_place(dest, copy.read_bytes(), _attributes_of(copy))
         finally:
-            discard(copy)
+            copy.unlink(missing_ok=True)
 
 
 def _write_in_place(dest: Path, data: bytes, wanted: Attributes) -> None:
@@ -163,8 +161,3 @@ def _write_in_place(dest: Path, data: bytes, wanted: Attributes) -> None:
 def _attributes_of(path: Path) -> Attributes:
     found = path.stat()
     return Attributes(stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid)
-
-
-def discard(path: Path) -> None:
-    with contextlib.suppress(FileNotFoundError):
-        path.unlink()

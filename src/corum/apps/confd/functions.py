@@ -342,19 +342,11 @@ def _sha256sum(text: str) -> str:
     return hashlib.sha256(raw(text)).hexdigest()
 
 
-def _base(path: str) -> str:
-    return base(path)
-
-
-def _dir(path: str) -> str:
-    return folder(path)
-
-
 FUNCTIONS: Final[dict[str, Callable[..., Value]]] = {
     "add": _add,
     "append": _append,
     "atoi": _atoi,
-    "base": _base,
+    "base": base,
     "base64Decode": _base64_decode,
     "base64Encode": _base64_encode,
     "camelcase": _camelcase,
@@ -362,7 +354,7 @@ FUNCTIONS: Final[dict[str, Callable[..., Value]]] = {
     "contains": _contains,
     "default": _default,
     "dict": _map,
-    "dir": _dir,
+    "dir": folder,
     "div": _div,
     "empty": _empty,
     "fromJson": _from_json,

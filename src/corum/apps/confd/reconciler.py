@@ -102,7 +102,7 @@ class Reconciler:
                 if keep:
                     log.info("Keeping staged file: %s", path)
                 else:
-                    files.discard(path)
+                    path.unlink(missing_ok=True)
 
     def _check(self, resource: Resource, staged: Path, dest: Path) -> None:
         command = commands.check_text(resource.check_cmd, staged, dest)

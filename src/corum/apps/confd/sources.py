@@ -203,9 +203,8 @@ class V2Source:
                 change = Change([found.key or "/"], found.modifiedIndex or index)
             except EtcdWatchTimedOut:
                 continue
-            except (
-                EtcdEventIndexCleared
-            ) as error:  # events were dropped, so assume that this root changed
+            except EtcdEventIndexCleared as error:
+                # Events were dropped, so assume that this root changed.
                 change = Change([root], int(error.payload.get("index", index)))
             except EtcdException as error:
                 notify(Change((), 0, _v2_advice(error)))
