@@ -146,10 +146,10 @@ class Audit:
     def _answered(self, out: Outbox) -> None:
         """Record the answers in the outbox before it is flushed."""
         if self._open:
-            for call, reply in out.replies:
+            for call, response in out.replies:
                 pending = self._open.pop(call, None)
                 if pending is not None and pending.changes:
-                    self._write(pending, DONE, reply)
+                    self._write(pending, DONE, response)
             for call, message in out.messages:
                 self._look_at_watch(call, message)
             for call, code, text in out.failures:
@@ -199,7 +199,7 @@ class Audit:
 
     # ---- lines
 
-    def _write(self, pending: OpenCall, result: str, reply: Message = b"") -> None:
+    def _write(self, pending: OpenCall, result: str, response: Message = b"") -> None:
         peer = pending.meta[PEER]
         method = pending.method
         record: dict[str, object] = {
@@ -212,7 +212,7 @@ class Audit:
         request = self._decoded(pending) if method in methods() else None
         if request is not None:
             kind = methods()[method].response_class()
-            done = lenient.message(kind, whole(reply)) if reply else None
+            done = lenient.message(kind, whole(response)) if response else None
             if done is not None and hasattr(done, "header"):
                 record["revision"] = done.header.revision
             if method == ALARM and request.action == rpc.AlarmRequest.GET and result != REFUSED:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from corum._transport import Peer
 
-    Handler = Callable[["Request"], Awaitable["Reply"]]
+    Handler = Callable[["Request"], Awaitable["Response"]]
 
 CALLS_MAX: Final = 10_000
 """Requests that may wait at a time; further ones get 503."""
@@ -46,7 +46,7 @@ class Request:
 
 
 @value
-class Reply:
+class Response:
     """The answer to a request."""
 
     body: bytes
@@ -93,9 +93,9 @@ class HttpPort:
                 if kind == HTTP:
                     listener, verb, target, headers, body, peer = rest
                     request = _request(verb, target, headers, body, peer)
-                    reply = refusal(request, private=listener in self._private)
-                    if reply is not None:
-                        self._reply(call, reply)
+                    response = refusal(request, private=listener in self._private)
+                    if response is not None:
+                        self._send(call, response)
                         continue
                     answering = self._answer(call, self._handlers[listener], request)
                     self._tasks[call] = asyncio.ensure_future(answering)
@@ -104,20 +104,20 @@ class HttpPort:
 
     async def _answer(self, call: int, handler: Handler, request: Request) -> None:
         try:
-            reply = await handler(request)
+            response = await handler(request)
         except Exception as error:  # one failed request must not affect the others
             logs.get().bug("a request failed", error, path=request.path)
-            reply = Reply(b"internal error\n", status=500)
-        self._reply(call, reply)
+            response = Response(b"internal error\n", status=500)
+        self._send(call, response)
         self._tasks.pop(call, None)
 
-    def _reply(self, call: int, reply: Reply) -> None:
-        headers = [("Content-Type", reply.content_type), *reply.headers]
-        self._transport.http_reply(call, reply.status, headers, reply.body)
+    def _send(self, call: int, response: Response) -> None:
+        headers = [("Content-Type", response.content_type), *response.headers]
+        self._transport.http_reply(call, response.status, headers, response.body)
 
 
-def refusal(request: Request, *, private: bool) -> Reply | None:
-    """Return an error reply if the request's Host or Origin is not allowed, otherwise None."""
+def refusal(request: Request, *, private: bool) -> Response | None:
+    """Return an error response if the request's Host or Origin is not allowed, otherwise None."""
     place = browsers.place_of(f"http://{request.headers.get('host', '')}")
     host = place[1] if place else ""
     suspicious = browsers.is_browser(request.headers) or (
@@ -125,10 +125,10 @@ def refusal(request: Request, *, private: bool) -> Reply | None:
     )
     if suspicious and browsers.is_public(host) and host != platform.node().lower():
         text = f'"{host}" is no name of this server; use its address\n'
-        return Reply(text.encode(), status=421)
+        return Response(text.encode(), status=421)
     origin = browsers.foreign_origin(request.headers, ())
     if origin:
-        return Reply(f'a page of "{origin}" may not ask this server\n'.encode(), status=403)
+        return Response(f'a page of "{origin}" may not ask this server\n'.encode(), status=403)
     return None
 
 

@@ -7,13 +7,11 @@ a file gets the earliest expiry of itself and its parents. Keys are ordered by l
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any
 
-from corum.common.values import value
+from corum.common.values import NS_PER_S, value
 from corum.v2store.gojson import parse_time
 from corum.v2store.tree import Node
-
-_NS: Final = 1_000_000_000
 
 
 @value
@@ -64,7 +62,7 @@ def leases(keys: Iterable[Copied]) -> list[int]:
 
 def end_s(key: Copied) -> int:
     """Return the key's expiry in Unix seconds, rounded up so that it never expires early."""
-    return -(-key.expire_ns // _NS)
+    return -(-key.expire_ns // NS_PER_S)
 
 
 def _earliest(one_ns: int, other_ns: int) -> int:

@@ -15,9 +15,10 @@ from functools import lru_cache
 from json.encoder import encode_basestring
 from typing import Final
 
+from corum.common.values import NS_PER_S
+
 ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_NS: Final = 1_000_000_000
 
 _special: Final = re.compile(r"[<>&\u2028\u2029\ud800-\udfff]|\\[bf]")
 _escape: Final = re.compile(r"\\.|[<>&\u2028\u2029\ud800-\udfff]")
@@ -68,7 +69,7 @@ def format_time(ns: int) -> str:
     """Format Unix nanoseconds as RFC 3339 in UTC. 0 becomes Go's zero time."""
     if not ns:
         return ZERO_TIME
-    seconds, fraction = divmod(ns, _NS)
+    seconds, fraction = divmod(ns, NS_PER_S)
     text = _format_second(seconds)
     if fraction:
         text += f".{fraction:09d}".rstrip("0")
@@ -94,5 +95,5 @@ def parse_time(text: str) -> int:
     if zone != "Z":
         offset = int(zone[1:3]) * 3_600 + int(zone[4:6]) * 60
         seconds -= offset if zone[0] == "+" else -offset
-    ns = seconds * _NS + int((fraction or "").ljust(9, "0"))
+    ns = seconds * NS_PER_S + int((fraction or "").ljust(9, "0"))
     return 0 if text.startswith("0001-01-01T00:00:00") else ns

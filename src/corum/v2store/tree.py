@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heappush
 from typing import Final, TypeAlias
 
+from corum.common.values import NS_PER_S
 from corum.v2store import errors
 from corum.v2store.errors import V2Error
 from corum.v2store.events import FullView, NodeView
 
-_NS: Final = 1_000_000_000
 PATHS_CHARACTERS_MAX: Final = 1 << 29
 """Limit for the paths of all directories in one answer or snapshot. These paths make the JSON of a
 deep tree much larger than the tree: one path of 23,000 one-letter parts reaches the limit."""
@@ -41,7 +41,7 @@ def join(folder: str, name: str) -> str:
 
 def ttl_s(expire_ns: int, now_ns: int) -> int:
     """Return the seconds until expiry, rounded up: negative if overdue, 0 if permanent."""
-    return -((now_ns - expire_ns) // _NS) if expire_ns else 0
+    return -((now_ns - expire_ns) // NS_PER_S) if expire_ns else 0
 
 
 class File(NodeView):

@@ -47,7 +47,7 @@ class Place:
         lines = (f"{k} = {str(v).lower() if v is True else repr(v)}" for k, v in options.items())
         resource, unknown = parse_resource("a.toml", "[template]\n" + "\n".join(lines))
         assert unknown == []
-        return self.reconciler.keep(resource, Snapshot(1, values))
+        return self.reconciler.reconcile_all([resource], Snapshot(1, values))[resource.name]
 
     def reloaded(self) -> int:
         return self.reloads.read_text().count("\n") if self.reloads.exists() else 0
@@ -138,7 +138,7 @@ def test_resources_with_one_reload_command_reload_once(place: Place) -> None:
         "one.toml": False,
         "two.toml": False,
     }
-    assert place.reconciler.keep(resources[1], found) is False
+    assert place.reconciler.reconcile_all(resources[1:2], found) == {resources[1].name: False}
     assert place.reloads.read_text() == "name = x\nname = x\n"
 
 

@@ -1,6 +1,5 @@
 """DNS answers for services as the documentation of SkyDNS and CoreDNS describes them."""
 
-from random import Random
 from typing import Any
 
 import dns.message
@@ -13,7 +12,7 @@ from hypothesis import strategies as st
 
 from apps.dns.services import ROOT, ask, change, lines, record_set_of
 from corum.apps.dns.answers import Question, Record
-from corum.apps.dns.messages import reply
+from corum.apps.dns.messages import encode_response
 from corum.apps.dns.records import RecordSet
 
 SOA = "skydns.local. 30 SOA ns.dns.skydns.local. hostmaster.skydns.local. 7 7200 1800 86400 30"
@@ -265,7 +264,7 @@ def test_no_stored_value_crashes_a_lookup(told: list[dict[str, Any]], host: str)
     query = dns.message.make_query("web.skydns.local", "A")
     for rdtype in ("A", "AAAA", "SRV", "MX", "TXT", "CNAME"):
         found = ask(record_set, "web.skydns.local", rdtype)
-        assert reply(query, found, recursive=False, tcp=True, rng=Random(1))
+        assert encode_response(query, found, recursive=False, tcp=True, turn=1)
 
 
 def test_groups_keep_services_apart() -> None:

@@ -53,26 +53,26 @@ class Reports:
         self, call: int, path: str, query: str, meta: Meta, overdue: errors.EtcdError | None
     ) -> None:
         if overdue is not None:
-            self._reply(call, overdue)
+            self._finish(call, overdue)
             return
         services = self._services
         try:
             services.admission.admit(_POLICY, b"", meta)
             services.admission.authorize(_POLICY, None, meta)
             if path == TOP:
-                self._reply(call, services.monitoring.identity() | services.meter.report())
+                self._finish(call, services.monitoring.identity() | services.meter.report())
             elif query == "progress":
-                self._reply(call, services.usage.progress())
+                self._finish(call, services.usage.progress())
             else:
-                services.usage.measure(_parse(query), partial(self._reply, call))
+                services.usage.measure(_parse(query), partial(self._finish, call))
         except Postponed as reason:
             services.admission.wait(reason, partial(self._serve, call, path, query, meta))
         except errors.EtcdError as error:
             if self._audit is not None:
                 self._audit.refused(f"GET {path}", meta, error)
-            self._reply(call, error)
+            self._finish(call, error)
 
-    def _reply(self, call: int, result: object) -> None:
+    def _finish(self, call: int, result: object) -> None:
         status = 200
         if isinstance(result, errors.EtcdError):
             status = errors.http_status(result.code)

@@ -6,7 +6,7 @@ import time
 
 from corum.apps.backup import completeness
 from corum.apps.backup.log import Header
-from corum.apps.http_server import Reply, Request
+from corum.apps.http_server import Request, Response
 from corum.common.values import NS_PER_S
 from corum.telemetry.prometheus import Registry
 
@@ -62,10 +62,10 @@ class Metrics:
             return "; ".join([completeness.summary(newest), *completeness.omissions(newest)])
         return ""
 
-    async def answer(self, request: Request) -> Reply:
+    async def answer(self, request: Request) -> Response:
         if request.path == "/metrics":
-            return Reply(self._registry.text().encode(), "text/plain; version=0.0.4")
+            return Response(self._registry.text().encode(), "text/plain; version=0.0.4")
         if request.path == "/health":
             problem = self.problem()
-            return Reply(f"{problem or 'ok'}\n".encode(), status=503 if problem else 200)
-        return Reply(b"not found: try /metrics or /health\n", status=404)
+            return Response(f"{problem or 'ok'}\n".encode(), status=503 if problem else 200)
+        return Response(b"not found: try /metrics or /health\n", status=404)

@@ -38,10 +38,6 @@ class Reconciler:
         self._pending_reloads: dict[str, str] = {}
         """The reload command that still has to run, by resource name."""
 
-    def keep(self, resource: Resource, snapshot: Snapshot) -> bool | None:
-        """Reconcile a single resource; see `reconcile_all`."""
-        return self.reconcile_all([resource], snapshot)[resource.name]
-
     def reconcile_all(
         self, resources: Iterable[Resource], snapshot: Snapshot
     ) -> dict[str, bool | None]:

@@ -64,7 +64,7 @@ class Record(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The sections of a reply. It is incomplete while `wanted` lists upstream lookups."""
+    """The sections of a response. It is incomplete while `wanted` lists upstream lookups."""
 
     rcode: Rcode
     answer: Sequence[Record]
@@ -86,7 +86,7 @@ def answer(
     serial: int,
     elsewhere: Mapping[Question, Sequence[Record] | None],
 ) -> Answer:
-    """Return the reply to a question whose name is in one of the zones.
+    """Return the response to a question whose name is in one of the zones.
 
     elsewhere: results of upstream lookups, None for failed ones. If the answer depends on a failed
     lookup, its code is SERVFAIL.

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from corum.apps.dns.discovery import as_services
 from corum.apps.dns.records import RecordSet
-from corum.apps.dns.replies import Replies
+from corum.apps.dns.responder import Responder
 from corum.apps.dns.server import DnsServer
 from corum.apps.dns.upstream import Upstream
-from corum.apps.http_server import JSON, HttpPort, Reply
+from corum.apps.http_server import JSON, HttpPort, Response
 from corum.apps.key_follower import RETRY_S, Follower
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.common.values import value
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from corum.apps.http_server import Request
     from corum.recipes import Change
 
-NOT_FOUND: Final = Reply(b"there are /health and /metrics\n", status=404)
+NOT_FOUND: Final = Response(b"there are /health and /metrics\n", status=404)
 _log = logs.get()
 
 
@@ -52,9 +52,9 @@ class DnsDaemon:
         self._client = client
         self._settings = settings
         self._record_set = RecordSet(settings.path)
-        self._replies = Replies(self._record_set, settings.zones, Upstream(settings.forward))
+        self._responder = Responder(self._record_set, settings.zones, Upstream(settings.forward))
         self._metrics = Registry()
-        self._server = DnsServer(self._replies, self._metrics)
+        self._server = DnsServer(self._responder, self._metrics)
         self._http: HttpPort | None = None
         self._followers = [Follower(client, f"{settings.path}/", self._take)]
         if settings.discovery:
@@ -82,7 +82,7 @@ class DnsDaemon:
                 tasks.create_task(follower.run())
             tasks.create_task(self._ask_leases())
             await asyncio.gather(*(follower.loaded.wait() for follower in self._followers))
-            self._replies.is_ready = True
+            self._responder.is_ready = True
             _log.info("ready", services=len(self._record_set))
 
     def close(self) -> None:
@@ -107,7 +107,7 @@ class DnsDaemon:
         self._take(as_services(changes, settings.discovery, settings.path, settings.zones[0]))
 
     def _changed(self) -> None:
-        self._replies.changed(max(follower.revision for follower in self._followers))
+        self._responder.changed(max(follower.revision for follower in self._followers))
 
     async def _ask_leases(self) -> None:
         """Fetch the granted TTLs of new leases, which cap the TTLs of answers."""
@@ -146,16 +146,16 @@ class DnsDaemon:
         revision.source = lambda: max(follower.revision for follower in self._followers)
         self._metrics.collect(process_metrics.lines)
 
-    async def _serve_http(self, request: Request) -> Reply:
+    async def _serve_http(self, request: Request) -> Response:
         """Serve /metrics and /health. Stale records count as healthy; the body shows their age."""
         if request.path == "/metrics":
-            return Reply(self._metrics.text().encode(), CONTENT_TYPE)
+            return Response(self._metrics.text().encode(), CONTENT_TYPE)
         if request.path != "/health":
             return NOT_FOUND
-        ready = self._replies.is_ready
+        ready = self._responder.is_ready
         document = {
             "health": "true" if ready else "false",
             "services": len(self._record_set),
             "etcd_silent_s": round(self._silent_s, 1),
         }
-        return Reply(json.dumps(document).encode(), JSON, 200 if ready else 503)
+        return Response(json.dumps(document).encode(), JSON, 200 if ready else 503)

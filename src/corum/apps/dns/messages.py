@@ -40,17 +40,17 @@ _ONE_AND_EDNS: Final = bytes((0, 1, 0, 0, 0, 0, 0, 1))
 
 
 class NotAnswered(Exception):
-    """A query rejected before any zone lookup. `reply` is sent unless it is empty."""
+    """A query rejected before any zone lookup. `response` is sent unless it is empty."""
 
-    def __init__(self, reply: bytes = b"") -> None:
+    def __init__(self, response: bytes = b"") -> None:
         super().__init__()
-        self.reply = reply
+        self.response = response
 
 
 def read_query(data: bytes) -> Message:
     """Parse a query, which must have exactly one question of class IN. Raises NotAnswered."""
     if len(data) < HEADER_BYTES or data[2] & 0x80:
-        raise NotAnswered  # garbage or a response; replying could start a loop
+        raise NotAnswered  # garbage or a response; responding could start a loop
     try:
         query = dns.message.from_wire(data)
     except (dns.exception.DNSException, ValueError):
@@ -96,12 +96,14 @@ def _bare(data: bytes, rcode: Rcode) -> bytes:
 
 def failure(query: Message, rcode: Rcode = SERVFAIL) -> bytes:
     """Encode an error response without records."""
-    reply = dns.message.make_response(query, our_payload=EDNS_BYTES)
-    reply.set_rcode(rcode)
-    return reply.to_wire()
+    response = dns.message.make_response(query, our_payload=EDNS_BYTES)
+    response.set_rcode(rcode)
+    return response.to_wire()
 
 
-def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, turn: int) -> bytes:
+def encode_response(
+    query: Message, answer: Answer, *, recursive: bool, tcp: bool, turn: int
+) -> bytes:
     """Encode the answer, truncated to the client's limit, with alternatives rotated by `turn`."""
     message = dns.message.make_response(query, recursive, EDNS_BYTES)
     message.flags |= AA

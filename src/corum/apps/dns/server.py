@@ -16,7 +16,7 @@ from corum.apps.dns.messages import failure, read_query
 from corum.telemetry.prometheus import exponential
 
 if TYPE_CHECKING:
-    from corum.apps.dns.replies import Replies
+    from corum.apps.dns.responder import Responder
     from corum.telemetry.prometheus import Registry
 
 DATAGRAM_BYTES: Final = 4_096
@@ -33,10 +33,10 @@ IDLE_S: Final = 10.0
 
 
 class DnsServer:
-    """Listens for queries and sends the answers of `replies`."""
+    """Listens for queries and sends the answers of `responder`."""
 
-    def __init__(self, replies: Replies, metrics: Registry) -> None:
-        self._replies = replies
+    def __init__(self, responder: Responder, metrics: Registry) -> None:
+        self._responder = responder
         self._waiting: set[asyncio.Task[None]] = set()
         self._datagrams: list[socket.socket] = []
         self._servers: list[asyncio.Server] = []
@@ -81,10 +81,10 @@ class DnsServer:
         for _ in range(DATAGRAMS_AT_ONCE):
             try:
                 data, client = link.recvfrom(DATAGRAM_BYTES)
-            except OSError:  # drained, or an ICMP error for an earlier reply
+            except OSError:  # drained, or an ICMP error for an earlier response
                 return
             begin_ns = perf_counter_ns()
-            response = self._replies.at_once(data, tcp=False)
+            response = self._responder.at_once(data, tcp=False)
             if response is None and len(self._waiting) >= WAITING_MAX:
                 response = failure(read_query(data), SERVFAIL)
             if response is None:
@@ -98,7 +98,7 @@ class DnsServer:
     async def _answer_later(
         self, link: socket.socket, data: bytes, client: tuple[str, int]
     ) -> None:
-        self._send(link, await self._replies.later(data, tcp=False), client)
+        self._send(link, await self._responder.later(data, tcp=False), client)
 
     def _send(self, link: socket.socket, response: bytes, client: tuple[str, int]) -> None:
         if response:
@@ -119,9 +119,9 @@ class DnsServer:
                 async with asyncio.timeout(IDLE_S):
                     (size,) = struct.unpack("!H", await reader.readexactly(2))
                     data = await reader.readexactly(size)
-                response = self._replies.at_once(data, tcp=True)
+                response = self._responder.at_once(data, tcp=True)
                 if response is None:
-                    response = await self._replies.later(data, tcp=True)
+                    response = await self._responder.later(data, tcp=True)
                 if not response:
                     break
                 self._count("tcp", response)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from corum.apps.http_server import JSON, HttpPort, Reply
+from corum.apps.http_server import JSON, HttpPort, Response
 from corum.apps.metadata.formats import READS, SUFFIXES, best_type, failed, page, written
 from corum.apps.metadata.management import Management
 from corum.apps.metadata.state import State
@@ -84,15 +84,15 @@ class MetadataDaemon:
 
     # Machines --------------------------------------------------------------------------------
 
-    async def _serve_http(self, request: Request) -> Reply:
+    async def _serve_http(self, request: Request) -> Response:
         """Serve the data that the client may see. With `wait=true`, wait for a change first."""
         content_type = best_type(request.headers.get("accept", ""))
         parts = parts_of(request.path)
         host = self._host(request)
         if request.verb not in READS:
-            reply = failed(request, content_type, 405, "Method Not Allowed")
+            response = failed(request, content_type, 405, "Method Not Allowed")
         elif not self._state.is_ready:
-            reply = failed(request, content_type, 503, "etcd has not been read yet")
+            response = failed(request, content_type, 503, "etcd has not been read yet")
         else:
             if request.parameters.get("wait", "").lower() == "true":
                 await self._change(request, host, parts)
@@ -102,8 +102,8 @@ class MetadataDaemon:
                 if stem and dot + suffix in SUFFIXES:
                     content_type = SUFFIXES[dot + suffix]
                     found = self._found(host, [*parts[:-1], stem])
-            reply = page(found, request, content_type)
-        return self._counted("data", reply)
+            response = page(found, request, content_type)
+        return self._counted("data", response)
 
     def _host(self, request: Request) -> str:
         """Return the client's IP address; with `xff`, the one that the nearest proxy appended."""
@@ -129,16 +129,16 @@ class MetadataDaemon:
         await self._state.change(places)
         await asyncio.sleep(GATHER_S)
 
-    def _counted(self, port: str, reply: Reply) -> Reply:
-        self._answered.labels(port, str(reply.status)).add()
+    def _counted(self, port: str, response: Response) -> Response:
+        self._answered.labels(port, str(response.status)).add()
         headers = (("X-Metad-Version", str(self._state.version)),)
-        return Reply(reply.body, reply.content_type, reply.status, headers)
+        return Response(response.body, response.content_type, response.status, headers)
 
     # Management port ------------------------------------------------------------------------
 
-    async def _manage(self, request: Request) -> Reply:
+    async def _manage(self, request: Request) -> Response:
         if request.path == "/metrics":
-            return Reply(self._metrics.text().encode(), CONTENT_TYPE)
+            return Response(self._metrics.text().encode(), CONTENT_TYPE)
         if request.path == "/health":
             ready = self._state.is_ready
             found = {"status": "up" if ready else "starting", "etcd_silent_s": self._silent_s}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from corum.apps.http_server import JSON, Reply, Request
+from corum.apps.http_server import JSON, Request, Response
 from corum.apps.metadata.tree import flat
 from corum.common.values import JsonObject
 
@@ -42,8 +42,8 @@ def best_type(accept: str) -> str:
     return max(ranked, key=lambda one: one[:2])[2]  # on a tie, the first one wins
 
 
-def written(found: Any, request: Request, content_type: str, status: int = 200) -> Reply:
-    """Encode a value or a nested object as a reply of the given content type."""
+def written(found: Any, request: Request, content_type: str, status: int = 200) -> Response:
+    """Encode a value or a nested object as a response of the given content type."""
     if content_type == JSON:
         indent = 2 if request.parameters.get("pretty", "false") not in ("", "false") else None
         separators = None if indent else (",", ":")
@@ -58,24 +58,24 @@ def written(found: Any, request: Request, content_type: str, status: int = 200) 
         text = found
     else:
         text = "".join(f"{path}\t{value}\n" for path, value in sorted(flat(found).items()))
-    return Reply(text.encode("utf-8", "replace"), content_type, status)
+    return Response(text.encode("utf-8", "replace"), content_type, status)
 
 
-def page(found: Any, request: Request, content_type: str) -> Reply:
-    """Return a reply with the data, or a 404 if `found` is None."""
+def page(found: Any, request: Request, content_type: str) -> Response:
+    """Return a response with the data, or a 404 if `found` is None."""
     if found is None:
         return failed(request, content_type, 404, "Not found")
     return written(found, request, content_type)
 
 
-def done(request: Request, content_type: str) -> Reply:
-    """Return the reply to a successful write."""
+def done(request: Request, content_type: str) -> Response:
+    """Return the response to a successful write."""
     found = "OK" if content_type == TEXT else {"type": "OK", "code": 200}
     return written(found, request, content_type)
 
 
-def failed(request: Request, content_type: str, status: int, text: str) -> Reply:
-    """Return an error reply."""
+def failed(request: Request, content_type: str, status: int, text: str) -> Response:
+    """Return an error response."""
     found = f"{text}\n" if content_type == TEXT else _error(status, text)
     return written(found, request, content_type, status)
 

@@ -14,7 +14,7 @@ from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from corum import AsyncClient
-    from corum.apps.http_server import Reply, Request
+    from corum.apps.http_server import Request, Response
     from corum.apps.metadata.state import State
 
 PAGES_TYPES: Final = ("text/plain", "multipart/form-data")
@@ -31,8 +31,8 @@ class Management:
         self._state = state
         self._writer = Writer(client, state)
 
-    async def answer(self, request: Request) -> Reply:
-        """Answer a request; errors of the client or the cluster become replies."""
+    async def answer(self, request: Request) -> Response:
+        """Answer a request; errors of the client or the cluster become responses."""
         content_type = best_type(request.headers.get("accept", ""))
         version, what, *parts = [*parts_of(request.path), "", ""]
         parts = [part for part in parts if part]

@@ -48,7 +48,7 @@ class ProxyRegistry:
             self._own(_RANGE, question, partial(self._found, call, method))
 
     def _found(self, call: int, method: int, code: int, text: str, answer: bytes) -> None:
-        """Reply with the registered proxies; with this one if there are none or the read failed."""
+        """List the registered proxies, or only this one if there are none or the read failed."""
         found: dict[str, str] = {}
         if code == 0:
             for kv in rpc.RangeResponse.FromString(self._translated(answer)).kvs:

@@ -35,7 +35,7 @@ Done = Callable[[str], None]
 """Receives the reason of a failure, or "" for success."""
 
 
-class Pages:
+class HttpEndpoints:
     """Serves the proxy's HTTP endpoints, querying members where needed."""
 
     def __init__(self, parts: Parts, itself: _transport.Channel | None, *, profile: bool) -> None:
@@ -47,7 +47,7 @@ class Pages:
         self._fetched: dict[int, tuple[int, list[bytes]]] = {}
 
     def request(self, call: int, verb: str, target: str) -> None:
-        """Handle an HTTP request. The reply is deferred if a member must be queried."""
+        """Handle an HTTP request. The answer is deferred if a member must be queried."""
         path = target.partition("?")[0]
         if path == "/metrics":
             self._fetch(call)
@@ -59,9 +59,9 @@ class Pages:
             if verb != "GET":
                 self._answer(call, wrong_verb("GET"))
             elif path == "/health":
-                self._read(lambda reason: self._reply_health(call, reason))
+                self._read(lambda reason: self._answer_health(call, reason))
             else:
-                SelfCheck(self._parts, self._itself, lambda why: self._reply_health(call, why))
+                SelfCheck(self._parts, self._itself, lambda why: self._answer_health(call, why))
         elif self._profile and path.startswith("/debug/pprof"):
             self._answer(call, profiling.answer(path))
         else:
@@ -71,7 +71,7 @@ class Pages:
         headers = canonical(answer.headers)
         self._parts.transport.http_reply(call, answer.status, headers, answer.body)
 
-    def _reply_health(self, call: int, reason: str) -> None:
+    def _answer_health(self, call: int, reason: str) -> None:
         document = {"health": "false" if reason else "true", "reason": reason}
         text = json.dumps(document, separators=(",", ":"))
         metrics = self._parts.metrics.server

@@ -1,6 +1,6 @@
 """`etcd grpc-proxy`: serves a cluster's clients at one address, without joining the cluster.
 
-    clients ─▶ transport ─▶ GrpcProxy ─▶ KeyValues · Watches · Renewals · ProxyRegistry · Pages
+    clients ─▶ transport ─▶ GrpcProxy ─▶ KeyValues · Watches · Renewals · ProxyRegistry · HTTP
                                 │                        │
                                 └── everything else ─────┴─▶ Upstream ─▶ members
 
@@ -19,7 +19,7 @@ from typing import Final
 from corum import _transport, errors
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.grpc.cluster import LIST, ProxyRegistry
-from corum.apps.proxy.grpc.http_endpoints import Pages
+from corum.apps.proxy.grpc.http_endpoints import HttpEndpoints
 from corum.apps.proxy.grpc.kv import KeyValues
 from corum.apps.proxy.grpc.lease import PATH as KEEP_ALIVE
 from corum.apps.proxy.grpc.lease import Renewals
@@ -103,12 +103,16 @@ class GrpcProxy:
     """Runs the proxy's event loop, and dispatches calls to the services."""
 
     def __init__(
-        self, transport: _transport.Transport, settings: ProxySettings, parts: Parts, pages: Pages
+        self,
+        transport: _transport.Transport,
+        settings: ProxySettings,
+        parts: Parts,
+        http: HttpEndpoints,
     ) -> None:
         self._transport = transport
         self._settings = settings
         self._parts = parts
-        self._pages = pages
+        self._http = http
         index = {path: number for number, (path, _) in enumerate(METHODS)}
         self._watch, self._keep_alive = index[WATCH], index[KEEP_ALIVE]
         self._leasing = (
@@ -135,8 +139,8 @@ class GrpcProxy:
             _transport.STREAM_END: self._stream_end,
             _transport.CANCELLED: self._cancelled,
             _transport.WRITABLE: self._writable,
-            _transport.HTTP: lambda event: pages.request(event[1], event[3], event[4]),
-            _transport.RESPONSE_CHUNK: lambda event: pages.chunk(event[1], event[2]),
+            _transport.HTTP: lambda event: http.request(event[1], event[3], event[4]),
+            _transport.RESPONSE_CHUNK: lambda event: http.chunk(event[1], event[2]),
             _transport.HANDSHAKE_FAILED: partial(handshakes.log_failure, parts.logger, "client"),
         }
         self._send_max = settings.send_max_bytes or sys.maxsize
@@ -230,7 +234,7 @@ class GrpcProxy:
             return
         stream = self._parts.streams.pop(call, None)
         if stream is None:
-            self._pages.ended(call, code)
+            self._http.ended(call, code)
             return
         if isinstance(stream, ServerStream):
             self._server_streams.pop(stream.client, None)
@@ -399,4 +403,6 @@ def make(
     upstream = Upstream(transport, settings.endpoints, up, secure=settings.secure)
     namespace = Namespace(settings.namespace) if settings.namespace else None
     parts = Parts(transport, upstream, namespace, logger, logs_answers=settings.logs_calls)
-    return GrpcProxy(transport, settings, parts, Pages(parts, itself, profile=settings.profile))
+    return GrpcProxy(
+        transport, settings, parts, HttpEndpoints(parts, itself, profile=settings.profile)
+    )

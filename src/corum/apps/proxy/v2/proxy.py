@@ -187,7 +187,7 @@ class ProxyRuntime:
             self._forward(request)
 
     def _own(self, call: int, verb: str) -> None:
-        """Reply with the available endpoints."""
+        """Answer with the available endpoints."""
         if verb == "GET":
             text = json.dumps({"endpoints": self._available()}, separators=(",", ":"))
             self._transport.http_reply(call, 200, [TEXT], f"{text}\n".encode())

@@ -16,11 +16,11 @@ from corum.apps.dns.messages import (
     HEADER_BYTES,
     NotAnswered,
     cache_key_of,
+    encode_response,
     failure,
     orders_of,
     question_of,
     read_query,
-    reply,
 )
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ ROUNDS_MAX: Final = 3
 """Maximum rounds of upstream lookups for one answer."""
 
 
-class Replies:
+class Responder:
     """Answers queries in `zones` from `record_set`, and forwards others to `upstream`, if any."""
 
     def __init__(self, record_set: RecordSet, zones: Sequence[Name], upstream: Upstream) -> None:
@@ -65,7 +65,7 @@ class Replies:
         self._kept_orders = 0
 
     def at_once(self, data: bytes, *, tcp: bool) -> bytes | None:
-        """Return the reply, b"" to send none, or None if the caller must use `later`."""
+        """Return the response, b"" to send none, or None if the caller must use `later`."""
         cache_key = cache_key_of(data)
         turn = self._next_turn(cache_key, tcp=tcp)
         if cache_key is not None and not tcp and cache_key[0] in self._kept:
@@ -76,7 +76,7 @@ class Replies:
         try:
             query = read_query(data)
         except NotAnswered as refusal:
-            return refusal.reply
+            return refusal.response
         question = question_of(query)
         if zone_of(question.name, self._zones) is None:
             return None if self._upstream else failure(query, REFUSED)
@@ -85,7 +85,7 @@ class Replies:
         found = answer(question, self._record_set, self._zones, self._serial, {})
         if found.wanted and self._upstream:
             return None
-        response = reply(query, found, recursive=bool(self._upstream), tcp=tcp, turn=turn)
+        response = encode_response(query, found, recursive=bool(self._upstream), tcp=tcp, turn=turn)
         if cache_key is not None and not tcp:
             pieces = response[2:HEADER_BYTES], response[cache_key[1] :]
             self._keep(cache_key[0], pieces, turn, orders_of(found))
@@ -119,7 +119,7 @@ class Replies:
         for _ in range(ROUNDS_MAX):
             if not found.wanted:
                 break
-            response = await asyncio.gather(*map(self._upstream.records, found.wanted))
-            elsewhere.update(zip(found.wanted, response, strict=True))
+            records = await asyncio.gather(*map(self._upstream.records, found.wanted))
+            elsewhere.update(zip(found.wanted, records, strict=True))
             found = answer(question, self._record_set, self._zones, self._serial, elsewhere)
-        return reply(query, found, recursive=bool(self._upstream), tcp=tcp, turn=turn)
+        return encode_response(query, found, recursive=bool(self._upstream), tcp=tcp, turn=turn)
