@@ -76,8 +76,6 @@ def _option(option: click.Option) -> tuple[str, str]:
 
 
 def _command(command: Command, words: list[str]) -> Iterator[str]:
-    if command.hidden:
-        return
     yield _heading(words)
     if not command.commands:
         yield _code(" ".join([*words[:-1], command.usage]))
@@ -108,7 +106,6 @@ def _flags(flags: Iterable[Flag]) -> str:
             flag.help + (f" [default: {flag.shown(flag.default)}]" if flag.default else ""),
         )
         for flag in flags
-        if not flag.hidden
     )
 
 

@@ -12,12 +12,14 @@ written with Python's operators:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from operator import index
-from typing import Any, Literal, SupportsIndex, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypedDict, Unpack
 
 from corum.pb import rpc
 from corum.pb.wire import int_field, varint
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 Bytes = str | bytes
 Order = Literal["none", "ascend", "descend"]

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from types import FrameType
+from typing import TYPE_CHECKING
 from weakref import ref
 
-from corum.client._async.holds import AsyncHold, Line
+from corum.client._async.holds import AsyncHold
 from corum.client._async.runtime import Guard, enterable
-from corum.client._async.tenure import Tenure
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import NotHeld
-from corum.client.options import Seconds
-from corum.client.requests import Condition
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from types import FrameType
+
+    from corum.client._async.holds import Line
+    from corum.client._async.tenure import Tenure
+    from corum.client.options import Seconds
+    from corum.client.requests import Condition
 
 # Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
 _own_holds: ContextVar[tuple[ref[AsyncHold], ...]] = ContextVar("corum_lock_holds", default=())

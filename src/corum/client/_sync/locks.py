@@ -4,18 +4,23 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from contextvars import ContextVar
-from types import FrameType
+from typing import TYPE_CHECKING
 from weakref import ref
 
-from corum.client._sync.holds import Hold, Line
+from corum.client._sync.holds import Hold
 from corum.client._sync.runtime import Guard, enterable
-from corum.client._sync.tenure import Tenure
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import NotHeld
-from corum.client.options import Seconds
-from corum.client.requests import Condition
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from types import FrameType
+
+    from corum.client._sync.holds import Line
+    from corum.client._sync.tenure import Tenure
+    from corum.client.options import Seconds
+    from corum.client.requests import Condition
 
 # Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
 _own_holds: ContextVar[tuple[ref[Hold], ...]] = ContextVar("corum_lock_holds", default=())
