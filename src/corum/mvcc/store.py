@@ -210,20 +210,19 @@ class Store:
         """Like `try_range`, but leave the KeyValues unread if a worker should copy them."""
         if not end or not options.is_verbatim:
             return self.try_range(key, end, options, budget)
-        reads = self.reads
-        stored, result = reads.locate(key, end, options, budget)
-        # The last KeyValue tells where the next page starts, and serves as a sample of the size.
-        last = reads.fetch(stored[-1:], budget)
-        self._remember(key, end, options, result, key_of(last[0]) + b"\0" if result.more else None)
-        others = len(stored) - 1
-        if others > 0:
-            size_bytes = len(last[0]) * len(stored)
-            if size_bytes > budget * BUDGET_KEY_BYTES:
+        stored, result = self.reads.locate(key, end, options, budget)
+        count, bytes_min = len(stored), self.thresholds.gather_bytes_min
+        if count * BUDGET_KEY_BYTES > bytes_min:  # a few keys are not worth a sample
+            # The last KeyValue is a sample of the size, and tells where the next page starts.
+            (last,) = self.reads.fetch(stored[-1:])
+            if count * len(last) > budget * BUDGET_KEY_BYTES:
                 raise OverBudget
-            if (len(last[0]) + KEY_COST_BYTES) * others >= self.thresholds.gather_bytes_min:
-                return Page(stored, result, size_bytes)
-            result.kvs.extend(reads.fetch(stored[:others], budget))
-        result.kvs.extend(last)
+            if count * (len(last) + KEY_COST_BYTES) >= bytes_min:
+                next_key = key_of(last) + b"\0" if result.more else None
+                self._remember(key, end, options, result, next_key)
+                return Page(stored, result, count * len(last))
+        result.kvs.extend(self.reads.fetch(stored, budget))
+        self._remember(key, end, options, result, _next_key(options, result))
         return result
 
     def range_job(self, key: bytes, end: bytes, options: RangeOptions = EVERYTHING) -> RangeJob:
