@@ -252,12 +252,13 @@ class ReadView:
         """Like `range` for verbatim options, but return the stored keys in place of `kvs`."""
         start, stop = bounds(key, end)
         at, limit = self._checked(options.revision), max(options.limit, 0)
-        found, rest = self._select(self._stored, start, stop, at, limit and limit + 1, budget)
+        found, rest = self._select(self._records, start, stop, at, limit and limit + 1, budget)
         if not limit and 0 < budget < len(found):
             raise OverBudget
         count = self._total(start, stop, at, len(found), rest, budget)
         more = 0 < limit < len(found)
-        return found[:limit] if more else found, RangeResult([], count, more, self.revision)
+        stored = _stored(found[:limit] if more else found)
+        return stored, RangeResult([], count, more, self.revision)
 
     def chunks(
         self, key: bytes, end: bytes, options: RangeOptions
@@ -291,8 +292,8 @@ class ReadView:
             keys = min(keys, options.limit)
         if options.count_only or options.keys_only:
             return keys * KEY_COST_BYTES
-        stored, _ = self._stored(start, stop, 0, _SAMPLE_KEYS)
-        sample = self.key.get_some(stored, _SAMPLE_BYTES)
+        records, _ = self._records(start, stop, 0, _SAMPLE_KEYS)
+        sample = self.key.get_some(_stored(records), _SAMPLE_BYTES)
         return keys * (KEY_COST_BYTES + sum(map(len, sample)) // max(1, len(sample)))
 
     # ---- the parts of a range
@@ -339,13 +340,13 @@ class ReadView:
             return [row for row in rows if not row[1][DEAD]], rest
         return rows, rest
 
-    def _stored(
+    def _records(
         self, start: bytes, end: bytes | None, at: int, step: int
     ) -> tuple[list[bytes], bytes | None]:
-        """Scan like `_alive`, but return only the stored keys of the KeyValues."""
+        """Scan like `_alive`, but return only the records. Older ones hold only `STORED`."""
         records, rest = self.index.current.values(start, end, step)
         if not at:
-            return [record[STORED] for record in records if not record[DEAD]], rest
+            return [one for one in records if not one[DEAD]] if self.dead else records, rest
         found: list[bytes] = []
         after = MAIN.pack(at + 1)
         for record in records:
@@ -354,7 +355,7 @@ class ReadView:
                 if stored is not None and not is_tombstone(stored):
                     found.append(stored)
             elif not record[DEAD]:
-                found.append(record[STORED])
+                found.append(record)
         return found, rest
 
     def _chunks(
@@ -370,8 +371,8 @@ class ReadView:
                 rows, rest = self._alive(rest, end, at, self.thresholds.chunk_keys)
                 yield [_header_only(key, record) for key, record in rows]
             else:
-                stored, rest = self._stored(rest, end, at, self.thresholds.chunk_keys)
-                yield from self.pieces(stored)
+                records, rest = self._records(rest, end, at, self.thresholds.chunk_keys)
+                yield from self.pieces(_stored(records))
 
     def _select(
         self,
@@ -384,7 +385,7 @@ class ReadView:
     ) -> tuple[list[T], bytes | None]:
         """Collect about `limit` keys (0: all) that are alive at revision `at`.
 
-        `read` is `_alive` or `_stored`. Returns its results and the key to continue at.
+        `read` is `_alive` or `_records`. Returns its results and the key to continue at.
         """
         found: list[T] = []
         looked = 0
@@ -555,6 +556,10 @@ def in_pieces(kvs: list[bytes]) -> Iterator[list[bytes]]:
             piece, bytes_left = [], PIECE_BYTES
     if piece:
         yield piece
+
+
+def _stored(records: list[bytes]) -> list[bytes]:
+    return [record[STORED] for record in records]
 
 
 def _filtered(rows: list[Row], options: RangeOptions) -> list[Row]:
