@@ -96,18 +96,17 @@ def test_readwrite_grants_both_read_and_write() -> None:
     assert [access.write.covers(key) for key in (b"r", b"w", b"x")] == [False, True, True]
 
 
-class Counting(KeyRanges):
-    """Counts the keys that it checks."""
-
-    checks = 0
-
-    def covers(self, key: bytes, range_end: bytes = b"") -> bool:
-        self.checks += 1
-        return super().covers(key, range_end)
-
-
+@pytest.mark.interpreted
 def test_each_key_of_a_lease_is_checked_once() -> None:
     """Whether or not the lease is permitted, and with keys in several ranges."""
+
+    class Counting(KeyRanges):
+        checks = 0
+
+        def covers(self, key: bytes, range_end: bytes = b"") -> bool:
+            self.checks += 1
+            return super().covers(key, range_end)
+
     ranges, lessor, lease = Counting([(b"a", b"b"), (b"c", b"d")]), Lessor(2), LeaseId(1)
     lessor.grant(lease, 5, 0)
     for number in range(1_000):

@@ -1,6 +1,5 @@
 """DNS answers for services as the documentation of SkyDNS and CoreDNS describes them."""
 
-from random import Random
 from typing import Any
 
 import dns.message
@@ -265,7 +264,7 @@ def test_no_stored_value_crashes_a_lookup(told: list[dict[str, Any]], host: str)
     query = dns.message.make_query("web.skydns.local", "A")
     for rdtype in ("A", "AAAA", "SRV", "MX", "TXT", "CNAME"):
         found = ask(record_set, "web.skydns.local", rdtype)
-        assert reply(query, found, recursive=False, tcp=True, rng=Random(1))
+        assert reply(query, found, recursive=False, tcp=True, turn=0)
 
 
 def test_groups_keep_services_apart() -> None:

@@ -148,7 +148,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> tuple[Request, list[int]
             for number in range(3):
                 client.put(f"key{number}", "value")
                 wait_saved(log, client)
-                times_ns.append(log.head().time_ns)
+                times_ns.append(log.newest().time_ns)
     return Request(str(store)), times_ns
 
 

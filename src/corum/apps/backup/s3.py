@@ -16,7 +16,6 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
-from corum.apps.backup.stores import Store
 from corum.common.values import MIB, NS_PER_S
 
 if TYPE_CHECKING:
@@ -29,8 +28,8 @@ _RETRIES_MAX: Final = 3
 _ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 
 
-class S3(Store):
-    """The server must support conditional writes (If-None-Match)."""
+class S3:
+    """A `Store` in a bucket. The server must support conditional writes (If-None-Match)."""
 
     overwrite_interval_s = 900.0  # a versioned bucket keeps each write
 
@@ -72,6 +71,9 @@ class S3(Store):
             found = self._bucket.head(self._prefix + name)
             return int(found["last_modified"].timestamp()) * NS_PER_S
         return None
+
+    def exists(self, name: str) -> bool:
+        return self.modified_ns(name) is not None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
         data = b"".join(chunks)
