@@ -282,7 +282,7 @@ def restore(
     for path in (output, v2_output):
         check_output(path, force=force)
     with opened_log(store, key_file) as log:
-        point = points.find(log, **target)
+        point = points.find(log, **target, is_strict=False)
         with progress_bar() as progress, restored(log, point, progress) as state:
             write_file(output, state.etcd_snapshot())
             keys = state.table.count()

@@ -303,4 +303,4 @@ def test_the_docs_list_every_call() -> None:
     ]
     lines = TABLE.read_text().splitlines()
     start = lines.index("|---|---|---|---|") + 1
-    assert lines[start : start + len(expected) + 1] == [*expected, ""]
+    assert lines[start:] == expected
