@@ -10,11 +10,16 @@ PAGE = REPOSITORY / "docs" / "reference" / "differences.md"
 EXCEPTIONS = REPOSITORY / "tests" / "compat" / "left_out.md"
 
 
+def known() -> set[str]:
+    """The names of the differences that the page explains."""
+    return {row[0] for row in _rows(PAGE)}
+
+
 def left_out(program: str) -> list[str]:
     """The cases to leave out for `program`, each because of a difference that the page explains."""
-    known = {row[0] for row in _rows(PAGE)}
+    explained = known()
     found = [(what, difference) for name, what, difference in _rows(EXCEPTIONS) if name == program]
-    unexplained = [what for what, difference in found if difference not in known]
+    unexplained = [what for what, difference in found if difference not in explained]
     assert not unexplained, f"{PAGE} gives no reason for {unexplained}"
     assert found, f"{EXCEPTIONS} does not name {program}"
     return [what for what, _ in found]

@@ -33,6 +33,7 @@ from corum._transport import PageDamage, Pages, Table, TransportError, crc32c
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError
 from corum.backend.lmdb_long_keys import DATABASES, OF_INDEX
+from corum.common import system
 from corum.common.values import MIB, value
 
 if TYPE_CHECKING:
@@ -265,7 +266,7 @@ class Checksums:
             self._damage = error
             with self.path.open("r+b", buffering=0) as file:
                 os.pwrite(file.fileno(), overwritten, number * self.pages.page_bytes)
-                os.fsync(file.fileno())
+                system.sync(file.fileno())
             raise
 
     def follow(self) -> None:

@@ -46,9 +46,8 @@ def check_database(path: Path) -> None:
 
     Raises BackendCorrupt, BackendError (a later format), OSError.
     """
-    if hasattr(os, "posix_fadvise"):
-        with path.open("rb") as file:  # make the kernel read the disk again
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    with path.open("rb") as file:
+        system.drop_cache(file.fileno())
     check_file(path)
 
 

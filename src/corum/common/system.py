@@ -64,6 +64,12 @@ def reserve(fd: int, size: int) -> None:
         os.ftruncate(fd, size)
 
 
+def drop_cache(fd: int) -> None:
+    """Make the next reads of a file come from the disk. Does nothing on macOS."""
+    if is_linux:
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def try_lock(fd: int) -> bool:
     """Lock a file that is open for writing until it is closed; return False if it is locked.
 

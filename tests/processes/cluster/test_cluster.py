@@ -77,6 +77,7 @@ def test_a_member_that_fell_behind_gets_a_snapshot(cluster: Cluster, our_program
     behind = next(m for m in cluster.members.values() if m is not cluster.leader())
     behind.kill()
     others = [m for m in cluster.members.values() if m is not behind]
+    assert put(others[0], "bulk", "x" * 500_000)  # a mostly free file would be sent as rows
     for number in range(200):
         assert put(others[0], f"key{number % 30}", str(number))
     behind.start()

@@ -1,6 +1,7 @@
 """TLS as operators set it up: flags of real daemons, Go's tools on the other side."""
 
 import json
+import shutil
 import socket
 import ssl
 import subprocess
@@ -219,6 +220,8 @@ def test_automatic_certificates_of_go_are_taken_over(
         made = certificate.read_bytes()
         for program in (our_program, go) if version == "newest" else (our_program,):
             server.stop()
+            if program is go:  # it refuses corum's database
+                shutil.rmtree(server.data_dir / "member")
             server.program = program
             server.start()
             with Client(server.https, tls=Tls(skip_verify=True)) as client:
