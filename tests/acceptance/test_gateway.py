@@ -168,6 +168,7 @@ def test_watch(t):
         f"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
     )
     f = c.makefile("rb")
+    t.closers.append(f.close)
 
     def result():
         while True:
