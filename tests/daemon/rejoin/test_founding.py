@@ -220,3 +220,21 @@ def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) ->
         run(machines(tmp_path, backup[0]))
     (second,) = run(machines(tmp_path, replace(backup[0], discarded=(first,))))
     assert second not in (0, first)
+
+
+@pytest.mark.parametrize("writes", [3, 4])
+def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
+    tmp_path: Path, backup: Any, writes: int
+) -> None:
+    member = corum.Member(name="m1", data_dir=tmp_path / "m1")
+    with member, corum.Client(member.endpoint) as client:
+        for _ in range(writes):
+            client.put("key", "value")
+    shutil.rmtree(tmp_path / "m1/member/wal")
+    request = backup[0]
+    if writes > 3:
+        with pytest.raises(BootstrapError, match="ends with revision 4, but .* has 5") as refusal:
+            run(machines(tmp_path, request))
+        request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
+    (cluster,) = run(machines(tmp_path, request))
+    assert cluster

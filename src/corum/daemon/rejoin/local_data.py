@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import struct
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, Literal
@@ -16,6 +17,7 @@ from corum.daemon.received_databases import index_in, is_bbolt, whole_of
 from corum.datadir.stopped import open_backend, read_log
 from corum.membership.bootstrap import FIRST_TERM, FirstList
 from corum.membership.members import Member
+from corum.mvcc.revision import main_of
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles
 from corum.wal.codec import decode_metadata
@@ -100,6 +102,16 @@ class LocalData:
                 if members := _members(data):
                     return members
         return []
+
+    def newest_revision(self) -> int:
+        """Return the newest revision that can still be read from the database, or 0."""
+        revision = 0
+        unreadable = (BackendError, BboltError, OSError, ValueError, struct.error)
+        with suppress(*unreadable), open_backend(self.dir) as saved:
+            found = (bucket for bucket in saved.buckets() if bucket.name == schema.KEY.encode())
+            for batch in (batch for bucket in found for batch in bucket.scan()):
+                revision = main_of(batch[-1][0])
+        return revision
 
     def has_files(self) -> bool:
         return self.dir.wal.exists() or any(self.dir.snap.iterdir())

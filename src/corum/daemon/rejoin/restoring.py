@@ -121,6 +121,14 @@ class Restoring(Founding):
             self._require_discarded(newest, "the backup has later data than --time, of the cluster")
         if earlier := repairs.read(self._data.dir)["restore"].detail:
             self._require_discarded(earlier, "this member has been restored before, as the cluster")
+        saved = spans[-1].last.revision
+        # Any id will do, because a damaged log may not tell its cluster.
+        if not self._request.discarded and (own := self._data.newest_revision()) > saved:
+            raise BackupError(
+                f"the backup ends with revision {saved}, but this member's damaged data has {own}. "
+                "To keep it, use etcdutl snapshot restore --skip-hash-check on its database in "
+                f"{self._data.dir.snap}. To give it up, add --discard-cluster={newest}"
+            )
         for warning in points.replaced_history(log) if time_ns is None else ():
             self._logger("warn", "the backup may not hold what you expect", reason=warning)
         revision = max(span.last.revision for span in spans)
