@@ -216,11 +216,15 @@ def test_an_upgrade_stops_no_member_while_another_is_missing(
             expect("new", "old", "old", waits_for="corum-0")
             set_ready(api, "corum-0")
             expect("new", "old", "new", waits_for="corum-2")
+            set_ready(api, "corum-1", False)  # it lacks a quorum for a moment
+            expect("new", "old", "new", waits_for="corum-2, corum-1")
+            set_ready(api, "corum-1")
             set_ready(api, "corum-0", False)  # a failure in the middle of the upgrade
             set_ready(api, "corum-2")
             expect("new", "old", "new", waits_for="corum-0")
             set_ready(api, "corum-0")
+            expect("new", "new", "new", waits_for="corum-1")
+            set_ready(api, "corum-1")
             assert job.wait(WAIT_S) == 0
-        until(lambda: list(images(api).values()) == ["new"] * 3)
         upgrade(CHART, "newer")
         assert "OnDelete" in api.call("/apis/apps/v1/namespaces/store/statefulsets/corum")[1]

@@ -26,6 +26,8 @@ class Members:
         self._stateful_set = f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"
         self._tls = ssl.create_default_context(cafile=account / "ca.crt")
         self._tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # older clusters' certificates fail it
+        self._unready_at_start: list[str] | None = None
+        self._evicted = ""
 
     def restart_next(self) -> str | None:
         """Restart at most one pod and describe the state. Return None when all are current."""
@@ -43,15 +45,19 @@ class Members:
         outdated = [
             name for name, pod in pods.items() if _is_outdated(pod, status["updateRevision"])
         ]
-        if not outdated:
+        if not outdated and self._evicted not in unready:
             return None
+        if self._unready_at_start is None:
+            self._unready_at_start = unready
         for name in outdated:
-            if name in unready:  # the upgrade may be what repairs it
+            # The upgrade may be what repairs it. But pods that fail together during the upgrade
+            # may only lack a quorum, and must keep the version that works.
+            if name in unready and (name in self._unready_at_start or len(unready) == 1):
                 self._call("DELETE", f"{self._pods}/{name}", _only(pods[name]))
                 return f"restarting {name}, which is not ready"
         if unready:
             return f"waiting until {', '.join(unready)} is ready; see `kubectl describe pod`"
-        name = outdated[0]
+        name = self._evicted = outdated[0]
         eviction = {"metadata": {"name": name}, "deleteOptions": _only(pods[name])}
         eviction |= {"apiVersion": "policy/v1", "kind": "Eviction"}
         self._call("POST", f"{self._pods}/{name}/eviction", eviction)

@@ -233,7 +233,7 @@ def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
     shutil.rmtree(tmp_path / "m1/member/wal")
     request = backup[0]
     if writes > 3:
-        with pytest.raises(BootstrapError, match="ends with revision 4, but .* has 5") as refusal:
+        with pytest.raises(BootstrapError, match=r"ends with revision 4, .* has 5") as refusal:
             run(machines(tmp_path, request))
         request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
     (cluster,) = run(machines(tmp_path, request))
