@@ -80,6 +80,12 @@ def test_a_production_cluster_is_upgraded_and_moved_to_go_etcd_and_back(tmp_path
     assert printed(text, tmp_path, timeout_s=TIMEOUT_S).count("/app/greeting\nhello\n") == 2
 
 
+def test_no_example_gives_etcdctl_a_flag_whose_variable_is_exported() -> None:
+    """etcdctl refuses that, and the examples share the shell of the production page."""
+    text = script(["production.md", "members.md", "backup.md"])
+    assert not re.findall(r"etcdctl .*--(?:endpoints|cacert|cert|key)[ =].*", text)
+
+
 def test_the_systemd_unit_starts_etcd_as_documented() -> None:
     text = (FOLDER / "production.md").read_text()
     unit = configparser.ConfigParser(interpolation=None)
