@@ -51,7 +51,9 @@ def test_pings_with_tls_are_limited_only_on_request(
     start_server: Callable[..., EchoServer], authority: Authority, is_limited: bool
 ) -> None:
     server = start_server(keepalive_min_time_ms=60_000, keepalive_limits_tls=is_limited)
-    wire = Wire(serve(server, authority), ssl.create_default_context(cafile=authority.file))
+    context = ssl.create_default_context(cafile=authority.file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    wire = Wire(serve(server, authority), context)
     with wire.socket:
         for _ in range(4):
             wire.send(PING, 0, 0, bytes(8))
