@@ -245,6 +245,17 @@ def test_a_short_lease_asks_elsewhere_in_time_and_still_takes_the_slow_answer() 
     assert clock.lost_ns == 4 * S
 
 
+def test_a_short_lease_of_unknown_ttl_gets_its_second_renewal_in_time() -> None:
+    """`etcdctl lease keep-alive` learns the TTL only from the first answer."""
+    plan, clock = RenewalPlan(), LeaseClock(0, 0)
+    clock.trusts_server = True
+    plan.add(1, clock)
+    asked = plan.new_stream()
+    assert plan.due(0) == ([1], [], False)
+    assert plan.renewed(1, 3, asked)
+    assert plan.due(1 * S) == ([1], [], False)
+
+
 @pytest.mark.parametrize(
     ("code", "text", "kind", "builtin"),
     [

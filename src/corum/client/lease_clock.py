@@ -136,6 +136,8 @@ class RenewalPlan:
                 overdue = True
                 asked_ns = now_ns  # check again after the same time
             look_ns = clock.renew_ns if asked_ns is None else asked_ns + clock.answer_ns
+            if not clock.ttl_s:  # the answer may tell a TTL that needs a renewal before then
+                look_ns = min(look_ns, now_ns + RENEW_MIN_NS)
             heappush(heap, (min(look_ns, clock.lost_ns), lease_id))
         return renew, lost, overdue
 
