@@ -8,10 +8,11 @@ import grpc
 import pytest
 
 import corum
+from corum.client import Lease
 from corum.client.errors import DeadlineExceeded
 from corum.pb import rpc
 from support.fake_services import serving
-from support.waiting import WAIT_S, beside
+from support.waiting import WAIT_S, beside, until
 
 
 class Hang:
@@ -94,3 +95,32 @@ def test_a_lost_lease_is_reported_while_the_login_hangs() -> None:
 def test_the_ttl_counts_from_the_request_for_the_lease() -> None:
     with serving({"Lease/LeaseGrant": grant(1)}) as address, corum.Client(address) as client:
         assert client.lease(1, timeout_s=WAIT_S).lost
+
+
+def test_an_expired_token_does_not_drive_renewals_to_a_hanging_member() -> None:
+    """A login there would outlast a short lease."""
+    reopened, elsewhere = threading.Event(), Hang()
+
+    def renew(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+        if ("token", "old") not in context.invocation_metadata():
+            reopened.set()
+            return
+        next(requests)
+        yield rpc.LeaseKeepAliveResponse(ID=1, TTL=600).SerializeToString()
+        context.abort(grpc.StatusCode.UNAUTHENTICATED, "etcdserver: invalid auth token")
+
+    token = rpc.AuthenticateResponse(token="new").SerializeToString()
+    methods = {
+        "Lease/LeaseKeepAlive": grpc.stream_stream_rpc_method_handler(renew),
+        "Auth/Authenticate": grpc.unary_unary_rpc_method_handler(lambda *_: token),
+    }
+    with (
+        serving(methods) as healthy,
+        serving({"Auth/Authenticate": elsewhere.handler}) as hanging,
+        corum.Client([healthy, hanging], user="u", password="pw", token="old") as client,
+    ):
+        lease = Lease(client.session, 1, 600)
+        lease.clock.renew_ns = 0
+        lease.keep_alive()
+        until(lambda: reopened.is_set() or elsewhere.was_called.is_set())
+        assert reopened.is_set()

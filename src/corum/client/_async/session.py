@@ -376,6 +376,8 @@ class Session:
         decision = self._decide(error, repeatable=True, renewable=renewable)
         if decision == retry.NEW_TOKEN:
             self.expire(stream.token)
+            if stream.was_answered:
+                return None  # stay with this member: it works, and the next one may hang
         elif decision == retry.FAIL and error.code != DEADLINE_EXCEEDED:  # a proxy's time limit
             return from_status(error.code, error.text)
         try:
