@@ -50,6 +50,14 @@ def test_a_namespace_covers_keys_transactions_watches_and_recipes(client: Client
     assert [kv.key for kv in client.range("", prefix=True)] == [b"app", b"app0"]
 
 
+def test_a_lease_of_none_means_no_lease(client: Client) -> None:
+    """python-etcd3 has this default, so programs pass it on."""
+    client.put("a", "1", lease=None)
+    client.txn([], [put("b", "1", lease=None)])
+    client.put("c", "1", lease=None, ttl_s=60)
+    assert [bool(kv.lease) for kv in client.range("a", "d")] == [False, False, True]
+
+
 class Limits(TypedDict):
     rate: float
 

@@ -92,7 +92,7 @@ class RangeOptions(TypedDict, total=False):
 class PutOptions(TypedDict, total=False):
     """See `put_request`."""
 
-    lease: SupportsIndex
+    lease: SupportsIndex | None
     prev_kv: bool
     ignore_value: bool
     ignore_lease: bool
@@ -160,7 +160,7 @@ def put_request(
     key: Bytes,
     value: Bytes = b"",
     *,
-    lease: SupportsIndex = 0,
+    lease: SupportsIndex | None = 0,
     prev_kv: bool = False,
     ignore_value: bool = False,
     ignore_lease: bool = False,
@@ -168,7 +168,7 @@ def put_request(
     return rpc.PutRequest(
         key=to_bytes(key),
         value=b"" if value is None else to_bytes(value),  # pyright: ignore[reportUnnecessaryComparison]
-        lease=index(lease),
+        lease=index(lease or 0),
         prev_kv=prev_kv,
         ignore_value=ignore_value,
         ignore_lease=ignore_lease,

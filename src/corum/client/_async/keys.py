@@ -125,7 +125,7 @@ class AsyncKeys:
         key: Bytes,
         value: Bytes = b"",
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         prev_kv: bool = False,
         ignore_value: bool = False,
@@ -141,7 +141,7 @@ class AsyncKeys:
         request = requests.put_bytes(
             key,
             value,
-            lease=index(lease),
+            lease=index(lease or 0),
             prev_kv=prev_kv,
             ignore_value=ignore_value,
             ignore_lease=ignore_lease,
@@ -153,7 +153,7 @@ class AsyncKeys:
         key: Bytes,
         value: object,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> PutResult:
@@ -167,7 +167,7 @@ class AsyncKeys:
         key: Bytes,
         value: Bytes = b"",
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> bool:
@@ -180,7 +180,7 @@ class AsyncKeys:
         old: Bytes,
         new: Bytes,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> bool:
@@ -193,7 +193,7 @@ class AsyncKeys:
         condition: Condition,
         key: Bytes,
         value: Bytes,
-        lease: SupportsIndex,
+        lease: SupportsIndex | None,
         ttl_s: Seconds | None,
         timeout_s: Seconds | None,
     ) -> bool:
@@ -203,13 +203,13 @@ class AsyncKeys:
         done = await self.txn([condition], [put], timeout_s=timeout_s)
         if ttl_s is not None and not done:
             with suppress(ClientError):  # the lease expires anyway
-                await self.revoke(lease, timeout_s=timeout_s)
+                await self.revoke(lease or 0, timeout_s=timeout_s)
         return done.succeeded
 
     async def _own_lease(
-        self, given: SupportsIndex, ttl_s: Seconds, timeout_s: Seconds | None
+        self, given: SupportsIndex | None, ttl_s: Seconds, timeout_s: Seconds | None
     ) -> AsyncLease:
-        if index(given):
+        if index(given or 0):
             raise ValueError("give one of: lease, ttl_s")
         return await self.lease(ttl_s, timeout_s=timeout_s)
 

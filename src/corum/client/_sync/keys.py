@@ -126,7 +126,7 @@ class Keys:
         key: Bytes,
         value: Bytes = b"",
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         prev_kv: bool = False,
         ignore_value: bool = False,
@@ -142,7 +142,7 @@ class Keys:
         request = requests.put_bytes(
             key,
             value,
-            lease=index(lease),
+            lease=index(lease or 0),
             prev_kv=prev_kv,
             ignore_value=ignore_value,
             ignore_lease=ignore_lease,
@@ -154,7 +154,7 @@ class Keys:
         key: Bytes,
         value: object,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> PutResult:
@@ -168,7 +168,7 @@ class Keys:
         key: Bytes,
         value: Bytes = b"",
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> bool:
@@ -181,7 +181,7 @@ class Keys:
         old: Bytes,
         new: Bytes,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> bool:
@@ -194,7 +194,7 @@ class Keys:
         condition: Condition,
         key: Bytes,
         value: Bytes,
-        lease: SupportsIndex,
+        lease: SupportsIndex | None,
         ttl_s: Seconds | None,
         timeout_s: Seconds | None,
     ) -> bool:
@@ -204,11 +204,13 @@ class Keys:
         done = self.txn([condition], [put], timeout_s=timeout_s)
         if ttl_s is not None and not done:
             with suppress(ClientError):  # the lease expires anyway
-                self.revoke(lease, timeout_s=timeout_s)
+                self.revoke(lease or 0, timeout_s=timeout_s)
         return done.succeeded
 
-    def _own_lease(self, given: SupportsIndex, ttl_s: Seconds, timeout_s: Seconds | None) -> Lease:
-        if index(given):
+    def _own_lease(
+        self, given: SupportsIndex | None, ttl_s: Seconds, timeout_s: Seconds | None
+    ) -> Lease:
+        if index(given or 0):
             raise ValueError("give one of: lease, ttl_s")
         return self.lease(ttl_s, timeout_s=timeout_s)
 
