@@ -24,6 +24,12 @@ def client(server: servers.Server) -> Iterator[v2.Client]:
         yield client
 
 
+def test_a_read_timeout_of_zero_means_no_limit(client: v2.Client) -> None:
+    with v2.Client(client.host, client.port, read_timeout=0) as patient:
+        assert patient.write("/a", "1").value == "1"
+        assert patient.members
+
+
 def test_keys_can_be_written_read_and_deleted(client: v2.Client) -> None:
     """Results include the previous value."""
     made = client.write("/a", "1")

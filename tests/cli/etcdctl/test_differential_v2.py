@@ -197,6 +197,14 @@ def asked_both(go_tools: Path, endpoints: str, words: list[str]) -> tuple[object
     return go, our
 
 
+def test_a_timeout_of_zero_means_no_limit(
+    tmp_path: Path, go_tools: Path, our_program: servers.Program
+) -> None:
+    with servers.running(our_program, tmp_path) as server:
+        go, ours = asked_both(go_tools, server.client_url, ["--timeout=0", "set", "/x", "1"])
+    assert ours == go == (0, "1\n", "")
+
+
 def test_each_health_round_gets_the_full_timeout(
     tmp_path: Path,
     our_program: servers.Program,

@@ -243,6 +243,15 @@ def test_lock_runs_a_command(start: Callable[..., Running], client: Client) -> N
     assert client.range("l2/", prefix=True).count == 0
 
 
+def test_a_lock_with_a_ttl_of_zero_gets_a_minute(
+    start: Callable[..., Running], client: Client
+) -> None:
+    """As in Go's etcdctl. The server would grant its shortest TTL."""
+    start("lock", "--ttl=0", "l0").wait_for("l0/")
+    (key,) = client.range("l0/", prefix=True)
+    assert client.time_to_live(key.lease).granted_s == 60
+
+
 def test_an_observer_sees_each_elected_leader(
     start: Callable[..., Running], client: Client
 ) -> None:

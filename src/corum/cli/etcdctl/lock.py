@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from corum.cli.command import Invocation
 
-ELECTION_TTL_S = 60
+SESSION_TTL_S = 60  # of an election, and of a lock whose --ttl is not positive
 INTERRUPTED = "context canceled"
 EXPIRED = "session expired"
 POLL_S = 0.05
@@ -52,7 +52,7 @@ class Ownership:
         self._context = context
         client = Keys(context.session)
         try:
-            self._lease = client.lease(ttl_s)
+            self._lease = client.lease(ttl_s if ttl_s > 0 else SESSION_TTL_S)
         except ClientError as error:
             raise context.failure(error) from None
         self._lease.clock.trusts_server = True
@@ -164,7 +164,7 @@ def elect(invocation: Invocation) -> int:
                 pass
             return 0
         try:
-            with Ownership(context, name, ELECTION_TTL_S) as own:
+            with Ownership(context, name, SESSION_TTL_S) as own:
                 own.wait(to_bytes(words[1]))
                 show_get(context.out, own.held())
                 _hold(own)

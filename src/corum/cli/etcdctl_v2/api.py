@@ -111,7 +111,7 @@ class Api:
 
     def __init__(self, values: Values) -> None:
         self._debug = values.boolean("debug")
-        self._timeout_s = values.integer("timeout") / NS_PER_S
+        self._timeout_s = values.integer("timeout") / NS_PER_S or float("inf")
         self._total_s = values.integer("total-timeout") / NS_PER_S
         self._end = monotonic() + self._total_s
         self._authorization = _authorization(values.string("username"))

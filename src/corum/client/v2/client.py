@@ -42,9 +42,9 @@ class Client:
     """A cluster's v2 API. Close it, or use it as a context manager.
 
     host: a name, or pairs (host, port) that are tried in order. read_timeout: the default timeout
-    of a request, in seconds. cert, ca_cert: PEM files for `protocol="https"`; `cert` may be a pair
-    (certificate, key). allow_reconnect: fail over to the cluster's other members; a write is
-    repeated only if it certainly was not sent.
+    of a request, in seconds; 0 means none. cert, ca_cert: PEM files for `protocol="https"`; `cert`
+    may be a pair (certificate, key). allow_reconnect: fail over to the cluster's other members; a
+    write is repeated only if it certainly was not sent.
     """
 
     def __init__(
@@ -269,7 +269,7 @@ class Client:
     @property
     def machines(self) -> list[str]:
         """Client URLs of all members."""
-        answer = self._call("GET", f"{self.version_prefix}/machines", {}, self.read_timeout)
+        answer = self._call("GET", f"{self.version_prefix}/machines", {}, self._timeout(DEFAULT))
         return [url.strip() for url in answer.body.decode().split(",") if url.strip()]
 
     @property
@@ -347,10 +347,10 @@ class Client:
         return result
 
     def _json(self, path: str) -> JsonObject:
-        return _decoded(self._call("GET", path, {}, self.read_timeout))
+        return _decoded(self._call("GET", path, {}, self._timeout(DEFAULT)))
 
     def _timeout(self, timeout: float | None) -> float | None:
-        return self.read_timeout if timeout == DEFAULT else timeout or None
+        return (self.read_timeout if timeout == DEFAULT else timeout) or None
 
     def _call(
         self, verb: str, path: str, params: Mapping[str, Param], timeout: float | None
