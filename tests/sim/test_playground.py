@@ -1,5 +1,7 @@
 """The simulated etcd that programs' tests can use."""
 
+from datetime import timedelta
+
 import pytest
 
 from corum import errors
@@ -25,6 +27,17 @@ def test_an_hour_of_virtual_time_passes_instantly() -> None:
     assert etcd.get("kept") is not None
     assert etcd.leases() == [kept]
     assert etcd.now_s > 3700
+
+
+def test_a_key_with_a_ttl_expires_in_virtual_time() -> None:
+    etcd = SimulatedEtcd()
+    etcd.put("code", "4711", ttl_s=timedelta(minutes=5))
+    etcd.advance(290)
+    assert etcd.get("code") is not None
+    etcd.advance(20)
+    assert etcd.get("code") is None
+    with pytest.raises(ValueError, match="give one of"):
+        etcd.put("code", lease=etcd.lease(60), ttl_s=60)
 
 
 def test_the_playground_supports_keys_transactions_and_errors() -> None:

@@ -17,11 +17,13 @@ members can be killed, paused and cut off from each other:
 
 from __future__ import annotations
 
+from math import ceil
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from corum.api.grpc.methods import METHODS
 from corum.client import requests, results
 from corum.client.errors import ClientError, DeadlineExceeded, from_status
+from corum.client.options import seconds as to_seconds
 from corum.client.watch_state import WatchState
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from corum.client.options import Seconds
     from corum.client.requests import (
         Bytes,
         Condition,
@@ -56,7 +59,7 @@ _INDEX = {path: number for number, (path, _) in enumerate(METHODS)}
 
 
 class SimulatedEtcd:
-    """A simulated cluster with the methods of `corum.Client`, without timeouts.
+    """A simulated cluster with the basic methods of `corum.Client`, without timeouts.
 
     Each call goes to the leader, and waits for one that reaches a majority. Methods that act on
     members are named as in `corum.LocalCluster`. Without a member's name they act on all.
@@ -77,9 +80,9 @@ class SimulatedEtcd:
         """Simulated seconds since the beginning."""
         return self.world.now_ns / NS_PER_S
 
-    def advance(self, seconds: float) -> None:
+    def advance(self, seconds: Seconds) -> None:
         """Advance virtual time. Members run only during the last few seconds."""
-        duration_ns = int(seconds * NS_PER_S)
+        duration_ns = int(to_seconds(seconds) * NS_PER_S)
         if duration_ns > self._awake_ns:
             self.world.jump(duration_ns - self._awake_ns)
             duration_ns = self._awake_ns
@@ -208,8 +211,17 @@ class SimulatedEtcd:
         return results.range_result(self._call("KV/Range", request, rpc.RangeResponse()))
 
     def put(
-        self, key: Bytes, value: Bytes = b"", **options: Unpack[PutOptions]
+        self,
+        key: Bytes,
+        value: Bytes = b"",
+        *,
+        ttl_s: Seconds | None = None,
+        **options: Unpack[PutOptions],
     ) -> results.PutResult:
+        if ttl_s is not None:
+            if options.get("lease"):
+                raise ValueError("give one of: lease, ttl_s")
+            options["lease"] = self.lease(ttl_s)
         request = requests.put_request(key, value, **options)
         return results.PutResult(self._call("KV/Put", request, rpc.PutResponse()))
 
@@ -241,9 +253,9 @@ class SimulatedEtcd:
 
     # Leases ----------------------------------------------------------------------------------
 
-    def lease(self, ttl_s: int, *, lease_id: int = 0) -> int:
+    def lease(self, ttl_s: Seconds, *, lease_id: int = 0) -> int:
         """Grant a lease and return its id. The lease is not renewed automatically."""
-        request = rpc.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
+        request = rpc.LeaseGrantRequest(TTL=ceil(to_seconds(ttl_s)), ID=lease_id)
         return self._call("Lease/LeaseGrant", request, rpc.LeaseGrantResponse()).ID
 
     def keep_alive(self, lease_id: int) -> int:
