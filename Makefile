@@ -89,7 +89,11 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 
 ##@ Test for longer
 
-compat: dev native $(GO_PROGRAMS) ## all tests with the long ones, such as etcd's end-to-end tests
+# The commits of releases 0.1.0, 0.2.0 and 0.3.0 (docs/releases.md).
+RELEASES ?= f8ca777 758bc3a 3ecc3da
+BUILT_RELEASES = $(RELEASES:%=.build/releases/%/.venv/.built)
+
+compat: dev native $(GO_PROGRAMS) $(BUILT_RELEASES) ## all tests with the long ones, such as etcd's end-to-end tests
 	@$(BIN)/python -m pytest -m "not interpreted" --long
 	@CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m interpreted --long
 
@@ -100,15 +104,12 @@ sim: native ## the simulator with one member and with three; SEEDS=1-1000
 planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
 	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs
 
-# The commits of releases 0.1.0, 0.2.0 and 0.3.0 (docs/releases.md).
-RELEASES ?= f8ca777 758bc3a 3ecc3da
-
 .build/releases/%/.venv/.built:
 	@git cat-file -e $* || { echo "release $* is not in this clone: fetch its history, or pass RELEASES="; exit 1; }
 	@echo "building release $*" && mkdir -p .build/releases/$* && git archive $* | tar -x -C .build/releases/$*
 	@$(MAKE) --no-print-directory -C .build/releases/$* build
 
-chaos: dev native .build/.go $(RELEASES:%=.build/releases/%/.venv/.built) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5 COMPARE=all
+chaos: dev native .build/.go $(BUILT_RELEASES) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5 COMPARE=all
 	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
 	  $(if $(COMPARE),--compare$(if $(filter-out all,$(COMPARE)),=$(COMPARE))) \
 	  $(foreach name,$(RELEASES),--release=$(name)=.build/releases/$(name)/.venv/bin) $(CHAOS)

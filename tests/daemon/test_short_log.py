@@ -62,6 +62,7 @@ def test_one_of_several_members_refuses_to_start(our_program: Program, tmp_path:
     assert "etcdctl member remove" in server.log()
 
 
+@pytest.mark.long  # it needs a build of that release
 def test_the_last_release_refuses_too_although_it_takes_the_link_for_go_etcds_database(
     our_program: Program, tmp_path: Path
 ) -> None:

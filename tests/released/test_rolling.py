@@ -26,14 +26,8 @@ def write(load: Load) -> None:
     until(lambda: sum(load.tried.values()) >= before + 30)
 
 
-@pytest.mark.parametrize(
-    "commit",
-    [
-        "3ecc3da",
-        pytest.param("758bc3a", marks=pytest.mark.long),
-        pytest.param("f8ca777", marks=pytest.mark.long),
-    ],
-)
+@pytest.mark.long  # it needs the git history and builds of the earlier releases
+@pytest.mark.parametrize("commit", ["3ecc3da", "758bc3a", "f8ca777"])
 def test_members_upgrade_go_back_and_upgrade_again(
     cluster: Cluster, our_program: servers.Program, commit: str
 ) -> None:
