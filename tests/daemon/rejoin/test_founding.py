@@ -148,7 +148,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> tuple[Request, list[int]
             for number in range(3):
                 client.put(f"key{number}", "value")
                 wait_saved(log, client)
-                times_ns.append(log.head().time_ns)
+                times_ns.append(log.newest().time_ns)
     return Request(str(store)), times_ns
 
 
@@ -220,3 +220,21 @@ def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) ->
         run(machines(tmp_path, backup[0]))
     (second,) = run(machines(tmp_path, replace(backup[0], discarded=(first,))))
     assert second not in (0, first)
+
+
+@pytest.mark.parametrize("writes", [3, 4])
+def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
+    tmp_path: Path, backup: Any, writes: int
+) -> None:
+    member = corum.Member(name="m1", data_dir=tmp_path / "m1")
+    with member, corum.Client(member.endpoint) as client:
+        for _ in range(writes):
+            client.put("key", "value")
+    shutil.rmtree(tmp_path / "m1/member/wal")
+    request = backup[0]
+    if writes > 3:
+        with pytest.raises(BootstrapError, match=r"ends with revision 4, .* has 5") as refusal:
+            run(machines(tmp_path, request))
+        request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
+    (cluster,) = run(machines(tmp_path, request))
+    assert cluster

@@ -24,7 +24,7 @@ from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
 
-ELECTION_TTL_S = 60
+SESSION_TTL_S = 60  # of an election, and of a lock whose --ttl is not positive
 INTERRUPTED = "context canceled"
 EXPIRED = "session expired"
 POLL_S = 0.05
@@ -46,7 +46,7 @@ class Ownership:
     def __init__(self, context: Context, name: bytes, ttl_s: int) -> None:
         self._context = context
         client = Keys(context.session)
-        self._lease = client.lease(ttl_s)
+        self._lease = client.lease(ttl_s if ttl_s > 0 else SESSION_TTL_S)
         self._lease.clock.trusts_server = True
         self._tenure = Tenure(client, self._lease)
         self.hold = Hold(self._tenure, Line(name + b"/", name + b"/"))
@@ -153,7 +153,7 @@ def elect(context: Context) -> int:
     _on_signals()
     name = to_bytes(words[0])
     if not listen:
-        return _contend(context, name, to_bytes(words[1]), ELECTION_TTL_S)
+        return _contend(context, name, to_bytes(words[1]), SESSION_TTL_S)
     with suppress(_Interrupted):
         _observe(context, name + b"/")
     return 0
