@@ -318,6 +318,7 @@ def test_every_refused_handshake_is_reported(
         with pytest.raises(_transport.RpcError):
             call(channel_to(client, address, **{"ca_file": authority.file, **tls}))
         told.append(reason)
+        server.wait_for(_transport.HANDSHAKE_FAILED, len(told))  # threads report in any order
     host, port = address.split(":")
     for begin, reason in (
         (b"GET / HTTP/1.1\r\n\r\n", "tls: first record does not look like a TLS handshake"),
