@@ -144,7 +144,7 @@ class Start:
         raise Blocked(f"no other member runs, and this one may only join. {IF_MOST_ARE_LOST}")
 
     def _ask(self) -> Answers:
-        """Ask the other members. An address from the old data may belong to a stranger by now."""
+        """Ask the other members. An address from the old data may now be another cluster's."""
         known = [url for urls in self._known.values() for url in urls]
         answers = self._network.ask(list(dict.fromkeys([*self._other_urls, *known])))
         return {
