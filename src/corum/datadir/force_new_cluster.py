@@ -1,8 +1,10 @@
 """`--force-new-cluster`: makes this member the only one in its cluster (peer-wire §9).
 
-Entries not known to be committed are dropped, and committed changes that remove all other members
-are appended. The cluster keeps its id. This is irreversible: any surviving members become a
-separate cluster.
+Committed changes that remove all other members are appended to the log. The cluster keeps its id.
+This is irreversible: any surviving members become a separate cluster.
+
+The commit index reaches the disk later than the entries, so the last entries may be acknowledged
+writes. They are kept, as a new leader would keep them. Go's etcd drops them.
 """
 
 from __future__ import annotations
@@ -32,7 +34,10 @@ def make_sole_member(
     local = etcdserver.Metadata.FromString(found.metadata).NodeID
     state = found.hard_state
     last = found.entries[-1].index if found.entries else snapshot.index if snapshot else 0
-    commit = min(max(state.commit, consistent_index), last)
+    known = max(state.commit, consistent_index)
+    # A change of members that may never have happened ends the log.
+    unsure = (e.index for e in found.entries if e.index > known and e.type != EntryType.NORMAL)
+    commit = next(unsure, last + 1) - 1
     kept = [entry for entry in found.entries if entry.index <= commit]
     members = members_after(snapshot, kept)
     changes: list[ConfChange] = []

@@ -1,0 +1,52 @@
+"""What `--force-new-cluster` keeps of a log whose end is not marked as committed."""
+
+from pathlib import Path
+
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.daemon import boot
+from corum.datadir.force_new_cluster import members_after
+from corum.datadir.stopped import read_log
+from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState
+from corum.raft.conf_entry import encode
+from corum.wal import DataDir
+from corum.wal.segments import write_all
+
+URLS = {name: [f"http://127.0.0.1:{port}"] for port, name in enumerate("abc", 1)}
+FIRST = boot.new_members(URLS, "token", "a", URLS["a"])
+
+
+def forced(folder: Path, tail: list[Entry]) -> list[Entry]:
+    """Return the committed entries of a survivor whose log ended with `tail`, from index 4."""
+    data = DataDir(folder)
+    data.create()
+    wal = boot.create(data, FIRST).wal
+    assert wal is not None
+    write = wal.save(HardState(2, 0, 3), tail, must_sync=True)
+    assert write is not None
+    write_all(write.fd, write.data)
+    wal.close()
+    backend = LmdbBackend(data.backend)
+    wal = boot.restart(data, backend, force_new_cluster=True).wal
+    assert wal is not None
+    wal.close()
+    backend.close()
+    log = read_log(data).replay
+    assert log.hard_state.commit == log.entries[-1].index
+    assert members_after(None, log.entries) == {FIRST.local}
+    return log.entries
+
+
+def writes(entries: list[Entry]) -> list[bytes]:
+    return [entry.data for entry in entries if entry.type == EntryType.NORMAL]
+
+
+def test_the_last_writes_are_kept(tmp_path: Path) -> None:
+    tail = [Entry(2, 4, EntryType.NORMAL, b"one"), Entry(2, 5, EntryType.NORMAL, b"two")]
+    assert writes(forced(tmp_path, tail)) == [b"one", b"two"]
+
+
+def test_an_uncommitted_removal_of_the_survivor_is_dropped(tmp_path: Path) -> None:
+    removal = Entry(2, 5, *encode(ConfChange(ConfChangeType.REMOVE_NODE, FIRST.local)))
+    entries = forced(tmp_path, [Entry(2, 4, EntryType.NORMAL, b"one"), removal])
+    assert writes(entries) == [b"one"]
+    assert removal not in entries
