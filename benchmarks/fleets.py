@@ -3,9 +3,12 @@
     python benchmarks/fleets.py                      all shapes; rewrites docs/benchmarks.md
     python benchmarks/fleets.py --only resume        one shape; only prints
     python benchmarks/fleets.py --earlier DIR        also the release whose commands are in DIR
+    python benchmarks/fleets.py --report             only write the page from the saved figures
+
+Figures are saved after each run. With --add, a run replaces only its own shapes' figures.
 
 The shape `ceiling` saturates the cluster with one kind of request after the other. The CPU time of
-the busiest thread per request bounds the rate on any number of cores.
+the busiest loop per request bounds the rate on any number of cores.
 """
 
 import argparse
@@ -13,6 +16,7 @@ import contextlib
 import json
 import re
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,30 +26,34 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 import production_loads
 import sections
 from loads import NEWEST, OURS, Scene
-from measure import LOAD_TIMEOUT_S, LOADGEN, TICKS_PER_S, Figures
+from measure import LOADGEN, TICKS_PER_S, Figures, LoadFailed
 from plots import number
+from run import FAILURES, machine
 from support import servers
 from support.production import Production
 
 FLEET = LOADGEN.with_name("fleet")
+BUILD = servers.REPOSITORY / ".build"
 EARLIER = "earlier"
 SAMPLE_S = 0.25
+TIMEOUT_S = 200
 SHAPES = {
-    "watchers": (2_000, "watchers of distinct keys", ""),
-    "fanout": (200, "watchers of one prefix", ""),
-    "resume": (2_000, "watchers that resume", ""),
-    "sessions": (200, "sessions", "-ttl=10"),
-    "leases": (10_000, "leases", "-ttl=60"),
-    "expiry": (10_000, "leases that expire", "-ttl=60"),
-    "connect": (500, "connections at once", ""),
-    "kube": (500, "Kubernetes nodes", ""),
-    "reads": (10_000, "keys, read singly", ""),
-    "store": (100, "MB of data", ""),
-    "ceiling": (60, "callers", ""),
+    "ceiling": ("callers", {60: "-for=5s"}),
+    "store": ("MB of data", {100: "", 1_000: ""}),
+    "resume": ("watchers that resume", {2_000: "", 20_000: ""}),
+    "watchers": ("watchers of distinct keys", {2_000: "", 20_000: ""}),
+    "fanout": ("watchers of one prefix", {200: "", 2_000: ""}),
+    "connect": ("connections at once", {500: "", 5_000: ""}),
+    "kube": ("Kubernetes nodes", {500: "", 5_000: ""}),
+    "reads": ("keys, read singly", {10_000: "", 100_000: ""}),
+    "sessions": ("sessions", {200: "-ttl=10", 2_000: "-ttl=10"}),
+    "expiry": ("leases that expire", {10_000: "-ttl=10", 100_000: "-ttl=45"}),
+    "leases": ("leases", {10_000: "-ttl=15", 100_000: "-ttl=60"}),
 }
-"""N, what it counts, and further arguments of the load."""
-TROUBLES = ("lost", "missing", "repeated", "elections")
-Results = dict[tuple[str, int, str], dict[str, Figures]]  # shape, size and phase -> program
+"""What the size counts, and the load's further arguments at each size."""
+TROUBLES = ("lost", "missing", "left", "repeated", "elections")
+FAILED = "failed"
+Results = dict[str, dict[str, dict[str, dict[str, Figures]]]]  # shape -> size -> phase -> program
 
 
 class Meter:
@@ -66,10 +74,14 @@ class Meter:
         self._sampler.join()
         self._sample()
         processes, threads = (
-            [spent_s - before.get(pid, 0) for pid, spent_s in now.items()]
+            {pid: spent_s - before.get(pid, 0) for pid, spent_s in now.items()}
             for now, before in zip((self._process_s, self._thread_s), self._before, strict=True)
         )
-        return {"cpu_s": sum(processes), "thread_s": max(threads)}
+        return {
+            "cpu_s": sum(processes.values()),
+            "thread_s": max(threads.values()),
+            "loop_s": max(threads.get(pid, 0) for pid in processes),  # corum's main thread
+        }
 
     def _run(self) -> None:
         while not self._is_over.wait(SAMPLE_S):
@@ -93,10 +105,11 @@ def phases(cluster: Production, shape: str, size: int) -> Iterator[tuple[str, Fi
     leader = cluster.leader()
     members = sorted(cluster.members.values(), key=lambda member: member is not leader)
     argv = [
-        "timeout", str(LOAD_TIMEOUT_S), FLEET, f"-certs={cluster.folder}", f"-shape={shape}",
+        "timeout", str(TIMEOUT_S), FLEET, f"-certs={cluster.folder}", f"-shape={shape}",
         f"-n={size}", "-endpoints=" + ",".join(member.client_url for member in members),
-        *SHAPES[shape][2].split(),
+        *SHAPES[shape][1][size].split(),
     ]  # fmt: skip
+    meter = None
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
         for line in load.stdout:
             match line.strip().split(" ", 1):
@@ -111,80 +124,120 @@ def phases(cluster: Production, shape: str, size: int) -> Iterator[tuple[str, Fi
                     members[int(position)].spawn()
             print("done", file=load.stdin, flush=True)
     if load.returncode:
-        print(f"{shape} {size} FAILED with status {load.returncode}", flush=True)
+        if meter:
+            meter.finish()
+        raise LoadFailed(f"fleet exited with status {load.returncode}")
+
+
+def play(shape: str, size: int, side: str, program: servers.Program, results: Results) -> bool:
+    """Add the figures of one run to `results`, and return whether it came to its end."""
+    scene = Scene("fleet", (), ("--quota-backend-bytes=8000000000",), members=3)
+    found = results[shape].setdefault(str(size), {})
+    try:
+        with production_loads.fresh(program, scene, BUILD / "bench-data") as cluster:
+            for phase, figures in phases(cluster, shape, size):
+                print(f"{shape} {size} {phase}, {side}: {figures}", flush=True)
+                found.setdefault(phase, {})[side] = figures
+    except (*FAILURES, AssertionError) as error:  # the tests' helpers assert
+        print(f"{shape} {size}, {side}: FAILED {error}", flush=True)
+        found.setdefault(FAILED, {})[side] = {}
+        return False
+    return True
 
 
 def per_operation_us(figures: Figures, name: str) -> float:
     return figures[name] / max(1, figures["ops"]) * 1e6
 
 
-def fleet_table(results: Results) -> list[str]:
-    lines = [
-        "| load | phase | CPU | seconds: corum, etcd | longest put: corum, etcd | trouble |",
-        "|---|---|---|---|---|---|",
+def fleet_row(phase: str, found: dict[str, Figures]) -> list[str]:
+    """Return the cells of a phase. A side whose run failed earlier has no figures."""
+    sides = {"corum": found.get(OURS, {}), "etcd": found.get(NEWEST, {})}
+    if phase == FAILED:
+        names = (side for side, name in zip(sides, (OURS, NEWEST), strict=True) if name in found)
+        return ["", "", "", "", f"the load failed on {' and '.join(names)}"]
+    ours, theirs = (per_operation_us(one, "cpu_s") if one else 0 for one in sides.values())
+    times = [
+        ", ".join(f"{one[name]:.{digits}f}" if one else "none" for one in sides.values())
+        for name, digits in (("wall", 1), ("probe", 2))
     ]
-    for (shape, size, phase), found in results.items():
-        if shape == "ceiling" or not found.keys() >= {OURS, NEWEST}:
-            continue
-        pair = found[OURS], found[NEWEST]
-        ours, theirs = (per_operation_us(one, "cpu_s") for one in pair)
-        times = [", ".join(f"{one[name]:.1f}" for one in pair) for name in ("wall", "probe")]
-        trouble = "; ".join(
-            f"{side}: {name} {one[name]:,}"
-            for side, one in zip(("corum", "etcd"), pair, strict=True)
-            for name in TROUBLES
-            if one.get(name)
-        )
-        cells = (f"{size:,} {SHAPES[shape][1]}", phase, f"{ours / theirs:.2f}", *times, trouble)
-        lines.append(f"| {' | '.join(cells)} |")
-    return lines
+    trouble = "; ".join(
+        f"{side}: {name} {one[name]:,}"
+        for side, one in sides.items()
+        for name in TROUBLES
+        if one.get(name)
+    )
+    return [phase, f"{ours / theirs:.2f}" if ours and theirs else "", *times, trouble]
 
 
-def ceiling_table(results: Results) -> list[str]:
-    lines = [
-        "| request | busiest thread, µs | ceiling per second | the earlier release, µs | "
-        "CPU of all members, µs: corum, etcd |",
-        "|---|---|---|---|---|",
-    ]
-    for (shape, _, phase), found in results.items():
-        if shape != "ceiling" or OURS not in found:
-            continue
-        thread_us = per_operation_us(found[OURS], "thread_s")
-        earlier = number(per_operation_us(found[EARLIER], "thread_s")) if EARLIER in found else ""
-        sides = (found[name] for name in (OURS, NEWEST) if name in found)
-        total = ", ".join(number(per_operation_us(one, "cpu_s")) for one in sides)
-        cells = (phase, number(thread_us), number(round(1e6 / thread_us, -2)), earlier, total)
-        lines.append(f"| {' | '.join(cells)} |")
-    return lines
+def fleet_table(results: Results) -> Iterator[str]:
+    yield "| load | phase | CPU | seconds: corum, etcd | longest put: corum, etcd | trouble |"
+    yield "|---|---|---|---|---|---|"
+    for shape, (unit, _) in SHAPES.items():
+        for size, by_phase in results.get(shape, {}).items() if shape != "ceiling" else ():
+            for at, (phase, found) in enumerate(by_phase.items()):
+                cells = ("" if at else f"{int(size):,} {unit}", *fleet_row(phase, found))
+                yield f"| {' | '.join(cells)} |"
 
 
-def main() -> None:
+def ceiling_table(results: Results) -> Iterator[str]:
+    yield (
+        "| request | busiest loop, µs | ceiling per second | earlier release's loop, µs | ratio "
+        "| busiest thread, µs | CPU of all members, µs: corum, etcd |"
+    )
+    yield "|---|---|---|---|---|---|---|"
+    for by_phase in results.get("ceiling", {}).values():
+        for phase, found in by_phase.items():
+            if not found.get(OURS):
+                continue
+            loop_us, thread_us = (per_operation_us(found[OURS], n) for n in ("loop_s", "thread_s"))
+            cells = [phase, number(loop_us), number(round(1e6 / loop_us, -2)), "", ""]
+            if EARLIER in found:
+                earlier_us = per_operation_us(found[EARLIER], "loop_s")
+                cells[3:] = number(earlier_us), f"{loop_us / earlier_us:.2f}"
+            sides = (found[name] for name in (OURS, NEWEST) if name in found)
+            total = ", ".join(number(per_operation_us(one, "cpu_s")) for one in sides)
+            yield f"| {' | '.join(cells)} | {number(thread_us)} | {total} |"
+
+
+def run(options: argparse.Namespace, results: Results) -> int:
+    """Fill `results`, and return how many runs failed on corum."""
+    failures = 0
+    for shape in filter(re.compile(options.only).search, SHAPES):
+        programs = {OURS: servers.ours(), NEWEST: servers.go_newest()}
+        if options.earlier and shape == "ceiling":
+            programs[EARLIER] = servers.Program(OURS, (str(options.earlier.resolve() / "etcd"),))
+        results[shape] = {}
+        for size in list(SHAPES[shape][1])[: 1 if options.quick else None]:
+            for side, program in programs.items():
+                failures += not play(shape, size, side, program, results) and side == OURS
+                options.data.write_text(json.dumps({"machine": machine(), "results": results}))
+    return failures
+
+
+def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--only", default="", metavar="REGEX", help="shapes")
     parser.add_argument("--quick", action="store_true", help="only at N")
     parser.add_argument("--earlier", type=Path, metavar="DIR", help="for the shape ceiling")
+    parser.add_argument("--add", action="store_true", help="keep the figures of other shapes")
+    parser.add_argument("--report", action="store_true", help="measure nothing, write the page")
+    parser.add_argument("--data", type=Path, default=BUILD / "fleets.json", help="figures")
+    parser.add_argument("--out", type=Path, default=servers.REPOSITORY / "docs/benchmarks.md")
     options = parser.parse_args()
-    folder = servers.REPOSITORY / ".build/bench-data"
-    scene = Scene("fleet", (), ("--quota-backend-bytes=8000000000",), members=3)
-    results: Results = {}
-    for shape in filter(re.compile(options.only).search, SHAPES):
-        programs = {OURS: servers.ours(), NEWEST: servers.go_newest()}
-        if options.earlier and shape == "ceiling":
-            programs[EARLIER] = servers.Program(OURS, (str(options.earlier.resolve() / "etcd"),))
-        n = SHAPES[shape][0]
-        for size in (n,) if options.quick or shape == "ceiling" else (n, 10 * n):
-            for side, program in programs.items():
-                with production_loads.fresh(program, scene, folder) as cluster:
-                    for phase, figures in phases(cluster, shape, size):
-                        print(f"{shape} {size} {phase}, {side}: {figures}", flush=True)
-                        results.setdefault((shape, size, phase), {})[side] = figures
-    for name, lines in (("ceilings", ceiling_table(results)), ("fleets", fleet_table(results))):
+    is_kept = options.add and options.data.exists()
+    kept = json.loads(options.data.read_text())["results"] if is_kept else {}
+    failures = 0 if options.report else run(options, kept)
+    data = json.loads(options.data.read_text())
+    head = "One run of each, measured on {date}: {cpu}, {memory} memory.".format(**data["machine"])
+    for name, table in (("ceilings", ceiling_table), ("fleets", fleet_table)):
+        lines = [head, "", *table(data["results"])]
         print("\n".join(lines))
-        if not (options.only or options.quick):
-            sections.write(servers.REPOSITORY / "docs/benchmarks.md", name, lines)
+        if options.report or not (options.only or options.quick):
+            sections.write(options.out, name, lines)
+    return int(failures > 0)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

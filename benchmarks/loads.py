@@ -341,6 +341,6 @@ MINUTES = [
 ]
 SCENES: tuple[Scene, ...] = (*PRODUCTION, *ONE_PORT, *MINUTES, *SINGLES, *CLUSTERS)
 DEFAULT = (
-    *(scene.name for scene in (*PRODUCTION, *ONE_PORT, *MINUTES)),
+    *(scene.name for scene in (*PRODUCTION, *ONE_PORT)),
     *("start", "put-100", "cluster-failover"),
 )

@@ -10,7 +10,7 @@ from typing import Any
 
 import plots
 import sections
-from loads import NEWEST, OLD, OURS, PRODUCTION, SCENES
+from loads import MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES
 
 UNITS = {
     "rate": "/s",
@@ -26,6 +26,7 @@ UNITS = {
     "peak_mib": " MiB",
     "cpu_ms": " ms CPU",
 }
+ONE_PORT = "-one-port"
 LOADS = {load.name: load for scene in SCENES for load in scene.loads if load.measured}
 Rounds = dict[str, list[dict[str, float]]]  # program -> figures of each round
 Medians = dict[str, dict[str, dict[str, float]]]  # load -> program -> figure
@@ -48,7 +49,7 @@ def medians(results: dict[str, Rounds]) -> Medians:
     found: Medians = {}
     for load, by_program in results.items():
         for program, runs in by_program.items():
-            for figure in runs[0] if runs else ():
+            for figure in {figure for run in runs for figure in run} - {"failed"}:
                 values = [run[figure] for run in runs if figure in run]
                 found.setdefault(load, {}).setdefault(program, {})[figure] = statistics.median(
                     values
@@ -62,26 +63,47 @@ def shown(value: float | None, figure: str) -> str:
     return "" if value is None else plots.number(value) + UNITS.get(figure, "")
 
 
+def ratio(by_program: Rounds, figure: str) -> str:
+    paired = ratios(by_program, figure, NEWEST) or ratios(by_program, figure, OLD)
+    return f"{statistics.median(paired):.2f}" if paired else ""
+
+
 def table(results: dict[str, Rounds]) -> list[str]:
-    """Return a row for each load that corum has figures for."""
+    """Return a row for each load that corum has figures for. One port shares the row of two."""
     found = medians(results)
     lines = [
-        "| load | etcd | corum | ratio | CPU | p99 | peak memory | µs of CPU: corum, client |",
+        "| load | etcd | corum | ratio | CPU | p99 | peak memory | with one port: ratio, CPU |",
         "|---|---|---|---|---|---|---|---|",
     ]
+    left_out = {scene.name for scene in MINUTES} | {name + ONE_PORT for name in found}
     for name, load in LOADS.items():
         by_program = found.get(name, {})
-        if OURS not in by_program:
+        if OURS not in by_program or name in left_out:
             continue
         ours, theirs = by_program[OURS], by_program.get(NEWEST) or by_program.get(OLD, {})
         cells = [shown(figures.get(load.main), load.main) for figures in (theirs, ours)]
-        for figure in (load.main, "cpu_us", "p99_us", "peak_mib"):
-            paired = ratios(results[name], figure, NEWEST) or ratios(results[name], figure, OLD)
-            cells.append(f"{statistics.median(paired):.2f}" if paired else "")
-        spent = ("cpu_us", "client_us") if load.main == "rate" and "client_us" in ours else ()
-        cells.append(", ".join(plots.number(ours[figure]) for figure in spent))
+        cells += [ratio(results[name], one) for one in (load.main, "cpu_us", "p99_us", "peak_mib")]
+        shared = (ratio(results.get(name + ONE_PORT, {}), one) for one in (load.main, "cpu_us"))
+        cells.append(", ".join(filter(None, shared)))
         lines.append(f"| {load.title} | {' | '.join(cells)} |")
     return lines
+
+
+def remarks(results: dict[str, Rounds]) -> list[str]:
+    """Return paragraphs on the runs that failed, and on those of a minute that did not."""
+    failed = [
+        f"`{name}` on {program}, {count} of {len(runs)}"
+        for name, by_program in results.items()
+        for program, runs in by_program.items()
+        if (count := sum("failed" in run for run in runs))
+    ]
+    passed = [
+        f"`{scene.name}`"
+        for scene, minute in zip(PRODUCTION, MINUTES, strict=True)
+        if any("rate" in run for run in results.get(minute.name, {}).get(OURS, ()))
+    ]
+    texts = {"Ran on corum for a minute without a failed call": passed, "Failed runs": failed}
+    return [f"\n{text}: {', '.join(names)}." for text, names in texts.items() if names]
 
 
 def plot(results: dict[str, Rounds]) -> str:
@@ -112,5 +134,6 @@ def write(page: Path, data: dict[str, Any]) -> None:
         "![ratios](plots/ratios.svg)",
         "",
         *table(results),
+        *remarks(results),
     ]
     sections.write(page, "server", lines)

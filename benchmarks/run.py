@@ -3,10 +3,11 @@
     python benchmarks/run.py                      the default scenes, three rounds
     python benchmarks/run.py --quick              one short round, for a first look
     python benchmarks/run.py --only 'put-*'       other scenes; '*' takes over an hour
+    python benchmarks/run.py --minutes            each production load for a minute, on corum
     python benchmarks/run.py --report             only write the page from the figures
 
-A run prints its table and saves its figures as JSON. A full run of the default scenes also
-rewrites docs/benchmarks.md.
+A run prints its table and saves its figures as JSON after each scene. A full run of the default
+scenes also rewrites docs/benchmarks.md. With --add, a run replaces only its own loads' figures.
 """
 
 import argparse
@@ -14,19 +15,25 @@ import fnmatch
 import json
 import os
 import platform
+import subprocess
 import sys
 import time
+from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 
 import clusters
 import measure as single
 import production_loads
 import report
-from loads import DEFAULT, NEWEST, OLD, OURS, SCENES, Load, Scene
+from corum.cluster.process import ClusterError
+from loads import DEFAULT, MINUTES, NEWEST, OLD, OURS, SCENES, Load, Scene
 from measure import LOADGEN, Figures, LoadFailed
 from support import servers
 
 Results = dict[str, dict[str, list[Figures]]]  # load -> program -> one per round
+FAILURES = (LoadFailed, servers.ServerFailed, ClusterError, OSError, subprocess.TimeoutExpired)
+version_of = cache(servers.Program.version)
 
 
 def programs(names: list[str]) -> list[servers.Program]:
@@ -82,13 +89,17 @@ def play(
     """All loads of a scene on one fresh server; a failed load is told, and the rest goes on."""
     told: list[tuple[Load, Figures | str]] = []
     kind = production_loads if scene.is_production else clusters if scene.members > 1 else single
-    with kind.fresh(program, scene, folder) as server:
+    with ExitStack() as stack:
+        try:
+            server = stack.enter_context(kind.fresh(program, scene, folder))
+        except FAILURES as failed:
+            return [(scene.loads[0], f"no start: {failed}")]
         for load in scene.loads:
             if load.newer and program.name == "go-3.5.1":
                 continue
             try:
                 figures: Figures | str = kind.measure(server, load, quick)
-            except (LoadFailed, servers.ServerFailed) as failed:
+            except FAILURES as failed:
                 figures = str(failed)
             if load.measured or isinstance(figures, str):
                 told.append((load, figures))
@@ -103,8 +114,7 @@ def run(options: argparse.Namespace, results: Results) -> int:
     rounds = 1 if options.quick else options.rounds
     for scene in scenes:
         for load in scene.loads:
-            for program in contestants:
-                results.setdefault(load.name, {})[program.name] = []
+            results[load.name] = {program.name: [] for program in contestants}
     total = len(scenes) * len(contestants) * rounds
     done = failures = 0
     for number in range(rounds):
@@ -116,17 +126,16 @@ def run(options: argparse.Namespace, results: Results) -> int:
                     continue
                 for load, figures in play(scene, program, options.folder, options.quick):
                     print_progress(done, total, program.name, load, figures)
-                    if not isinstance(figures, str):
-                        results[load.name][program.name].append(figures)
-                    elif program.name == OURS:
-                        failures += 1
-                save(options, contestants, results)
+                    is_failed = isinstance(figures, str)
+                    results[load.name][program.name].append({"failed": 1} if is_failed else figures)
+                    failures += is_failed and program.name == OURS
+                save(options, results)
     return failures
 
 
-def save(options: argparse.Namespace, contestants: list[servers.Program], results: Results) -> None:
+def save(options: argparse.Namespace, results: Results) -> None:
     file: Path = options.data
-    versions = {program.name: program.version() for program in contestants}
+    versions = {program.name: version_of(program) for program in programs([NEWEST, OURS])}
     file.parent.mkdir(parents=True, exist_ok=True)
     content = {
         "machine": machine(),
@@ -143,6 +152,8 @@ def main() -> int:
     )
     parser.add_argument("--quick", action="store_true", help="one short round, small data")
     parser.add_argument("--only", action="append", default=[], metavar="PATTERN", help="scenes")
+    parser.add_argument("--minutes", action="store_true", help="check that no call fails")
+    parser.add_argument("--add", action="store_true", help="keep the figures of other loads")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--programs", default="go-3.5.1,go-newest,corum")
     parser.add_argument("--report", action="store_true", help="measure nothing, write the page")
@@ -154,6 +165,8 @@ def main() -> int:
     )
     parser.add_argument("--out", type=Path, default=servers.REPOSITORY / "docs" / "benchmarks.md")
     options = parser.parse_args()
+    if options.minutes:
+        options.only, options.programs, options.add = [one.name for one in MINUTES], OURS, True
     if options.list:
         for scene in SCENES:
             print(f"{scene.name:18} {'; '.join(load.title for load in scene.loads)}")
@@ -162,9 +175,11 @@ def main() -> int:
         parser.error("no scene matches; --list names them")
     if not (LOADGEN.exists() and production_loads.REALLOAD.exists()):
         parser.error("the load generators are missing: `make bench` builds them with Go")
-    failures = 0 if options.report else run(options, {})
+    is_kept = options.add and options.data.exists()
+    kept = json.loads(options.data.read_text())["results"] if is_kept else {}
+    failures = 0 if options.report else run(options, kept)
     data = json.loads(options.data.read_text())
-    print("\n".join(report.table(data["results"])))
+    print("\n".join([*report.table(data["results"]), *report.remarks(data["results"])]))
     if options.report or not (options.only or options.quick):
         report.write(options.out, data)
         print(f"wrote {options.out}")

@@ -10,14 +10,12 @@ import posixpath
 import re
 from collections.abc import Iterable, Sequence
 from html import escape
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 from urllib.parse import unquote
 
+from corum._transport import Peer
 from corum.common.browsers import is_among
 from corum.common.values import value
-
-if TYPE_CHECKING:
-    from corum._transport import Peer
 
 Headers = tuple[tuple[str, str], ...]
 
