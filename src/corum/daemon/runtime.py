@@ -36,6 +36,7 @@ from corum.daemon.memory_log import MemoryLog
 from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError, FirstList
+from corum.membership.members import Members
 from corum.server.cluster.leader_queries import CONNECTIONS_MAX
 from corum.server.core.callers import METADATA_KEYS
 from corum.server.core.ports import NodeConfig
@@ -110,6 +111,8 @@ class Runtime(Host[_transport.Transport]):
             self._listen_to_peers()
         self._listen_to_clients()
         booted = self._boot(first)
+        if first is None and not booted.storage.last_index():
+            self._join_again(booted.members)
         booted.members.learners_max = settings.max_learners
         self._make_node(self._node_config(), booted, pre_vote=settings.pre_vote)
         if settings.node.skip_entries:
@@ -231,6 +234,20 @@ class Runtime(Host[_transport.Transport]):
         if settings.initial_cluster_state == "existing":
             self._join(first)
         return first
+
+    def _join_again(self, members: Members) -> None:
+        """Ask for the member list again, because the log is still empty.
+
+        Nobody contacts a removed member. It finds out only by dialling the others.
+        """
+        from corum.daemon import joining
+
+        settings = self.settings
+        named = settings.initial_cluster.items()
+        urls = [url for name, own in named if name != settings.node.name for url in own]
+        answers = joining.ask_members(urls, self._dial_tls, joining.JOIN_MS, settings.local_address)
+        if running := next((one for one in answers if one.cluster == members.cluster), None):
+            self._join(FirstList(members.cluster, members.local, tuple(running.members)))
 
     def _boot(self, first: FirstList | None) -> boot.Booted:
         """Open the backend and the log.
