@@ -12,7 +12,6 @@ import sys
 import pytest
 
 from corum.v2store import Event, Request, Store, V2Error, apply, capture, deep_json, recover
-from corum.v2store import snapshot as snapshots
 from corum.v2store import tree as trees
 
 NOW = 1_800_000_000_000_000_000
@@ -140,18 +139,14 @@ def test_recursive_waiters_are_notified_of_a_deep_change(waiters_elsewhere: int)
 def test_output_with_too_many_path_bytes_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """The total size of the paths is quadratic in the depth, and the paths are not stored.
 
-    Output that would contain them, including a snapshot, is refused until the tree is deleted. Here
-    the limit is 16 MB and the paths have 400 MB.
+    Here the limit of an answer is 16 MB and the paths have 400 MB.
     """
-    for module in (trees, snapshots):
-        monkeypatch.setattr(module, "PATHS_CHARACTERS_MAX", 1 << 24)
+    monkeypatch.setattr(trees, "PATHS_CHARACTERS_MAX", 1 << 24)
     store = Store()
     done(store, "PUT", "/1" + "/x" * 20_000, "v")
     counted = store.stats.counts["getsSuccess"]
     assert refusal(store, "/1")[0] == 300
     assert store.stats.counts["getsSuccess"] == counted + 1, "as on members that can"
-    with pytest.raises(ValueError, match="delete them"):
-        capture(store).encode()
     done(store, "DELETE", TOP, recursive=True)
     done(store, "QGET", "/1", recursive=True)
     recover(Store(), capture(store).encode())
@@ -161,18 +156,20 @@ def test_the_path_size_limit_is_exact(monkeypatch: pytest.MonkeyPatch) -> None:
     """Output at the limit is complete. One more character is refused."""
     store = Store()
     done(store, "PUT", "/1/ab/c", "v")
-    shown, saved = len("/1/ab"), len("/0") + len("/1") + len("/1/ab")
+    shown = len("/1/ab")
     for limit, fits in ((shown, True), (shown - 1, False)):
         monkeypatch.setattr(trees, "PATHS_CHARACTERS_MAX", limit)
         outcome = apply(store, Request("QGET", "/1", recursive=True), NOW)
         assert isinstance(outcome, Event) == fits
-    for limit, fits in ((saved, True), (saved - 1, False)):
-        monkeypatch.setattr(snapshots, "PATHS_CHARACTERS_MAX", limit)
-        if fits:
-            capture(store).encode()
-        else:
-            with pytest.raises(ValueError, match="at most"):
-                capture(store).encode()
+
+
+@pytest.mark.long
+def test_a_tree_that_is_too_large_for_an_answer_is_saved() -> None:
+    """Otherwise the log would grow for ever."""
+    store, path = Store(), "/1" + f"/{'x' * 18_000}" * 250
+    done(store, "PUT", path, "v")
+    assert refusal(store, "/1")[0] == 300
+    assert len(capture(store).encode()) > trees.PATHS_CHARACTERS_MAX
 
 
 JSON = [

@@ -17,15 +17,7 @@ from corum.v2store.gojson import escape_rest, format_time, parse_time
 from corum.v2store.history import EventHistory
 from corum.v2store.stats import Stats
 from corum.v2store.store import Store
-from corum.v2store.tree import (
-    PATHS_CHARACTERS_MAX,
-    Directory,
-    File,
-    Node,
-    Tree,
-    join,
-    name_sort_key,
-)
+from corum.v2store.tree import Directory, File, Node, Tree, join, name_sort_key
 
 CURRENT_VERSION: Final = 2
 PIECE_CHARACTERS: Final = 64 * 1024
@@ -35,12 +27,12 @@ PIECE_CHARACTERS: Final = 64 * 1024
 class Captured:
     """A point-in-time copy of a store, which one worker thread can encode."""
 
-    __slots__ = ("_characters", "_directories", "_events", "_root", "_tail")
+    __slots__ = ("_directories", "_events", "_root", "_tail")
 
     def __init__(self, store: Store) -> None:
         history = store.hub.history
         self._root = store.tree.root
-        self._directories, self._characters = _copy_directories(self._root)
+        self._directories = _copy_directories(self._root)
         self._events = list(history.events)
         self._tail = (
             f',"Size":{history.size},"Front":{history.front},"Back":{history.back}'
@@ -50,12 +42,7 @@ class Captured:
         )
 
     def encode(self) -> bytes:
-        """Encode the store as etcd does. Raises ValueError beyond `PATHS_CHARACTERS_MAX`."""
-        if self._characters > PATHS_CHARACTERS_MAX:
-            raise ValueError(
-                f"v2 keys so deep that their paths have {self._characters} characters, "
-                f"at most {PATHS_CHARACTERS_MAX}: delete them"
-            )
+        """Encode the store as etcd does."""
         encoded = bytearray()
         for text in self._texts():  # a single string would take many times as much memory
             encoded += escape_rest(text).encode()
@@ -130,25 +117,16 @@ def recover(store: Store, data: bytes) -> None:
     store.hub.remove_all()
 
 
-def _copy_directories(root: Directory) -> tuple[dict[Directory, tuple[int, list[Node]]], int]:
-    """Copy each directory's expiry and list of children.
-
-    Files are immutable and need no copy. Also returns the total length of the directories' paths.
-    """
+def _copy_directories(root: Directory) -> dict[Directory, tuple[int, list[Node]]]:
+    """Copy each directory's expiry and list of children. Files are immutable and need no copy."""
     copies: dict[Directory, tuple[int, list[Node]]] = {}
-    todo = [(root, 0)]
-    characters = 0
+    todo = [root]
     while todo:
-        directory, length = todo.pop()
-        characters += length
+        directory = todo.pop()
         children = list(directory.children.values())
         copies[directory] = directory.expire_ns, children
-        todo += [
-            (child, length + 1 + len(child.name))
-            for child in children
-            if child.children is not None
-        ]
-    return copies, characters
+        todo += [child for child in children if child.children is not None]
+    return copies
 
 
 def _fields(node: Node, key: str, expire_ns: int) -> str:

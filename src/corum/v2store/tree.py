@@ -16,8 +16,8 @@ from corum.v2store.errors import V2Error
 from corum.v2store.events import FullView, NodeView
 
 PATHS_CHARACTERS_MAX: Final = 1 << 29
-"""Limit for the paths of all directories in one answer or snapshot. These paths make the JSON of a
-deep tree much larger than the tree: one path of 23,000 one-letter parts reaches the limit."""
+"""Limit for the paths of all directories in one answer. These paths make the JSON of a deep tree
+much larger than the tree: one path of 23,000 one-letter parts reaches the limit."""
 
 
 def clean(path: str) -> str:
