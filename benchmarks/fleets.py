@@ -138,7 +138,7 @@ def play(shape: str, size: int, side: str, program: servers.Program, results: Re
             for phase, figures in phases(cluster, shape, size):
                 print(f"{shape} {size} {phase}, {side}: {figures}", flush=True)
                 found.setdefault(phase, {})[side] = figures
-    except (*FAILURES, AssertionError) as error:  # the tests' helpers assert
+    except FAILURES as error:
         print(f"{shape} {size}, {side}: FAILED {error}", flush=True)
         found.setdefault(FAILED, {})[side] = {}
         return False

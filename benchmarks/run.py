@@ -32,7 +32,14 @@ from measure import LOADGEN, Figures, LoadFailed
 from support import servers
 
 Results = dict[str, dict[str, list[Figures]]]  # load -> program -> one per round
-FAILURES = (LoadFailed, servers.ServerFailed, ClusterError, OSError, subprocess.TimeoutExpired)
+FAILURES = (
+    LoadFailed,
+    servers.ServerFailed,
+    ClusterError,
+    OSError,
+    subprocess.TimeoutExpired,
+    AssertionError,
+)
 version_of = cache(servers.Program.version)
 
 
