@@ -389,7 +389,7 @@ def _carry_out(client: Client, plan: Plan, *, yes: bool, dry_run: bool) -> None:
 
 
 def _write(client: Client, edits: list[Edit]) -> int:
-    from corum.apps.edits.apply import apply, rehearse, size_of
+    from corum.apps.edits.apply import apply, first_denied, rehearse, size_of
     from corum.client.errors import ClientError
 
     written, largest = 0, max(edits, key=size_of)
@@ -397,6 +397,8 @@ def _write(client: Client, edits: list[Edit]) -> int:
         rehearse(client, largest)
     except ClientError as error:
         raise click.ClickException(f"{_key(largest.key)}: {error}. Nothing was written.") from None
+    if denied := first_denied(client, edits):
+        raise click.ClickException(f"{_key(denied.key)}: permission denied. Nothing was written.")
     skipped: list[str] = []
     try:
         with progress_bar() as progress:

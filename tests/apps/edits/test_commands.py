@@ -262,6 +262,25 @@ def test_import_writes_nothing_if_the_last_line_is_bad(value: str, client: Clien
     assert not values(client)
 
 
+def test_import_writes_nothing_if_one_key_is_denied(client: Client, endpoint: str) -> None:
+    for name in ("root", "app"):
+        client.auth.add_user(name, "secret")
+        client.auth.add_role(name)
+        client.auth.grant_role(name, name)
+    client.auth.permit("app", "readwrite", "a/", prefix=True)
+    client.auth.permit("app", "read", "b")
+    client.auth.enable()
+    with Client(endpoint, user="root", password="secret", timeout_s=WAIT_S) as root:
+        try:
+            keys = [*(f"a/{number}" for number in range(150)), "b"]
+            text = "\n".join(json.dumps({"key": key, "value": ""}) for key in keys)
+            output = command("import", "--user=app:secret", stdin=text, status=1).output
+        finally:
+            root.auth.disable()
+    assert not values(client)
+    assert "b: permission denied. Nothing was written" in output
+
+
 @pytest.mark.parametrize("endpoint", ["go_program"], indirect=True)
 def test_a_history_larger_than_the_clients_buffer_is_read(client: Client) -> None:
     """Go's etcd sends up to 1,000 revisions in one message, whatever their size."""

@@ -8,7 +8,7 @@ from typing import Final
 from corum import Client
 from corum.apps.edits.plans import CHANGED, LEASE_ENDED, TXN_KEYS_MAX, Edit
 from corum.client import requests
-from corum.client.errors import ResourceExhausted
+from corum.client.errors import PermissionDenied, ResourceExhausted
 from corum.common.values import MIB
 from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE, TOO_MANY_OPS
 
@@ -36,6 +36,25 @@ def size_of(edit: Edit) -> int:
 def rehearse(client: Client, edit: Edit) -> None:
     """Have the server check an edit's size and permission, in a branch that never runs."""
     client.txn([], [], [_guarded(edit)])
+
+
+def first_denied(client: Client, edits: Sequence[Edit]) -> Edit | None:
+    """Return the first edit that the user may not make. The writes are in a branch never run."""
+    for at in range(0, len(edits), TXN_KEYS_MAX):
+        batch = edits[at : at + TXN_KEYS_MAX]
+        writes = [
+            requests.put(e.key, lease=e.wanted.lease) if e.wanted else requests.delete(e.key)
+            for e in batch
+        ]
+        try:
+            client.txn([], [], writes)
+        except (PermissionDenied, TOO_MANY_OPS, REQUEST_TOO_LARGE, ResourceExhausted) as error:
+            if len(batch) == 1:
+                return batch[0] if isinstance(error, PermissionDenied) else None
+            half = len(batch) // 2
+            if found := first_denied(client, batch[:half]) or first_denied(client, batch[half:]):
+                return found
+    return None
 
 
 def _write(client: Client, batch: list[Edit]) -> Iterator[tuple[Edit, str]]:
