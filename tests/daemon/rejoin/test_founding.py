@@ -238,3 +238,28 @@ def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
         request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
     (cluster,) = run(machines(tmp_path, request))
     assert cluster
+
+
+@pytest.mark.parametrize("is_newer", [False, True])
+def test_a_log_that_is_newer_than_the_backup_is_replaced_only_when_told(
+    tmp_path: Path, is_newer: bool
+) -> None:
+    """The database is unreadable. Later entries that write no key do not count."""
+    (tmp_path / "store").mkdir()
+    request, log = Request(str(tmp_path / "store")), Log(open_store(str(tmp_path / "store")))
+    member = corum.Member(name="m1", data_dir=tmp_path / "m1")
+    with member, corum.Client(member.endpoint) as client:
+        client.lease(900)
+        with agent_thread(log, member.endpoint):
+            client.put("key", "saved")
+            wait_saved(log, client)
+        if is_newer:
+            client.put("key", "only in the log")
+        client.lease(900)
+    DataDir(tmp_path / "m1").backend.write_bytes(b"damaged" * 10_000)
+    if is_newer:
+        with pytest.raises(BootstrapError, match="writes that the backup may lack") as refusal:
+            run(machines(tmp_path, request))
+        request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
+    (cluster,) = run(machines(tmp_path, request))
+    assert cluster

@@ -14,10 +14,12 @@ from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import MIB, value
 from corum.daemon import boot, failures, notes, repairs
 from corum.daemon.received_databases import index_in, is_bbolt, whole_of
-from corum.datadir.stopped import open_backend, read_log
+from corum.datadir.stopped import open_backend, read_log, request_of
 from corum.membership.bootstrap import FIRST_TERM, FirstList
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
+from corum.pb import raft_internal
+from corum.raft import Entry
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles
 from corum.wal.codec import decode_metadata
@@ -113,6 +115,14 @@ class LocalData:
                 revision = main_of(batch[-1][0])
         return revision
 
+    def newest_write(self, cluster: int) -> int:
+        """Return the index of the last write of keys in a readable log of `cluster`, or 0."""
+        with suppress(*failures.DAMAGE, OSError, ValueError):
+            log = read_log(self.dir).replay
+            if decode_metadata(log.metadata)[1] == cluster:
+                return next((one.index for one in reversed(log.entries) if _writes_keys(one)), 0)
+        return 0
+
     def has_files(self) -> bool:
         return self.dir.wal.exists() or any(self.dir.snap.iterdir())
 
@@ -168,6 +178,12 @@ def _applied_index(data: DataDir) -> int:
         with suppress(*failures.DAMAGE if own else ()):
             return max(own, index_in(data.bbolt))
     return own
+
+
+def _writes_keys(entry: Entry) -> bool:
+    request = request_of(entry)
+    is_v3 = isinstance(request, raft_internal.InternalRaftRequest)
+    return is_v3 and any(map(request.HasField, ("put", "delete_range", "txn")))
 
 
 def _members(data: DataDir) -> list[Member]:

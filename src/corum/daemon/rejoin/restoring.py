@@ -129,6 +129,10 @@ class Restoring(Founding):
                 "To keep it, use etcdutl snapshot restore --skip-hash-check on its database in "
                 f"{self._data.dir.snap}. To give it up, add --discard-cluster={newest}"
             )
+        saved_index = saved + spans[-1].last.index_lead
+        if not self._request.discarded and self._data.newest_write(int(newest, 16)) > saved_index:
+            reason = f"the log in {self._data.dir.wal} has writes that the backup may lack"
+            self._require_discarded(newest, f"{reason}, of the cluster")
         for warning in points.replaced_history(log) if time_ns is None else ():
             self._logger("warn", "the backup may not hold what you expect", reason=warning)
         revision = max(span.last.revision for span in spans)
