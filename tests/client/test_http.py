@@ -1,5 +1,6 @@
 """The HTTP client: redirects, proxies, failover and streaming."""
 
+import socket
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -59,6 +60,13 @@ def test_a_dead_endpoint_is_skipped(echo: str) -> None:
     http = Http(Options([f"127.0.0.1:{free_port()}", echo], timeout_s=60))
     assert http.request("GET", "/k").body == b"/k None"
     assert http.endpoint == f"http://{echo}"
+
+
+def test_a_write_avoids_a_silent_first_endpoint(echo: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        http = Http(Options([f"127.0.0.1:{silent.getsockname()[1]}", echo], timeout_s=30))
+        with http.stream("POST", "/k") as response:
+            assert response.read(4) == b"only"
 
 
 def test_a_write_that_was_sent_is_not_repeated_elsewhere(echo: str) -> None:

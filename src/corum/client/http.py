@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import TypeVar
 from urllib.parse import urlencode
 
@@ -84,6 +84,7 @@ class Http:
         self._token = options.token
         self._failover = Failover(self.url(endpoint) for endpoint in options.endpoints)
         self._connections = Connections(options.tls, connect_timeout_s=options.dial_timeout_s)
+        self._must_choose = len(options.endpoints) > 1
 
     @property
     def endpoint(self) -> str:
@@ -128,6 +129,8 @@ class Http:
         if body is not None and not isinstance(body, str):
             body, headers = urlencode(body), FORM
         failover = Failover([self.url(endpoint)]) if endpoint else self._failover
+        if self._must_choose and not endpoint:
+            self._choose()
 
         def ask() -> Response:
             sent = headers | self._login(path)
@@ -147,6 +150,19 @@ class Http:
             response = ask()
         with closing(response):
             yield response
+
+    def _choose(self) -> None:
+        """Find a member that answers, before the first request.
+
+        A frozen member still accepts connections. A request would wait out its whole timeout
+        there, and a write could not be repeated elsewhere.
+        """
+        self._must_choose, timeout_s = False, self._options.dial_timeout_s
+        with suppress(NoAnswer):
+            self._failover.run(
+                lambda url: self._connections.request("GET", url, "/version", None, {}, timeout_s),
+                is_repeatable=True,
+            ).close()
 
     def _login(self, path: str) -> dict[str, str]:
         options, token = self._options, self._token
