@@ -151,6 +151,19 @@ def test_a_cluster_restarts_from_its_directory(tmp_path: Path) -> None:
         assert "Running" in second.members["a"].log()
 
 
+def test_the_leader_is_found_when_users_are_on() -> None:
+    with corum.LocalCluster(2) as cluster, corum.Client(cluster.endpoints, timeout_s=60) as client:
+        client.auth.add_user("root", "secret")
+        client.auth.add_role("root")
+        client.auth.grant_role("root", "root")
+        client.auth.enable()
+        until(lambda: not any(map(cluster.status, cluster.members)))
+        endpoint = cluster.members[cluster.leader()].endpoint
+        with corum.Client(endpoint, user="root", password="secret", timeout_s=60) as root:
+            status = root.status()
+        assert status.leader == status.header.member_id
+
+
 def test_go_etcd_is_a_member(go_program: Program) -> None:
     """Another binary for one of them."""
     with corum.LocalCluster(3, binary={"m2": go_program.argv}) as cluster:

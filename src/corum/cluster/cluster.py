@@ -267,6 +267,11 @@ class LocalCluster:
             ]
             if claims:
                 return max(claims)[1]
+            # With users, the status needs a login. Metrics do not, but they lack the term.
+            leading = [m for m in self.members.values() if not found[m.name] and m.claims_to_lead()]
+            for member in leading:
+                if len(leading) == 1 or member.is_healthy():
+                    return member.name
             if time.monotonic() > end:
                 raise ClusterError(f"no leader within {timeout_s:g} s")
             time.sleep(0.02)

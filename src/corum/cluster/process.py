@@ -282,6 +282,16 @@ class LocalMember:
             return False
         return answer.status == HTTPStatus.OK and b'"health":"true"' in answer.body
 
+    def claims_to_lead(self) -> bool:
+        """Whether the member's metrics call it the leader."""
+        if not self.is_running or self.is_paused:
+            return False
+        try:
+            answer = self._http("GET", "/metrics", None, ANSWER_TIMEOUT_S)
+        except ClusterError:
+            return False
+        return b"\netcd_server_is_leader 1" in answer.body
+
     def _http(self, verb: str, path: str, body: str | None, timeout_s: float) -> Answer:
         options = Options(
             f"{LOOPBACK}:{self.client_port}", timeout_s=timeout_s, dial_timeout_s=timeout_s
