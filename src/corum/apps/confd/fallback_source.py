@@ -23,7 +23,7 @@ class FallbackSource:
         self._reads: list[tuple[Source, Sequence[str], int]] = []
 
     def read(self, roots: Sequence[str]) -> Snapshot:
-        self._reads = []
+        self._reads, known = [], set(self._v2.found)
         try:
             values = self._read(self._v2, roots)
         except Refused:
@@ -31,6 +31,8 @@ class FallbackSource:
             if not self._v3_has_keys or self._v2.found:
                 raise
             return Snapshot(0, values)
+        if new := ", ".join(sorted(self._v2.found - known)):
+            log.info("Reading v2 keys at %s. For the v3 keys there, use -backend etcdv3", new)
         rest = [root for root in roots if not any(is_below(root, one) for one in self._v2.found)]
         try:
             values |= self._read_v3(rest)
