@@ -3,7 +3,6 @@
 import asyncio
 import re
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +12,8 @@ import pytest
 from corum import AsyncClient, Client, Tls
 from corum.client._sync import watching
 from corum.client.errors import Compacted, PermissionDenied, Unavailable, WatchCanceled
+from corum.client.lease_clock import LeaseClock
+from corum.common.values import NS_PER_S
 from support import servers
 from support.certificates import Authority
 from support.waiting import until
@@ -170,19 +171,28 @@ def test_unread_watch_is_bounded_and_complete(
         assert seen == list(range(200))
 
 
-def test_leases_share_one_stream_and_survive_an_outage(own_server: servers.Server) -> None:
-    """Thirty leases are renewed over one stream, also after the server was away."""
+def test_leases_share_one_stream_and_survive_an_outage(
+    own_server: servers.Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Thirty leases are renewed over one stream, also after the server was away.
+
+    They outlast any restart, but are renewed every second. A slow answer opens no second stream.
+    """
+    monkeypatch.setattr(LeaseClock, "_third_ns", NS_PER_S)
+    monkeypatch.setattr(LeaseClock, "answer_ns", 60 * NS_PER_S)
     with Client(own_server.endpoint, timeout_s=30) as client:
-        leases = [client.lease(6) for _ in range(30)]
+        leases = [client.lease(600) for _ in range(30)]
+        renewed: set[int] = set()
         for lease in leases:
             client.put(f"l/{lease.lease_id}", "x", lease=lease)
+            lease.when_renewed = lambda response: renewed.add(response.ID)
             lease.keep_alive()
-        granted = time.monotonic()
-        until(lambda: time.monotonic() - granted > 2.5)  # a third of the TTL and more
+        until(lambda: len(renewed) == 30)
         assert started(own_server, "LeaseKeepAlive") == 1
         own_server.kill()
         own_server.start()
-        until(lambda: time.monotonic() - granted > 7)
+        renewed.clear()
+        until(lambda: len(renewed) == 30)
         assert not any(lease.lost for lease in leases)
         assert client.range("l/", prefix=True, count_only=True).count == 30
         leases[0].revoke()

@@ -225,8 +225,8 @@ class Server:
     def alive(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
-    def wait(self, timeout_s: float = STOP_TIMEOUT_S) -> int:
-        """Exit status as a shell shows it: 143 for death by SIGTERM."""
+    def wait(self, timeout_s: float = READY_TIMEOUT_S) -> int:
+        """Exit status as a shell shows it: 143 for death by SIGTERM. It may still be starting."""
         assert self.process is not None, "the server was never started"
         try:
             code = self.process.wait(timeout_s)
@@ -242,7 +242,7 @@ class Server:
             return 0
         assert self.process is not None
         self.process.send_signal(how)
-        return self.wait()
+        return self.wait(STOP_TIMEOUT_S)
 
     def kill(self) -> None:
         self.stop(signal.SIGKILL)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -103,7 +104,9 @@ def test_a_dead_member_is_replaced(cluster: Cluster, our_program: Program) -> No
     first, _, third = start(cluster, our_program, "abc")
     with Writers(cluster.endpoints, 1) as load:
         load.wait_for()
+        gone = re.compile(f'active_peers{{.*Remote="{int(id_of(third)):x}"}} 0')
         third.kill()
+        until(lambda: gone.search(first.http("GET", "/metrics")[1].decode()))
         request = {"peerURLs": ["http://127.0.0.1:1"]}
         until(lambda: "unhealthy" in refusal(first, "cluster/member/add", request))
         late = replace(cluster, "c", our_program)
