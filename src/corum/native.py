@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import sys
-import zlib
 from functools import cache
 from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec
 from typing import Final
@@ -23,6 +22,8 @@ MANIFEST: Final = "sources.txt"
 
 def checksum(source: str) -> str:
     """Return the checksum of a file of the package."""
+    import zlib
+
     with open(os.path.join(PACKAGE, source), "rb") as file:
         return f"{zlib.crc32(file.read()):08x}"
 

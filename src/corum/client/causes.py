@@ -5,17 +5,14 @@ Each cause is either temporary, like "connection refused", or permanent, like "n
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from typing import Final
 
 NO_ANSWER: Final = "no answer in time"
 CLOSED: Final = "connection closed by the other side"
 
-_WRAPPED: Final = re.compile(r'connection error: (?:desc = )?"?(?:transport: )?(.*?)"?$', re.DOTALL)
-_DIALING: Final = re.compile(
-    r"Error while dialing: (?:dial (?:tcp|unix) ?\S*?: (?:connect|lookup (?P<host>\S+)): )?"
-)
+_WRAPPED: Final = r'(?s)connection error: (?:desc = )?"?(?:transport: )?(.*?)"?$'
+_DIALING: Final = r"Error while dialing: (?:dial (?:tcp|unix) ?\S*?: (?:connect|lookup \S+): )?"
 _HANDSHAKE: Final = "authentication handshake failed: "
 _LASTING: Final = (
     # (transport's error text, explanation, advice)
@@ -35,11 +32,13 @@ _LASTING: Final = (
 
 def explained(text: str) -> tuple[str, bool]:
     """Return a readable cause, and whether the failure is permanent."""
-    wrapped = _WRAPPED.fullmatch(text)
+    import re  # only a failure pays for the module and the patterns
+
+    wrapped = re.fullmatch(_WRAPPED, text)
     if wrapped is None:
         return text, False
     reported = wrapped[1].replace('\\"', '"')
-    plain = _DIALING.sub("", reported).removeprefix(_HANDSHAKE).partition(" (os error")[0]
+    plain = re.sub(_DIALING, "", reported).removeprefix(_HANDSHAKE).partition(" (os error")[0]
     for found, words, advice in _LASTING:
         if found in reported:
             cause = plain

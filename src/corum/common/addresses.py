@@ -4,8 +4,7 @@ In: "127.0.0.1:2379", " HTTPS://[::1]:2379/\\r", "::1:2379", "unix:///run/etcd.s
 Out: `Address`, or `BadAddress` with a sentence that says what is wrong.
 """
 
-from __future__ import annotations
-
+# No postponed annotations: NamedTuple would compile them, which adds 1.3 ms to each command.
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

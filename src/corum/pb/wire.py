@@ -6,7 +6,6 @@ varints of their 64-bit two's complement, so a negative int64 takes ten bytes.
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 VARINT: Final = 0
@@ -135,4 +134,8 @@ def bytes_of(text: str) -> bytes:
 
 def without_surrogates(text: str) -> str:
     """Replace surrogates with U+FFFD, as Go's JSON encoder does for invalid UTF-8."""
-    return text if text.isascii() else re.sub(_SURROGATES, "\ufffd", text)
+    if text.isascii():
+        return text
+    import re
+
+    return re.sub(_SURROGATES, "\ufffd", text)
