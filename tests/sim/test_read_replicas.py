@@ -3,6 +3,8 @@ lags."""
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from corum import errors
@@ -10,8 +12,10 @@ from corum.api.grpc.methods import METHODS
 from corum.backend.backend import BackendFull
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.server.admission import NEVER_SENT
 from corum.server.core.linearizable import Reads
 from corum.sim.cluster_simulation import ClusterSimulation
+from corum.sim.environment.calls import META
 from corum.sim.environment.cluster import REPLICA, url_of
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.features import Features
@@ -20,10 +24,11 @@ from .cluster_scenes import ClusterScene
 from .test_availability import Fault, backend_hangs, is_cut_off, is_paused, log_hangs
 
 READ = rpc.RangeRequest(key=b"k")
+PATHS = [path for path, _ in METHODS]
 
 
-def with_replica(members: int = 3) -> tuple[ClusterScene, Machine]:
-    scene = ClusterScene(members=members, segment_bytes=MIB)
+def with_replica(members: int = 3, **options: Any) -> tuple[ClusterScene, Machine]:
+    scene = ClusterScene(members=members, segment_bytes=MIB, **options)
     name = scene.cluster.next_name(REPLICA)
     request = rpc.MemberAddRequest(peerURLs=[url_of(name)], isLearner=True)
     added = scene.ask(scene.leader, "Cluster/MemberAdd", request).response
@@ -68,7 +73,7 @@ def test_a_replica_leaves_rotation_and_returns(fault: Fault) -> None:
 
 
 def watch(scene: ClusterScene, at: Machine, ended: list[int]) -> None:
-    method = [path for path, _ in METHODS].index("/etcdserverpb.Watch/Watch")
+    method = PATHS.index("/etcdserverpb.Watch/Watch")
     call = at.network.stream(method, lambda _: None, lambda code, _: ended.append(code))
     request = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"k"))
     call.send(request.SerializeToString())
@@ -76,7 +81,8 @@ def watch(scene: ClusterScene, at: Machine, ended: list[int]) -> None:
 
 
 def test_a_replica_confirms_overlapping_reads_together_and_a_lone_one_at_once() -> None:
-    reads = Reads(NS_PER_S, is_paced=True)
+    reads = Reads(NS_PER_S)
+    reads.is_paced = True
 
     def read_at(now_us: int) -> bytes | None:
         reads.add(print, now_us, None)
@@ -101,6 +107,84 @@ def test_a_lagging_replica_renews_leases() -> None:
         assert renewed.response.TTL == 3
         scene.wait(1)
     assert replica.node.state.is_behind
+
+
+def test_renewals_leave_a_lagging_replica_that_is_then_cut_off() -> None:
+    scene, replica = with_replica()
+    ended: list[int] = []
+    method = PATHS.index("/etcdserverpb.Lease/LeaseKeepAlive")
+    replica.network.stream(method, lambda _: None, lambda code, _: ended.append(code))
+    log_hangs(scene, replica)
+    scene.put(b"k", b"v")
+    scene.until(lambda: replica.node.state.is_behind, "it stays in rotation")
+    scene.wait(0.5)
+    assert not ended
+    scene.cut_off(replica)
+    scene.until(lambda: ended == [errors.UNAVAILABLE], "renewals wait there", within_s=2)
+
+
+def test_a_lagging_replica_sends_logins_and_new_tokens_elsewhere() -> None:
+    scene, replica = with_replica(bcrypt_cost=4)
+    for name, request in (
+        ("UserAdd", rpc.AuthUserAddRequest(name="root", password="p")),
+        ("UserGrantRole", rpc.AuthUserGrantRoleRequest(user="root", role="root")),
+        ("AuthEnable", rpc.AuthEnableRequest()),
+    ):
+        assert scene.ask(replica, f"Auth/{name}", request).succeeded
+    log_hangs(scene, replica)
+    login = "Auth/Authenticate", rpc.AuthenticateRequest(name="root", password="p")
+    token = scene.ask(scene.leader, *login).response.token
+    replica.network.meta = (token, *META[1:])
+    for within_s in (4, 1):  # before and after it has noticed its lag
+        renewal = rpc.LeaseKeepAliveRequest(ID=7)
+        refused = scene.ask(replica, "Lease/LeaseKeepAlive", renewal, within_s=within_s)
+        assert refused.code == errors.UNAVAILABLE
+    refused = scene.ask(replica, *login, within_s=1)
+    assert (refused.code, refused.text) == (errors.UNAVAILABLE, NEVER_SENT)
+
+
+def test_an_observer_of_an_election_leaves_a_replica_that_is_cut_off() -> None:
+    scene, replica = with_replica()
+    ended: list[int] = []
+    method = PATHS.index("/v3electionpb.Election/Observe")
+    replica.network.unary(method, b"\n\x01e", lambda _: None, lambda code, _: ended.append(code))
+    scene.wait(1)
+    scene.cut_off(replica)
+    scene.until(lambda: ended == [errors.UNAVAILABLE], "it gets no news", within_s=4)
+
+
+def test_only_voters_enforce_their_quota() -> None:
+    scene, replica = with_replica()
+    replica.node.space.quota_bytes = 1
+    for at in (scene.leader, replica, scene.leader):
+        scene.put(b"k", b"v", at=at)
+        scene.wait(1)
+    scene.leader.node.space.quota_bytes = 1
+    scene.put(b"k", b"v", at=replica)
+    scene.until(lambda: replica.node.stores.alarms.no_space, "the voter raises no alarm")
+
+
+def test_a_dead_replica_keeps_no_alarm_active() -> None:
+    scene, replica = with_replica(members=1, recovers_space=True)
+    voter = scene.leader
+    scene.cut_off(replica)
+    voter.crash(power=False)  # it forgets which program the replica runs
+    scene.until(lambda: voter.is_up and voter.node.state.published, "it does not start")
+    alarm = rpc.AlarmRequest(action="ACTIVATE", memberID=voter.node.members.local, alarm="NOSPACE")
+    assert scene.ask(voter, "Maintenance/Alarm", alarm).succeeded
+    scene.until(lambda: not voter.node.stores.alarms.no_space, "writes stay refused")
+
+
+def test_the_flag_has_no_effect_after_a_promotion() -> None:
+    scene, replica = with_replica()
+    scene.wait(1)
+    promotion = rpc.MemberPromoteRequest(ID=replica.node.members.local)
+    assert scene.ask(scene.leader, "Cluster/MemberPromote", promotion).succeeded
+    scene.wait(1)
+    scene.cut_off(replica)
+    scene.wait(5)
+    assert not replica.node.reads.is_paced
+    assert not replica.node.state.is_behind
 
 
 def test_a_replica_stays_in_rotation_during_an_election() -> None:

@@ -203,8 +203,9 @@ class Host(ABC, Generic[T]):
     def leaderless(self) -> None:
         self.calls.no_leader()
 
-    def fell_behind(self) -> None:
-        self.calls.admit_again()
+    def replica_lags(self, lags: bool) -> None:
+        if lags:
+            self.calls.admit_again()
 
     def install(self, snapshot: Snapshot) -> None:
         received = self._received_backends()

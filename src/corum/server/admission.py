@@ -26,11 +26,13 @@ from corum.server.core.context import NodeContext
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.space import PUT_COST, Alarms, Space
-from corum.server.policies import LEASE, Policy
+from corum.server.policies import AUTH, LEASE, Policy
 from corum.server.readiness import NotReady, Readiness
 
 LIGHT_BYTES: Final = 4_096
 """Messages below this size are cheap to decode, whatever they contain."""
+NEVER_SENT: Final = "there is no connection available"
+"""The only text after which Go's client repeats a login, with the code that keeps its watches."""
 
 
 @value
@@ -106,6 +108,8 @@ class Admission:
         """
         if policy.method == LEASE + "LeaseKeepAlive" and self._state.leader:
             return  # the leader renews leases, so lag must not cost any
+        if policy.method == AUTH + "Authenticate":
+            raise errors.EtcdError(errors.UNAVAILABLE, NEVER_SENT)
         if policy.is_repeatable:
             raise errors.EtcdError(errors.UNAVAILABLE, REPLICA_BEHIND)
         if not policy.is_local:
@@ -141,6 +145,8 @@ class Admission:
         """Call `again` once a postponed request can be decided or has timed out."""
         if isinstance(reason, NotReady):
             self.readiness.wait(reason.is_local, size_bytes, again)
+        elif self._state.is_behind:  # the token's entry is far away, and a lease cannot wait
+            again(errors.EtcdError(errors.UNAVAILABLE, REPLICA_BEHIND))
         else:
             assert isinstance(reason, EarlyToken)
             self._auth.wait(reason, again)

@@ -113,7 +113,7 @@ class Node:
             signature,
             self.compatibility,
         )
-        self.reads = Reads(config.timeout_ns, ids.next()[0], is_paced=config.is_replica)
+        self.reads = Reads(config.timeout_ns, ids.next()[0])
         self.deadlines = Deadlines(self.state)
         self.alarm_requests = AlarmRequests(stores.alarms, self.proposals, self.members.local)
         self.space = Space(
@@ -121,6 +121,7 @@ class Node:
             config.quota_bytes,
             self.alarm_requests.raise_no_space,
             reuses_pages=config.recovers_space,
+            is_exempt=self.context.is_replica,
         )
 
     def _make_loop(self) -> None:

@@ -129,7 +129,7 @@ _CHEAP: Final = _paths(KV, "Put Range")
 _LEARNER: Final = [*_paths(MAINTENANCE, "Status Snapshot"), "/v2", "/v2/stats"]
 """A learner serves these and serializable ranges, as in etcd."""
 _REPEATABLE: Final = [
-    *_paths(KV, "Range RangeStream"), WATCH + "Watch", AUTH + "Authenticate", *_HEALTH,
+    *_paths(KV, "Range RangeStream"), WATCH + "Watch", *_HEALTH,
     *_paths(LEASE, "LeaseKeepAlive LeaseTimeToLive LeaseLeases"),
 ]  # fmt: skip
 """Methods that clients repeat after the code Unavailable."""

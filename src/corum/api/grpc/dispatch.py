@@ -242,8 +242,12 @@ class Calls:
         for call, stream in list(self._open.items()):
             try:
                 self._admission.admit(self._policies[stream.method], b"", stream.meta)
+                if stream.is_postponed:
+                    raise errors.TIMEOUT()
             except errors.EtcdError as error:
                 self._fail(stream.method, call, error)
+        for owner in self._services.streams.all():
+            owner.lags()
 
     def end_streams(self) -> None:
         """End all streams because the member stops. Clients continue at another member."""

@@ -38,8 +38,9 @@ class ReadReplica:
 
     def tick(self, now_ns: int) -> None:
         context, state = self._context, self._state
-        if not (context.config.is_replica and context.members.is_learner):
-            state.is_behind = False
+        self._reads.is_paced = context.is_replica()
+        if not context.is_replica():
+            self._return()
             return
         # A follower forgets a silent leader when it campaigns, which a learner never does.
         if state.leader and context.raft.raft.election_elapsed > context.config.election_ticks:
@@ -51,12 +52,13 @@ class ReadReplica:
             with suppress(errors.TOO_MANY_REQUESTS):  # the next tick tries again
                 self._reads.confirm(self._confirmed, self._failed)
                 self._is_probing, self._began_ns = True, now_ns
+        if state.is_behind and not state.leader:
+            context.ports.replica_lags(True)  # ends the renewals that went on while it only lagged
 
     def _confirmed(self) -> None:
         self._is_probing = False
-        if self._state.is_behind and self._state.now_ns - self._began_ns <= CAUGHT_UP_NS:
-            self._state.is_behind = False
-            self._context.ports.logger("info", "this read replica has caught up and serves again")
+        if self._state.now_ns - self._began_ns <= CAUGHT_UP_NS:
+            self._return()
 
     def _failed(self, error: BaseException) -> None:
         self._is_probing = False
@@ -65,4 +67,10 @@ class ReadReplica:
         if not self._state.is_behind:
             self._state.is_behind = True
             self._context.ports.logger("warn", "this read replica lags or is cut off")
-            self._context.ports.fell_behind()
+            self._context.ports.replica_lags(True)
+
+    def _return(self) -> None:
+        if self._state.is_behind:
+            self._state.is_behind = False
+            self._context.ports.logger("info", "this read replica serves again")
+            self._context.ports.replica_lags(False)

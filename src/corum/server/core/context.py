@@ -25,3 +25,7 @@ class NodeContext:
     state: NodeState
     out: Outbox
     streams: Streams
+
+    def is_replica(self) -> bool:
+        """Whether this member is a read replica now. --read-replica has no effect on a voter."""
+        return self.config.is_replica and self.members.is_learner

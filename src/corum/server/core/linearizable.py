@@ -33,7 +33,7 @@ authorized. It must not raise."""
 class Reads:
     """Queues reads until their read index is confirmed and applied."""
 
-    def __init__(self, timeout_ns: int, first_round: int = 0, *, is_paced: bool = False) -> None:
+    def __init__(self, timeout_ns: int, first_round: int = 0) -> None:
         """`first_round` must be unique across members and restarts."""
         self._timeout_ns = timeout_ns
         self._gathered: list[Read] = []
@@ -44,7 +44,7 @@ class Reads:
         self._count = 0
         self._round = first_round
         self._retry_at_ns = 0
-        self._is_paced = is_paced
+        self.is_paced = False
         self._next_round_ns = 0
         self.failed_total = 0
         self.slow_total = 0
@@ -68,7 +68,7 @@ class Reads:
         count = len(self._gathered)
         if not count or (now_ns < self._next_round_ns and count < PACED_READS_MAX):
             return None
-        if self._is_paced and (count > 1 or self._rounds):
+        if self.is_paced and (count > 1 or self._rounds):
             self._next_round_ns = now_ns + PACE_NS
         if not self._rounds:
             self._retry_at_ns = now_ns + RETRY_NS
@@ -79,7 +79,7 @@ class Reads:
 
     def next_ns(self, latest_ns: int) -> int:
         """Return when `begin_round` must run again, but no later than `latest_ns`."""
-        is_held = self._is_paced and bool(self._gathered)
+        is_held = self.is_paced and bool(self._gathered)
         return min(latest_ns, self._next_round_ns) if is_held else latest_ns
 
     def _next_context(self) -> bytes:

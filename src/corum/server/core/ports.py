@@ -266,8 +266,8 @@ class Ports(Clock, Protocol):
         """End the streams that require a leader, after several election timeouts without one."""
         ...
 
-    def fell_behind(self) -> None:
-        """End the streams that a read replica no longer admits."""
+    def replica_lags(self, lags: bool) -> None:
+        """Send a read replica's clients to other members, or stop doing so."""
         ...
 
     def bug(self, where: str, error: Exception) -> None:

@@ -124,16 +124,18 @@ class Space:
         raise_alarm: Callable[[], None],
         *,
         reuses_pages: bool = False,
+        is_exempt: Callable[[], bool] = lambda: False,
     ) -> None:
         """A `quota_bytes` of 0 means the default of 2 GiB, and a negative one means no limit.
 
         With `reuses_pages`, free pages of the file count as free space, because new data fills them
-        first.
+        first. A read replica `is_exempt`: its alarm would stop the writes of the whole cluster.
         """
         self._backend = backend
         self.quota_bytes = QUOTA_DEFAULT if quota_bytes == 0 else max(quota_bytes, 0)
         self._raise_alarm = raise_alarm
         self._reuses_pages = reuses_pages
+        self._is_exempt = is_exempt
         self._reusable_bytes = 0
         self._measured_size = 0
 
@@ -194,4 +196,5 @@ class Space:
     def exceeded(self, cost_bytes: int) -> bool:
         """Whether adding `cost_bytes` would reach the quota. A cost of 0 always fits."""
         quota = self.quota_bytes
-        return quota > 0 and cost_bytes > 0 and self.used_bytes + cost_bytes >= quota
+        is_over = quota > 0 and cost_bytes > 0 and self.used_bytes + cost_bytes >= quota
+        return is_over and not self._is_exempt()

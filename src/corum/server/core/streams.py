@@ -20,6 +20,9 @@ class Stream:
     def leaderless(self) -> None:
         """Handle several election timeouts without a leader."""
 
+    def lags(self) -> None:
+        """Handle this read replica leaving rotation."""
+
     def stopped(self) -> None:
         """Handle the shutdown of this member."""
 

@@ -141,6 +141,12 @@ class MultiStepCall(Stream):
             self.gone()
             self.context.node.out.error(self.id, errors.NO_LEADER())
 
+    def lags(self) -> None:
+        """End an observer. A waiter stays: deleting its key late could free a lock that is held."""
+        if self.streams and not self._gone:
+            self.gone()
+            self.context.node.out.error(self.id, errors.TIMEOUT())
+
     def stopped(self) -> None:
         self.context.node.out.error(self.id, errors.STOPPED())
 

@@ -56,7 +56,7 @@ def export_consensus(
     server.has_leader.set(state.leader != 0)
     server.is_leader.set(state.is_leader)
     server.is_learner.set(context.members.is_learner)
-    server.is_read_replica.set(context.config.is_replica and context.members.is_learner)
+    server.is_read_replica.set(context.is_replica())
     server.replica_behind.set(state.is_behind)
     server.learners.set(len(state.conf_state.learners))
     server.learners_max.set(context.members.learners_max)
