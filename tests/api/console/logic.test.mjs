@@ -185,6 +185,7 @@ test("the verdict counts the failures that the cluster still tolerates", () => {
     verdictOf(
       Array.from({ length: members }, (_, at) => ({
         name: `m${at + 1}`,
+        root: "/",
         status: at < running ? { leader } : undefined,
       })),
     ).text;
@@ -195,6 +196,16 @@ test("the verdict counts the failures that the cluster still tolerates", () => {
   assert.equal(verdict(3, 2, "0"), "The cluster has no leader, so writes fail.");
   assert.equal(verdict(3, 1, "0"), "The cluster has no quorum, so writes fail.");
   assert.equal(verdict(3, 1), "The cluster has a leader, but this page cannot reach m2, m3.");
+});
+
+test("the verdict knows alarms, learners and members that never started", () => {
+  const running = { name: "m1", root: "/", status: { leader: "1" } };
+  const full = { ...running, status: { leader: "1", errors: ["memberID:1 alarm:NOSPACE "] } };
+  assert.equal(verdictOf([full]).text, "The alarm NOSPACE is active, so writes fail.");
+  const added = { name: "(not started)", peerURLs: ["http://m2:2380"], isLearner: true };
+  const { text, kind } = verdictOf([running, added]);
+  assert.equal(text, "http://m2:2380 is unreachable. One failure stops writes.");
+  assert.equal(kind, "warn");
 });
 
 test("membership changes warn about their effect on the quorum", () => {

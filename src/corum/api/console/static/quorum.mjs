@@ -21,8 +21,9 @@ export function verdictOf(found) {
   const voters = found.filter((member) => !member.isLearner);
   const missing = found.filter((member) => !member.status);
   const spare = voters.filter((member) => member.status).length - majority(voters.length);
-  const names = missing.map((member) => member.name).join(", ");
-  const start = `Start ${names}. If its data is lost, start it with "corum member run".`;
+  // A member that was added but never started has no name yet.
+  const names = missing.map((member) => (member.root ? member.name : member.peerURLs[0])).join(", ");
+  const start = `Start ${names}. A member that has lost its data needs "corum member run".`;
   const hasLeader = found.some(({ status }) => Number(status?.leader ?? 0));
   if (spare < 0 && hasLeader) {
     const step = 'Check --cors and their client URLs, or run "corum doctor".';
@@ -35,12 +36,18 @@ export function verdictOf(found) {
     const step = 'If this lasts, run "corum doctor".';
     return { text: "The cluster has no leader, so writes fail.", step, kind: "bad" };
   }
+  const alarm = /alarm:(\w+)/.exec(found.flatMap(({ status }) => status?.errors ?? []).join());
+  if (alarm) {
+    const step = "The Maintenance page says how to clear it.";
+    return { text: `The alarm ${alarm[1]} is active, so writes fail.`, step, kind: "bad" };
+  }
+  const more = missing.some((member) => !member.isLearner) ? "more " : "";
   const reserve = spare
-    ? `The cluster tolerates ${spare} ${missing.length ? "more " : ""}failure${spare > 1 ? "s" : ""}.`
-    : `One ${missing.length ? "more " : ""}failure stops writes.`;
+    ? `The cluster tolerates ${spare} ${more}failure${spare > 1 ? "s" : ""}.`
+    : `One ${more}failure stops writes.`;
   if (missing.length) {
     const text = `${names} ${missing.length > 1 ? "are" : "is"} unreachable. ${reserve}`;
-    return { text, step: start, kind: spare ? "warn" : "bad" };
+    return { text, step: start, kind: more && !spare ? "bad" : "warn" };
   }
   const step = spare ? "" : "Three members would tolerate one.";
   return { text: `All members are running. ${reserve}`, step, kind: "good" };
