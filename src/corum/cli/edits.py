@@ -27,6 +27,7 @@ from corum.cli.connection import F, cluster_options, connection_of
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
 from corum.common.gotext import quote
+from corum.common.plain_text import shortened
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
@@ -80,7 +81,7 @@ def _source_options(command: F) -> F:
     "--since", type=moment, metavar="TIME", help="such as '10 minutes ago'; needs --store"
 )
 @click.option("--deleted", is_flag=True, help="list only deletions")
-@click.option("--all-keys", is_flag=True, help=f"list more than {_KEYS_SHOWN} keys of a revision")
+@click.option("--all-keys", is_flag=True, help="list all keys of a revision, and shorten none")
 @_source_options
 def history(
     prefix: bytes, limit: int | None, since: int | None, deleted: bool, **options: Any
@@ -119,7 +120,8 @@ def _print_revisions(revisions: list[tuple[list[KeyValue], str]], *, all_keys: b
         )
         shown = pairs if all_keys else pairs[:_KEYS_SHOWN]
         for verb, pair in zip(verbs, shown, strict=False):
-            click.echo(f"  {verb} {_key(pair.key)}{f' = {_value(pair)}' if pair.version else ''}")
+            key = _key(pair.key) if all_keys else shortened(_key(pair.key))
+            click.echo(f"  {verb} {key}{f' = {_value(pair)}' if pair.version else ''}")
         if len(shown) < len(pairs):
             click.echo(f"  ... and {len(pairs) - len(shown)} more (--all-keys lists them)")
     if not revisions:

@@ -47,6 +47,14 @@ def values(client: Client) -> dict[str, str]:
     return {pair.key.decode(): pair.text for pair in cluster_keys(client)}
 
 
+def test_history_shortens_long_keys_unless_all_keys_are_asked_for(client: Client) -> None:
+    key = f"/begin/{'k' * 500}/end"
+    client.put(key, "v")
+    line = command("history", "/begin/").output.splitlines()[1]
+    assert line == f'  created /begin/{"k" * 21}...{"k" * 24}/end = "v"'
+    assert key in command("history", "/begin/", "--all-keys").output
+
+
 @pytest.mark.parametrize("source", ["cluster", "store"])
 def test_undo_skips_newer_changes_and_expired_leases(
     source: str, client: Client, endpoint: str, tmp_path: Path
