@@ -320,7 +320,9 @@ def test_no_command_is_left_out(names: Callable[[], set[str]], table: str) -> No
     assert {name for name in names() if not any(x.startswith(f"{name} ") for x in lines)} == set()
 
 
-@pytest.mark.parametrize("words", [("etcdctl", "get", "k"), ("corum", "dns", "list")])
+@pytest.mark.parametrize(
+    "words", [("etcdctl", "get", "k"), ("etcdctl", "watch", "k"), ("corum", "dns", "list")]
+)
 def test_a_missing_login_names_the_flags(
     our_server: servers.Server, tmp_path: Path, words: tuple[str, ...]
 ) -> None:

@@ -7,6 +7,7 @@ import os
 import pty
 import re
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -95,7 +96,15 @@ def test_members_are_stopped_partitioned_and_healed_by_name(tmp_path: Path) -> N
         assert "a stopped" in terminal.shown()
     gone = corum("cluster", *where, "status")
     assert gone.returncode == 1
-    assert "no cluster runs in" in gone.stderr
+    assert re.search("no cluster runs in .*: start one with", gone.stderr)
+
+
+def test_a_taken_port_leads_to_free_ports(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        ports = (f"--client-ports={taken.getsockname()[1]}", f"--peer-ports={free_port()}")
+        refused = corum("cluster", f"--directory={tmp_path}", "--members=1", *ports)
+    assert refused.returncode == 1
+    assert "A new cluster can use --free-ports" in refused.stderr
 
 
 def test_options_reach_the_members(tmp_path: Path) -> None:

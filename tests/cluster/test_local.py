@@ -158,6 +158,7 @@ def test_the_leader_is_found_when_users_are_on() -> None:
         client.auth.grant_role("root", "root")
         client.auth.enable()
         until(lambda: not any(map(cluster.status, cluster.members)))
+        until(lambda: "running  leader" in execute(cluster, ["status"]))
         endpoint = cluster.members[cluster.leader()].endpoint
         with corum.Client(endpoint, user="root", password="secret", timeout_s=60) as root:
             status = root.status()

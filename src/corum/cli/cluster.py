@@ -8,6 +8,8 @@ that runs in the directory.
 from __future__ import annotations
 
 import contextlib
+import errno
+import os
 import shlex
 import signal
 import sys
@@ -39,6 +41,9 @@ READY_S: Final = 30.0
 LAST_LINES: Final = 3
 """The number of log lines shown for a failed member."""
 PROMPT: Final = "corum> "
+PORT_ADVICE: Final = (
+    "\nStop the program that uses it, perhaps another etcd. A new cluster can use --free-ports."
+)
 
 
 @click.command(
@@ -78,7 +83,8 @@ def cluster(command: tuple[str, ...], directory: Path, **options: object) -> Non
         else:
             _run(directory, options)
     except ClusterError as error:
-        raise click.ClickException(str(error)) from None
+        is_taken = not command and os.strerror(errno.EADDRINUSE) in str(error)
+        raise click.ClickException(f"{error}{PORT_ADVICE if is_taken else ''}") from None
 
 
 def _run(directory: Path, options: Mapping[str, Any]) -> None:

@@ -63,7 +63,7 @@ def _status(cluster: LocalCluster, rest: list[str]) -> str:
     lines: list[str] = []
     for name, status in statuses.items():
         member = cluster.members[name]
-        words = [f"{name:8}", member.endpoint, member.state]
+        words = [f"{name:8}", f"{member.endpoint:15}", member.state]
         if status:
             leader = names.get(status.get("leader"), "a member that does not answer")
             learner = "read replica" if member.is_replica else "learner"
@@ -73,6 +73,8 @@ def _status(cluster: LocalCluster, rest: list[str]) -> str:
             if status.get("leader", "0") == "0":
                 role = "knows no leader"
             words.append(f"{role}, term {status['raftTerm']}, index {status['raftIndex']}")
+        elif member.claims_to_lead():  # with users, the status needs a login
+            words.append("leader")
         lines.append("  ".join(words))
     for source, target in sorted(cluster.links_cut):
         lines.append(f"cut      {source} -> {target}")

@@ -100,6 +100,9 @@ def ask(directory: Path, words: Sequence[str]) -> str:
                 stream.write(json.dumps(list(words)) + "\n")
                 stream.flush()
                 line = stream.readline()
+        except (FileNotFoundError, ConnectionRefusedError):
+            advice = "start one with `corum cluster`, or name its folder with --directory"
+            raise ClusterError(f"no cluster runs in {directory}: {advice}") from None
         except OSError as error:
             reason = error.strerror or error
             raise ClusterError(f"no cluster runs in {directory}: {reason}") from None

@@ -39,6 +39,10 @@ _BY_ERRNO: Final = {
     errno.ENOSPC: FREE_SPACE,
     errno.EDQUOT: FREE_SPACE,
     errno.EFBIG: "raise the limit of file sizes (ulimit -f), then start this member again",
+    errno.EADDRINUSE: (
+        "stop the program that uses this address, perhaps another etcd, or name other ports with "
+        "--listen-client-urls and --listen-peer-urls, and their advertised URLs"
+    ),
     errno.EIO: CHECK_DISK,
     errno.EROFS: CHECK_DISK,
 }
@@ -79,4 +83,6 @@ def _remedy(error: BaseException) -> str | None:
         return REPLACE_FILES
     if isinstance(error, BackendError):
         return CHECK_DISK
-    return _BY_ERRNO.get(error.errno or 0) if isinstance(error, OSError) else None
+    if not isinstance(error, OSError):
+        return None
+    return _BY_ERRNO.get(error.errno or getattr(error.__cause__, "errno", 0))

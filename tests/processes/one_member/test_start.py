@@ -349,6 +349,7 @@ def test_a_port_in_use_is_reported(our_program: servers.Program, server: servers
     try:
         assert second.wait() != 0
         assert "address already in use" in second.log().lower()
+        assert "name other ports with --listen-client-urls" in second.log()
     finally:
         second.kill()
     assert server.healthy()

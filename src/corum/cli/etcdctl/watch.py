@@ -19,15 +19,17 @@ from corum.cli.command import (
     ExitError,
     bad_arguments,
 )
-from corum.cli.etcdctl.context import Context, to_bytes
+from corum.cli.etcdctl.context import Context, log, to_bytes
 from corum.cli.etcdctl.printers import EVENT_NAMES, go_json, message_object
 from corum.cli.etcdctl.streams import responses
 from corum.client import Watching
 from corum.client.errors import ClientError, Compacted, WatchCanceled
+from corum.client.options import LOGIN_ADVICE
 from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
 from corum.common import textfiles
 from corum.common.gotext import quote
+from corum.errors import USER_EMPTY
 from corum.pb import rpc
 
 if TYPE_CHECKING:
@@ -122,6 +124,8 @@ def _follow(context: Context, watching: Watching, command: Sequence[str]) -> Non
         revision = error.revision if isinstance(error, Compacted) else 0
         show(out, rpc.WatchResponse(canceled=True, compact_revision=revision))
         sys.stdout.flush()
+        if USER_EMPTY.text in error.text:
+            log("warn", "the watch needs a login", advice=LOGIN_ADVICE)
         sys.stderr.write(f"watch was canceled ({error.text})\n")
     except ClientError as error:
         raise context.failure(error) from None
