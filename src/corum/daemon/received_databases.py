@@ -152,7 +152,9 @@ class Received:
                 logger("info", "taking over the backend of another etcd", path=str(found))
                 make(found, self._ready, None, 0)
                 replace_database(self._ready, self._backend)
-            os.rename(found, found.with_name(name))
+            os.rename(found, kept := found.with_name(name))
+        if name == _UNUSED:
+            logger("warn", "set aside a second database, which is not used", path=str(kept))
         _lock_of(found).unlink(missing_ok=True)
 
     def _tidy_links(self) -> None:

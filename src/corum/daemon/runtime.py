@@ -318,6 +318,8 @@ class Runtime(Host[_transport.Transport]):
         error = job.run()
         backend.defragmented(job)
         job.free()
+        if isinstance(error, failures.DAMAGE):
+            raise error
         if error is not None:  # not fatal: the original file is still usable
             self._logger("error", "failed to defragment", error=str(error))
         else:

@@ -5,6 +5,7 @@ Nothing here writes. A torn last write, left by a crash or a running member, is 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -13,16 +14,20 @@ from google.protobuf.message import DecodeError
 from corum import v2store
 from corum.backend import schema
 from corum.backend.saved import Saved, open_saved, value_in
-from corum.common.values import value
+from corum.common.values import ClusterId, MemberId, value
 from corum.datadir.force_new_cluster import members_after
+from corum.membership.members import Member, Members
+from corum.pb import raftpb
 from corum.pb.lenient import internal_request
 from corum.raft.messages import Entry, EntryType, Snapshot
+from corum.server.cluster.v2_members import V2Members
 from corum.server.core.v2_entries import decode as decode_v2
 from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX, Request
 from corum.v2store.store import Store
 from corum.v2store.tree import Node
 from corum.wal import DataDir, Replay, SnapshotFiles, WalSnapshot, newest_snapshot
+from corum.wal.codec import decode_metadata
 from corum.wal.replay import replay, segments_from
 
 
@@ -40,6 +45,19 @@ class Log:
             return entries
         commit = max(self.replay.hard_state.commit, consistent_index)
         return [entry for entry in entries if entry.index <= commit]
+
+    def peers(self) -> list[Member]:
+        """Return the other members, with only their ids and peer URLs. Raises ValueError."""
+        local, cluster = decode_metadata(self.replay.metadata)
+        own = Members(ClusterId(cluster), MemberId(local))
+        named = list(V2Members(v2_store_of(self.snapshot), own, time.time_ns).members_then())
+        for entry in self.replay.entries:
+            if entry.type == EntryType.CONF_CHANGE:
+                change = raftpb.ConfChange.FromString(entry.data)
+                named.append(Member.from_json(change.context or "{}", change.node_id))
+        urls = {one.id: one.peer_urls for one in named if one.peer_urls}  # a promotion has none
+        others = members_after(self.snapshot, self.replay.entries) - {local}
+        return [Member(member, urls[member]) for member in urls if member in others]
 
 
 def read_log(data: DataDir) -> Log:

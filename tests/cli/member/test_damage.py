@@ -41,7 +41,7 @@ def repairs(server: Server, kind: str) -> int:
 def flip(path: Path, text: bytes) -> None:
     """Alter each copy of the text."""
     with path.open("r+b") as file:
-        places = [found.start() for found in re.finditer(re.escape(text), file.read(1 << 22))]
+        places = [found.start() for found in re.finditer(re.escape(text), file.read(1 << 23))]
         assert places
         for place in places:
             os.pwrite(file.fileno(), b"X", place)
@@ -90,6 +90,23 @@ def test_a_sole_member_refuses_and_names_the_restore(tmp_path: Path) -> None:
         assert segment.exists()
 
 
+def test_damage_that_a_defragmentation_finds_at_the_start_ends_the_member(tmp_path: Path) -> None:
+    with servers.running(servers.ours(), tmp_path) as server:
+        data = DataDir(server.data_dir)
+        with corum.Client(server.endpoint) as client:
+            client.put("key", VALUE * 1_000)
+            for _ in range(3):
+                client.put("freed", bytes(1 << 20))
+            until(lambda: client.status().db_size > 3 << 20)
+            client.compact(client.put("freed", "").header.revision, physical=True)
+        server.stop()
+        flip(data.backend, VALUE)
+        server.flags = ["--bootstrap-defrag-threshold-megabytes=1"]
+        assert server.spawn().wait(WAIT_S) == 1
+        assert "defragmenting" in server.log()
+        assert str(data.backend) in notes.DAMAGED.read(data)
+
+
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Production]:
     """Members that are started as the Debian package does it."""
@@ -123,12 +140,18 @@ def test_a_member_that_reads_damage_rejoins_without_a_service_manager(three: Pro
 
 
 @pytest.mark.long
-def test_a_damaged_member_finds_the_others_without_initial_cluster(three: Production) -> None:
+@pytest.mark.parametrize("damaged", ["log", "database"])
+def test_a_damaged_member_finds_the_others_without_initial_cluster(
+    three: Production, damaged: str
+) -> None:
     member = three.follower()
     with three.client(member) as root:
         root.put("other key", VALUE)
     restart_with_login(three, member)
-    flip(max(member.data_dir.glob("member/wal/*.wal")), VALUE)
+    if damaged == "log":
+        flip(max(member.data_dir.glob("member/wal/*.wal")), VALUE)
+    else:
+        os.truncate(DataDir(member.data_dir).backend, 5_000)
     flags = member.flags
     member.flags = [*flags, f"--initial-cluster={member.name}={member.peer_url}"]
     wait_until_voting(member.spawn())

@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 import corum
+from corum.common.values import MemberId
 from corum.daemon import boot, notes, repairs
 from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.membership.bootstrap import AlreadyBootstrapped
+from corum.membership.members import Member
 from corum.raft import LogLost
 from corum.wal import DataDir
 from support import servers
@@ -115,6 +117,29 @@ def test_the_members_are_known_from_data_that_was_set_aside(data: DataDir) -> No
     data.unlock()
     assert len(members) == 1
     assert local(data).known_members() == members
+
+
+@pytest.mark.parametrize("snapshot_count", [3, 1_000])
+@pytest.mark.parametrize("wal_dir", ["member/wal", "log"])
+def test_the_log_names_the_other_members_if_the_database_is_unreadable(
+    tmp_path: Path, snapshot_count: int, wal_dir: str
+) -> None:
+    with (
+        corum.Member(tmp_path, snapshot_count=snapshot_count) as member,
+        corum.Client(member.endpoint) as client,
+    ):
+        client.remove_member(client.add_member(["http://127.0.0.1:1"], learner=True).member_id)
+        added = client.add_member(["http://127.0.0.1:2"], learner=True)
+        for _ in range(10):
+            client.put("key", "value")
+    data = DataDir(tmp_path, DataDir(tmp_path).wal.rename(tmp_path / wal_dir))
+    assert any(data.snap.glob("*.snap")) == (snapshot_count == 3)
+    os.truncate(data.backend, 5_000)
+    expected = [Member(MemberId(added.member_id), ["http://127.0.0.1:2"])]
+    assert local(data).known_members() == expected
+    local(data).set_aside("damaged")
+    data.unlock()
+    assert local(data).known_members() == expected
 
 
 def test_the_fourth_rejoin_within_an_hour_waits(data: DataDir) -> None:

@@ -6,6 +6,7 @@ import errno
 import struct
 from contextlib import suppress
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Final, Literal
 
 from corum.backend import BackendError, schema
@@ -21,7 +22,7 @@ from corum.mvcc.revision import main_of
 from corum.pb import raft_internal
 from corum.raft import Entry
 from corum.telemetry.logger import Logger
-from corum.wal import DataDir, SnapshotFiles
+from corum.wal import DataDir, SnapshotFiles, WalError
 from corum.wal.codec import decode_metadata
 
 ALWAYS_CHECKED_BYTES: Final = 64 * MIB
@@ -95,13 +96,23 @@ class LocalData:
         return Examined("good", "", member, cluster, is_blank)
 
     def known_members(self) -> list[Member]:
-        """Return the member list of the data, or of the data last set aside, if it is readable."""
-        set_aside = sorted(self.dir.path.glob("member.damaged-*"))[-1:]
-        for folder in (self.dir.member, *set_aside):
-            data = DataDir(self.dir.path)
-            data.backend, data.bbolt = folder / "snap/db.lmdb", folder / "snap/db"
-            with suppress(BackendError, BboltError, OSError, ValueError, KeyError):
+        """Return the member list of the data, or of the data last set aside, if it is readable.
+
+        The log stands in for a damaged database: the flags of a founder may name no other member.
+        """
+        own = self.dir
+        unreadable = (BackendError, BboltError, WalError, OSError, ValueError, KeyError)
+        for folder in (own.member, *sorted(own.path.glob("member.damaged-*"))[-1:]):
+            data = DataDir(own.path, folder / "wal")
+            if not own.wal.is_relative_to(own.member):
+                data.wal = Path(f"{own.wal}{folder.name.removeprefix(own.member.name)}")
+            data.snap = folder / "snap"
+            data.backend, data.bbolt = data.snap / own.backend.name, data.snap / own.bbolt.name
+            with suppress(*unreadable):
                 if members := _members(data):
+                    return members
+            with suppress(*unreadable):
+                if members := read_log(data).peers():
                     return members
         return []
 
