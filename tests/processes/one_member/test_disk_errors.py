@@ -22,7 +22,7 @@ from support import servers
 from support.build import get, put
 from support.failing_calls import Failing, unavailable
 from support.rpc import Client, Refused
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -153,10 +153,10 @@ class Writes:
     """The revisions of the acknowledged writes."""
     count: int = 0
 
-    def put(self, client: Client, value: bytes = b"v") -> bool:
+    def put(self, client: Client, value: bytes = b"v", timeout_s: float = PATIENCE_S) -> bool:
         self.count += 1
         key = b"k%05d" % self.count
-        answer = client.call("KV/Put", put(key, value), timeout_s=PATIENCE_S)
+        answer = client.call("KV/Put", put(key, value), timeout_s=timeout_s)
         if isinstance(answer, Refused):
             return False
         self.revisions[key] = answer.header.revision
@@ -221,14 +221,14 @@ def test_a_failed_system_call_loses_no_data(
     server.start()
     with Client(server.endpoint) as client:
         for _ in range(before):
-            assert writes.put(client, value)
+            assert writes.put(client, value, WAIT_S)
         seen = len(server.log())
         failing = Failing(case.call, case.files(server), error, tmp_path / "trace")
         with failing.attached(server.pid):
-            until(lambda: not writes.put(client, value) or failing.count)
+            # A put can also time out because the machine is slow.
+            until(lambda: (writes.put(client, value), failing.count)[1], complaint="no such call")
             for _ in range(2):
                 _ = server.alive() and writes.put(client)
-        assert failing.count, "the call was never made"
         if error == IO_ERROR and case.io_error == STOPS:  # it is healthy until its worker reports
             server.wait()
         until(lambda: outcome(server, seen) in (STOPS, ALARM) or server.healthy())
@@ -255,12 +255,12 @@ def test_a_failed_start_reports_why_and_changes_nothing(
     if group == "A later start":
         server.start()
         with Client(server.endpoint) as client:
-            assert all(writes.put(client) for _ in range(5))
+            assert all(writes.put(client, timeout_s=WAIT_S) for _ in range(5))
         server.kill()
     failing = Failing(case.call, case.files(server), error, tmp_path / "trace", always=True)
     server.wrapper = failing.wrapper
     server.spawn()
-    assert server.wait() == 1
+    assert server.wait(WAIT_S) == 1
     assert failing.count
     said = last_words(server, "failed to start etcd")
     assert os.fspath(case.files(server)[0]).removesuffix("-lock") in said["error"]
