@@ -31,6 +31,10 @@ INTRODUCTION = """\
 Three members and their [read replicas](operating/replicas.md) share one machine. The figures are \
 CPU time per request, with 100 writers at the leader or 200 linearizable readers at each replica. \
 The leader's time per read leaves out what it uses when idle."""
+PROJECTION = """\
+A projection, not a measurement, for one core per member. It takes the costs of a read from the \
+first row with replicas, and a replica's cost per put from the last."""
+PROJECTED = (1, 2, 4, 8)
 READERS = 200
 KEYS = "-keys 10000"
 SLOW_MS = 200
@@ -48,9 +52,12 @@ class Bench:
         """Wait until all have caught up, and measure the idle leader."""
         self.cluster.wait_ready()
         time.sleep(SETTLE_S)
-        before_s = cpu_s(self.leader.pid)
-        time.sleep(self._seconds)
-        self._idle_share = (cpu_s(self.leader.pid) - before_s) / self._seconds
+        spent_s: list[float] = []
+        for _ in range(2):  # the lower of two, since work from the last load may be left
+            before_s = cpu_s(self.leader.pid)
+            time.sleep(self._seconds / 2)
+            spent_s.append(cpu_s(self.leader.pid) - before_s)
+        self._idle_share = min(spent_s) / (self._seconds / 2)
 
     def run(self, words: str, at: list[LocalMember]) -> Figures:
         """Run a load. `cpu_us` is that of the members `at`, and `leader_us` the leader's
@@ -80,15 +87,30 @@ def costs(bench: Bench, counts: list[int]) -> Iterator[str]:
     bench.puts()  # the first run also grows the files
     alone_us = bench.puts()["cpu_us"]
     yield f"| 0 | {alone_us:.1f} µs | | | | |"
+    reads: list[Figures] = []
+    each_us = 0.0
     for count in counts:
         while len(bench.replicas) < count:
             bench.replicas.append(bench.cluster.add(f"r{len(bench.replicas) + 1}", replica=True))
-        put_us = bench.puts()["cpu_us"]
         bench.rest()
-        read = bench.reads(bench.replicas)
-        figures_us = (put_us, (put_us - alone_us) / count, read["cpu_us"], read["leader_us"])
+        reads.append(read := bench.reads(bench.replicas))
+        put_us = bench.puts()["cpu_us"]
+        each_us = (put_us - alone_us) / count
+        figures_us = (put_us, each_us, read["cpu_us"], read["leader_us"])
         cells = " | ".join(f"{us:.1f} µs" for us in figures_us)
         yield f"| {count} | {cells} | {read['leader_us'] / read['cpu_us']:.0%} |"
+    yield from projection(alone_us, each_us, reads[0])
+
+
+def projection(put_us: float, each_us: float, read: Figures) -> Iterator[str]:
+    """`read` is from the run with the fewest replicas, which is closest to a core for each."""
+    yield from ("", PROJECTION, "")
+    yield "| replicas | reads per second | which take of the leader's core | or puts per second |"
+    yield "|---|---|---|---|"
+    for count in PROJECTED:
+        reads, puts = count * 1e6 / read["cpu_us"], 1e6 / (put_us + count * each_us)
+        share = reads * read["leader_us"] / 1e6
+        yield f"| {count} | {round(reads, -3):,.0f} | {share:.0%} | {round(puts, -3):,.0f} |"
 
 
 def faults(bench: Bench) -> Iterator[str]:

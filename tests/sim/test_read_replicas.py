@@ -13,7 +13,7 @@ from corum.backend.backend import BackendFull
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.admission import NEVER_SENT
-from corum.server.core.linearizable import Reads
+from corum.server.core.linearizable import PACE_NS, Reads
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.calls import META
 from corum.sim.environment.cluster import REPLICA, url_of
@@ -84,17 +84,25 @@ def test_a_replica_confirms_overlapping_reads_together_and_a_lone_one_at_once() 
     reads = Reads(NS_PER_S)
     reads.is_paced = True
 
-    def read_at(now_us: int) -> bytes | None:
-        reads.add(print, now_us, None)
-        return reads.begin_round(now_us * 1_000)
+    def read_at(now_ns: int) -> bytes | None:
+        reads.add(print, now_ns, None)
+        return reads.begin_round(now_ns)
 
-    for now_us in range(10):
-        context = read_at(now_us)
+    def answer(context: bytes | None) -> int:
         assert context is not None
         reads.confirmed(context, 1)
-    rounds = [now_us for now_us in range(100, 5_000, 100) if read_at(now_us)]
-    assert rounds == [100, 200, 2_200, 4_200]
-    assert reads.next_ns(NS_PER_S) == 6_200_000
+        return len(reads.ready(1))
+
+    assert read_at(0)  # the probe
+    assert answer(read_at(1)) == 2
+    assert answer(read_at(2)) == 1
+    assert answer([read_at(3), read_at(4), read_at(5)][-1]) == 3
+    assert [read_at(6), read_at(7)] == [None, None]
+    assert answer(read_at(8)) == 3  # all readers are back
+    assert read_at(9) is None
+    assert reads.next_ns(NS_PER_S) == 8 + PACE_NS
+    assert answer(reads.begin_round(8 + PACE_NS)) == 1
+    assert answer(read_at(9 + PACE_NS)) == 1
 
 
 def test_a_lagging_replica_renews_leases() -> None:

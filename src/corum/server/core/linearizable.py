@@ -18,11 +18,13 @@ from corum.server.core.outbox import Call
 
 WAITING_MAX: Final = 200_000
 RETRY_NS: Final = 500 * NS_PER_MS
-PACE_NS: Final = 2 * NS_PER_MS
-PACED_READS_MAX: Final = 256
-"""While reads overlap, a read replica gathers them for this long, or until there are this many.
+PACE_NS: Final = 5 * NS_PER_MS
+PACED_READS_MIN: Final = 3
+PACED_READS_MAX: Final = 1_024
+"""A round costs the leader as much as dozens of reads, so a read replica gathers its reads.
 
-Each round costs the leader as much as many reads, and there can be many replicas.
+A round waits for as many reads as were under way when the last one began, but at most `PACE_NS`.
+A lone reader never waits, not even beside the replica's own probe.
 """
 
 Read: TypeAlias = tuple[Callable[..., None], Any, Any, Any]
@@ -45,6 +47,7 @@ class Reads:
         self._round = first_round
         self._retry_at_ns = 0
         self.is_paced = False
+        self._awaited = 0
         self._next_round_ns = 0
         self.failed_total = 0
         self.slow_total = 0
@@ -66,10 +69,11 @@ class Reads:
     def begin_round(self, now_ns: int) -> bytes | None:
         """Return the read-index context for the queued reads, or None if none is due."""
         count = len(self._gathered)
-        if not count or (now_ns < self._next_round_ns and count < PACED_READS_MAX):
+        if not count or (now_ns < self._next_round_ns and count < self._awaited):
             return None
-        if self.is_paced and (count > 1 or self._rounds):
-            self._next_round_ns = now_ns + PACE_NS
+        if self.is_paced:
+            self._awaited = min(self._count, PACED_READS_MAX)
+            self._next_round_ns = now_ns + PACE_NS if self._count >= PACED_READS_MIN else 0
         if not self._rounds:
             self._retry_at_ns = now_ns + RETRY_NS
         context = self._next_context()
