@@ -10,8 +10,8 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.core.ports import NodeConfig
 from corum.sim.cluster_simulation import content_of
-from corum.sim.environment.cluster import Cluster, url_of
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.cluster import Cluster
+from corum.sim.environment.machines import Machine, url_of
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import Client, Operation
 

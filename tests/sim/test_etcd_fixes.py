@@ -9,8 +9,7 @@ import pytest
 from corum import errors
 from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
-from corum.sim.environment.cluster import url_of
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.machines import Machine, url_of
 from corum.sim.workloads.sessions import Client, Operation
 
 from .cluster_scenes import ClusterScene

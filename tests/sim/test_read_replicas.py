@@ -16,8 +16,8 @@ from corum.server.admission import NEVER_SENT
 from corum.server.core.linearizable import PACE_NS, Reads
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.calls import META
-from corum.sim.environment.cluster import REPLICA, url_of
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.cluster import REPLICA
+from corum.sim.environment.machines import Machine, url_of
 from corum.sim.workloads.features import Features
 
 from .cluster_scenes import ClusterScene

@@ -10,12 +10,19 @@ from pathlib import Path
 
 import pytest
 
-from corum.sim.simulation import Simulation, simulate
+from corum.sim.simulation import Simulation
 
 SEEDS = 60
 _FAILED_ONCE = Path(__file__).with_name("seeds.txt").read_text().splitlines()
 _WORDS = [words[0] for line in _FAILED_ONCE if (words := line.split("#")[0].split())]
 FAILED_ONCE = [int(word) for word in _WORDS if "/" not in word]
+
+
+def simulate(seed: int) -> str:
+    """Run a seed and return its trace hash. Raises Violation or the member's exception."""
+    simulation = Simulation(seed)
+    simulation.run()
+    return simulation.world.trace_hash
 
 
 @pytest.mark.slow

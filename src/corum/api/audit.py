@@ -19,7 +19,7 @@ from corum import errors
 from corum.api.grpc.deep_txn import read_deep
 from corum.api.v2.access import BASIC
 from corum.api.v2.callers import basic
-from corum.common.values import NS_PER_S
+from corum.common.values import NS_PER_S, value
 from corum.pb import lenient, rpc
 from corum.pb.methods import methods
 from corum.server.auth.logins import address_of
@@ -72,21 +72,17 @@ DONE, REFUSED, UNKNOWN = "done", "refused", "unknown"
 V2_READS: Final = ("GET", "HEAD", "OPTIONS")
 
 
+@value
 class OpenCall:
     """A call without an answer yet."""
 
-    __slots__ = ("changes", "message", "meta", "method", "user")
-
-    def __init__(self, method: str, message: bytes, meta: Meta, user: str, changes: bool) -> None:
-        """`method` is a gRPC path, or a v2 request's verb and path.
-
-        An empty `user` is looked up later.
-        """
-        self.method = method
-        self.message = message
-        self.meta = meta
-        self.user = user
-        self.changes = changes
+    method: str
+    """A gRPC path, or a v2 request's verb and path."""
+    message: bytes
+    meta: Meta
+    user: str
+    """If empty, it is looked up later."""
+    changes: bool
 
 
 class Audit:
@@ -151,7 +147,7 @@ class Audit:
                 if pending is not None and pending.changes:
                     self._write(pending, DONE, response)
             for call, message in out.messages:
-                self._look_at_watch(call, message)
+                self._record_refused_watch(call, message)
             for call, code, text in out.failures:
                 self._failed(call, code, text)
             for call, status, _, _ in out.pages:
@@ -176,7 +172,7 @@ class Audit:
         elif pending.changes and code in UNSURE:
             self._write(pending, UNKNOWN)
 
-    def _look_at_watch(self, call: int, message: bytes) -> None:
+    def _record_refused_watch(self, call: int, message: bytes) -> None:
         """Record a refused watch, which appears as a message on a stream that stays open."""
         if b"rpc error: code = " not in message or call not in self._open:
             return

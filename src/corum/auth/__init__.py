@@ -10,7 +10,6 @@ orders a role's permissions as Go does.
 """
 
 from corum.auth.passwords import (
-    CheckPassword,
     CheckPasswords,
     HashPassword,
     decoy,
@@ -27,7 +26,6 @@ __all__ = [
     "READWRITE",
     "WRITE",
     "AuthStore",
-    "CheckPassword",
     "CheckPasswords",
     "HashPassword",
     "Identity",

@@ -15,8 +15,6 @@ from corum.backend.backend import (
     BackendCorrupt,
     BackendError,
     BackendFull,
-    Batch,
-    DefragmentJob,
     View,
 )
 from corum.backend.layers import Bucket, Reader
@@ -26,9 +24,7 @@ __all__ = [
     "BackendCorrupt",
     "BackendError",
     "BackendFull",
-    "Batch",
     "Bucket",
-    "DefragmentJob",
     "Reader",
     "View",
 ]

@@ -5,17 +5,16 @@ data directory. `bbolt_format` describes the file.
 """
 
 from corum.backend.bbolt_format import PAGE_BYTES, BboltError, Row
-from corum.backend.bbolt_read import Bucket, Database
+from corum.backend.bbolt_read import Database
 from corum.backend.bbolt_stream import HEAD_BYTES, Arrival, spans_of
 from corum.backend.bbolt_transfer import Filling, commit, image_of, load, source_of
-from corum.backend.bbolt_write import Image, Source, with_trailer, write_database, write_snapshot
+from corum.backend.bbolt_write import Image, Source, with_trailer, write_database
 
 __all__ = [
     "HEAD_BYTES",
     "PAGE_BYTES",
     "Arrival",
     "BboltError",
-    "Bucket",
     "Database",
     "Filling",
     "Image",
@@ -28,5 +27,4 @@ __all__ = [
     "spans_of",
     "with_trailer",
     "write_database",
-    "write_snapshot",
 ]

@@ -109,7 +109,7 @@ class Image:
                 yield (chunk := b"".join(parts))
                 parts, waiting, crc = [], 0, crc32c(chunk, crc)
         if layout != self._layout:
-            raise BboltError("the rows changed between two looks at them")
+            raise BboltError("the rows changed between two passes over them")
         chunk, catalog = b"".join(parts), b"".join(_leaf_page(layout.next, self._catalog, NESTED))
         yield chunk + with_checksum(crc32c(chunk, crc), catalog, self._catalog_bytes)
 
@@ -283,11 +283,6 @@ def _pages(used: int) -> int:
 def write_database(path: Path, image: Image) -> None:
     """Write the file without a trailer, atomically and durably. Raises OSError."""
     write_file(path, image.chunks())
-
-
-def write_snapshot(path: Path, image: Image) -> None:
-    """Like `write_database`, with the SHA-256 trailer of `etcdctl snapshot save`."""
-    write_file(path, with_trailer(image.chunks()))
 
 
 def with_trailer(chunks: Iterable[bytes]) -> Iterator[bytes]:

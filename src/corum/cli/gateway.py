@@ -39,16 +39,12 @@ def start(values: Values) -> int:
     raise_limit()
     delay_ns = values.integer("retry-delay") or 300 * 1_000_000_000
     picker = Picker(targets, random.Random())
-    gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _logger)
+    gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _log)
     notify("READY=1")
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # no cleanup is needed, so exit as on SIGTERM
     gc.enable()
     gateway.run()
     return 0
-
-
-def _logger(level: str, message: str, **fields: object) -> None:
-    _log.log(level, message, fields)
 
 
 def _targets(values: Values) -> list[Target]:
@@ -57,7 +53,7 @@ def _targets(values: Values) -> list[Target]:
     found = domain and srv.discover(
         domain,
         values.string("discovery-srv-name"),
-        _logger,
+        _log,
         accept_insecure=values.boolean("insecure-discovery"),
         ca_file=values.string("trusted-ca-file"),
     )

@@ -134,9 +134,7 @@ def _proxy(transport: _transport.Transport, values: Values) -> GrpcProxy:
         keepalive_timeout_ms=values.integer("dial-keepalive-timeout") // NS_PER_MS,
         keepalive_permit_without_stream=values.boolean("permit-without-stream"),
     )
-    return make(
-        transport, settings, up, _self_channel(transport, settings.advertised, port), _logger
-    )
+    return make(transport, settings, up, _self_channel(transport, settings.advertised, port), _log)
 
 
 def _self_channel(
@@ -155,17 +153,13 @@ def _self_channel(
     )
 
 
-def _logger(level: str, message: str, **fields: object) -> None:
-    _log.log(level, message, fields)
-
-
 def _endpoints(values: Values) -> tuple[str, ...]:
     """Return the members discovered through DNS, or else those in `--endpoints`."""
     domain = values.string("discovery-srv")
     found = domain and srv.discover(
         domain,
         values.string("discovery-srv-name"),
-        _logger,
+        _log,
         accept_insecure=values.boolean("insecure-discovery"),
         ca_file=values.string("cacert"),
     )
@@ -186,7 +180,7 @@ def _own_tls(values: Values) -> tls.PortTls | None:
         folder = Path(values.string("data-dir")) / "fixtures" / "proxy"
         hosts = [values.string("listen-addr").rpartition(":")[0].strip("[]")]
         years = values.integer("self-signed-cert-validity")
-        cert, key = tls.self_signed(folder, hosts, years, _logger)
+        cert, key = tls.self_signed(folder, hosts, years, _log)
     elif not (cert or key or ca_file):
         return None
     tls.check_pair(cert, key)
@@ -200,7 +194,7 @@ def _own_tls(values: Values) -> tls.PortTls | None:
         crl_file=values.string("client-crl-file"),
         min_version="1.3" if values.string("tls-min-version") == "TLS1.3" else "1.2",
         max_version="1.2" if high == "TLS1.2" else "1.3",
-        cipher_suites=tls.usable_suites(values.strings("listen-cipher-suites"), _logger),
+        cipher_suites=tls.usable_suites(values.strings("listen-cipher-suites"), _log),
         self_signed=is_made,
     )
 

@@ -103,10 +103,10 @@ def parse_duration(text: str) -> int:
         raise bad
     total = 0
     while rest:
-        number, rest = _take(rest, "0123456789.")
+        number, rest = _take(rest, digits=True)
         if not number or number == "." or number.count(".") > 1:
             raise bad
-        unit, rest = _take_unit(rest)
+        unit, rest = _take(rest, digits=False)
         if not unit:
             raise GoSyntaxError(f"time: missing unit in duration {quote(text)}")
         if unit not in NS_PER_UNIT:
@@ -121,16 +121,10 @@ def parse_duration(text: str) -> int:
     return -total if text.startswith("-") else total
 
 
-def _take(text: str, chars: str) -> tuple[str, str]:
+def _take(text: str, *, digits: bool) -> tuple[str, str]:
+    """Split off the leading digits and dots, or the leading other characters."""
     end = 0
-    while end < len(text) and text[end] in chars:
-        end += 1
-    return text[:end], text[end:]
-
-
-def _take_unit(text: str) -> tuple[str, str]:
-    end = 0
-    while end < len(text) and text[end] not in "0123456789.":
+    while end < len(text) and (text[end] in "0123456789.") == digits:
         end += 1
     return text[:end], text[end:]
 
@@ -229,3 +223,20 @@ def human_bytes(number: int) -> str:
         place += 1
     rounded = int(number / 1000**place * 10 + 0.5) / 10
     return f"{rounded:.1f} {units[place]}" if rounded < 10 else f"{rounded:.0f} {units[place]}"
+
+
+def format_float(number: float) -> str:
+    """Format a number like Go's 'g' with the shortest precision: "8.388608e+06", "+Inf"."""
+    if abs(number) == float("inf"):
+        return "+Inf" if number > 0 else "-Inf"
+    if number == int(number) and abs(number) < 1_000_000:
+        return str(int(number))
+    from decimal import Decimal
+
+    sign, digits, _ = (decimal := Decimal(repr(number)).normalize()).as_tuple()
+    exponent = decimal.adjusted()
+    if -4 <= exponent < 6:
+        return format(decimal, "f")
+    text = "".join(map(str, digits))
+    fraction = f".{text[1:]}" if len(text) > 1 else ""
+    return f"{'-' if sign else ''}{text[0]}{fraction}e{exponent:+03}"

@@ -11,8 +11,9 @@ from typing import Final
 
 from corum import _transport
 from corum.common.values import NS_PER_MS
-from corum.daemon.blocking_http import ask
+from corum.daemon.blocking_http import ask_all
 from corum.membership.bootstrap import BootstrapError
+from corum.membership.members import Member
 from corum.mvcc.hashing import HashKv
 from corum.server.node import Node
 from corum.server.upkeep.corruption import PATH, parse, question
@@ -32,34 +33,29 @@ def check(
     local = {"local-member-id": f"{node.members.local:x}"}
     logger("info", "starting initial corruption check", **local)
     mine = node.stores.kv.hash_kv().run()
-    with _transport.Transport() as transport:
-        wrong = sum(
-            _differs(transport, node, mine, member.id, member.peer_urls, tls, logger, local_address)
-            for member in node.members
-            if member.id != node.members.local
-        )
+    others = [member for member in node.members if member.id != node.members.local]
+    wrong = sum(_differs(node, mine, member, tls, logger, local_address) for member in others)
     if wrong:
         raise BootstrapError(f"{node.members.local:x} found data inconsistency with peers")
     logger("info", "initial corruption checking passed; no corruption", **local)
 
 
 def _differs(
-    transport: _transport.Transport,
     node: Node,
     mine: HashKv,
-    member: int,
-    urls: tuple[str, ...] | list[str],
+    member: Member,
     tls: _transport.ClientTls | None,
     logger: Logger,
     local_address: str | None = None,
 ) -> bool:
     """Whether the member's hash differs at the same revision and compact revision."""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
-    fields = {"local-member-id": f"{node.members.local:x}", "remote-peer-id": f"{member:x}"}
+    fields = {"local-member-id": f"{node.members.local:x}", "remote-peer-id": f"{member.id:x}"}
     timeout_ms = node.context.config.timeout_ns // NS_PER_MS
     body = question(mine.hash_revision)
-    for url in urls:
-        answer = ask(transport, "GET", url, PATH, body, headers, timeout_ms, tls, local_address)
+    for url in member.peer_urls:
+        asked = ask_all([url], PATH, timeout_ms, tls, local_address, body=body, headers=headers)
+        answer = dict(asked).get(url)
         if answer is None:
             logger("warn", "failed hash kv request", url=url, error="no answer", **fields)
             continue

@@ -116,18 +116,9 @@ def ask_members(
     local_address: str | None = None,
 ) -> Iterator[Running]:
     """Yield each URL's view of the cluster, in the order in which the answers arrive."""
-    with _transport.Transport() as transport:
-        for _, answer in ask_all(
-            transport,
-            "GET",
-            urls,
-            "/members",
-            timeout_ms=timeout_ms,
-            tls=tls,
-            local_address=local_address,
-        ):
-            if (running := _parse_members(answer)) is not None:
-                yield running
+    for _, answer in ask_all(urls, "/members", timeout_ms, tls, local_address):
+        if (running := parse_members(answer)) is not None:
+            yield running
 
 
 def cluster_version(
@@ -137,25 +128,16 @@ def cluster_version(
 
     Return None if no URL answers or the version is not decided yet.
     """
-    with _transport.Transport() as transport:
-        for _, answer in ask_all(
-            transport,
-            "GET",
-            urls,
-            "/version",
-            timeout_ms=ASK_MS,
-            tls=tls,
-            local_address=local_address,
-        ):
-            try:
-                found = str(json.loads(answer.body)["etcdcluster"])
-            except (ValueError, KeyError, TypeError):
-                continue
-            return found if major_minor(found) != INVALID else None
+    for _, answer in ask_all(urls, "/version", ASK_MS, tls, local_address):
+        try:
+            found = str(json.loads(answer.body)["etcdcluster"])
+        except (ValueError, KeyError, TypeError):
+            continue
+        return found if major_minor(found) != INVALID else None
     return None
 
 
-def _parse_members(answer: Answer) -> Running | None:
+def parse_members(answer: Answer) -> Running | None:
     if answer.status != 200:
         return None
     try:

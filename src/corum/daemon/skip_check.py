@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from corum import _transport
-from corum.daemon.blocking_http import ask
+from corum.daemon.blocking_http import ask_all
 from corum.server.node import Node
 from corum.server.writes.skipped_entries import POSITION_PATH, AlreadyApplied, has_applied
 
@@ -21,23 +21,10 @@ def check(node: Node, tls: _transport.ClientTls | None, local_address: str | Non
     """Raise AlreadyApplied if a reachable member has applied an entry that is to be skipped."""
     wanted = node.committed_entries.skipped.unrecorded
     others = [one for one in node.members if one.id != node.members.local]
-    if not wanted or not others:
+    members = {url: one.id for one in others for url in one.peer_urls}
+    if not wanted or not members:
         return
-    with _transport.Transport() as transport:
-        for member in others:
-            for url in member.peer_urls:
-                answer = ask(
-                    transport,
-                    "GET",
-                    url,
-                    POSITION_PATH,
-                    timeout_ms=TIMEOUT_MS,
-                    tls=tls,
-                    local_address=local_address,
-                )
-                if answer is None:
-                    continue
-                for name in wanted:
-                    if has_applied(answer.status, answer.body, name):
-                        raise AlreadyApplied(name, f"member {member.id:x}")
-                break
+    for url, answer in ask_all(list(members), POSITION_PATH, TIMEOUT_MS, tls, local_address):
+        for name in wanted:
+            if has_applied(answer.status, answer.body, name):
+                raise AlreadyApplied(name, f"member {members[url]:x}")

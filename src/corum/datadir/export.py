@@ -22,7 +22,6 @@ from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.raft.messages import ConfState, Entry, EntryType, Snapshot
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, REMOVED_PREFIX, Request
-from corum.v2store.errors import V2Error
 from corum.v2store.store import Store
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 
@@ -125,10 +124,12 @@ class V2Replay:
         version = rows.get(schema.CLUSTER, {}).get(b"clusterVersion")
         if version is not None:
             wanted[_VERSION] = version.decode()
-        for name in self._members() - {f"{member.id:x}" for member in members}:
+        find = self.store.tree.find_or_none
+        listed = find(MEMBERS_PREFIX, 0)
+        for name in set((listed and listed.children) or ()) - {f"{one.id:x}" for one in members}:
             self._delete(f"{MEMBERS_PREFIX}/{name}")
         for path, text in wanted.items():
-            if self._value(path) != text:
+            if (node := find(path, 0)) is None or node.value != text:
                 self._put(path, text)
 
     def _put(self, path: str, text: str) -> None:
@@ -137,18 +138,6 @@ class V2Replay:
     def _delete(self, path: str) -> None:
         request = Request("DELETE", path, dir=True, recursive=True)
         v2store.apply(self.store, request, now_ns=0)
-
-    def _value(self, path: str) -> str | None:
-        try:
-            return self.store.tree.find(path, 0).value
-        except V2Error:
-            return None
-
-    def _members(self) -> set[str]:
-        try:
-            return set(self.store.tree.find(MEMBERS_PREFIX, 0).children or ())
-        except V2Error:
-            return set()
 
 
 def _raft_attributes(member: Member) -> tuple[str, str]:

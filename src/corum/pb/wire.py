@@ -122,6 +122,15 @@ def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
     return found
 
 
+def values(data: bytes) -> list[tuple[int, int | bytes]]:
+    """Return (field, number or content) for the varints and length-delimited `fields`."""
+    return [
+        (field, read_varint(data, start)[0] if kind == VARINT else data[start:end])
+        for field, kind, start, end in fields(data)
+        if kind in (VARINT, BYTES)
+    ]
+
+
 def text_of(data: bytes) -> str:
     """Decode UTF-8; invalid bytes become surrogates."""
     return data.decode("utf-8", "surrogateescape")

@@ -21,7 +21,6 @@ from corum.raft.messages import (
     APPEND_THREAD,
     APPLY_THREAD,
     NO_LIMIT,
-    NO_MEMBER,
     ConfChange,
     ConfChangeRefused,
     ConfChangeSingle,
@@ -43,14 +42,13 @@ from corum.raft.messages import (
     SoftState,
     Transition,
 )
-from corum.raft.node import RawNode, Ready, Status
-from corum.raft.storage import LogStorage, MemoryStorage
+from corum.raft.node import RawNode, Ready
+from corum.raft.storage import MemoryStorage
 
 __all__ = [
     "APPEND_THREAD",
     "APPLY_THREAD",
     "NO_LIMIT",
-    "NO_MEMBER",
     "ConfChange",
     "ConfChangeRefused",
     "ConfChangeSingle",
@@ -63,7 +61,6 @@ __all__ = [
     "EntryType",
     "HardState",
     "LogLost",
-    "LogStorage",
     "MemoryStorage",
     "Message",
     "MessageType",
@@ -77,7 +74,6 @@ __all__ = [
     "RoleChange",
     "Snapshot",
     "SoftState",
-    "Status",
     "Transition",
     "decode",
     "encode",

@@ -8,9 +8,7 @@ is lenient: it skips unknown fields, and missing ones are 0.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
-
-from corum.pb.wire import BYTES, VARINT, bytes_field, read_varint, varint
+from corum.pb.wire import VARINT, bytes_field, values, varint
 from corum.raft.messages import (
     ConfChange,
     ConfChangeCorrupt,
@@ -21,11 +19,6 @@ from corum.raft.messages import (
     EntryType,
     Transition,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-_FIXED_SIZE: Final = {1: 8, 5: 4}
 
 
 def encode(change: ConfChange | ConfChangeV2) -> tuple[EntryType, bytes]:
@@ -70,7 +63,7 @@ def as_v2(change: ConfChange | ConfChangeV2) -> ConfChangeV2:
 
 def _decode_v1(data: bytes) -> ConfChange:
     change = ConfChange(ConfChangeType.ADD_NODE, 0)
-    fields: dict[int, int | bytes] = dict(_fields(data))
+    fields: dict[int, int | bytes] = dict(values(data))
     return ConfChange(
         type=ConfChangeType(_as_int(fields.get(2, change.type))),
         node_id=_as_int(fields.get(3, 0)),
@@ -83,11 +76,11 @@ def _decode_v2(data: bytes) -> ConfChangeV2:
     changes: list[ConfChangeSingle] = []
     transition = Transition.AUTO
     context = b""
-    for number, value in _fields(data):
+    for number, value in values(data):
         if number == 1:
             transition = Transition(_as_int(value))
         elif number == 2:
-            single = dict(_fields(_as_bytes(value)))
+            single = dict(values(_as_bytes(value)))
             kind = ConfChangeType(_as_int(single.get(1, 0)))
             changes.append(ConfChangeSingle(kind, _as_int(single.get(2, 0))))
         elif number == 3:
@@ -97,28 +90,6 @@ def _decode_v2(data: bytes) -> ConfChangeV2:
 
 def _uint(number: int, value: int) -> bytes:
     return varint(number << 3 | VARINT) + varint(value)
-
-
-def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
-    at = 0
-    while at < len(data):
-        key, at = read_varint(data, at)
-        kind = key & 7
-        if kind == VARINT:
-            value, at = read_varint(data, at)
-            yield key >> 3, value
-            continue
-        if kind == BYTES:
-            size, at = read_varint(data, at)
-        elif kind in _FIXED_SIZE:
-            size = _FIXED_SIZE[kind]
-        else:
-            raise ValueError(f"wire type {kind}")
-        if at + size > len(data):
-            raise ValueError("field longer than the data")
-        if kind == BYTES:
-            yield key >> 3, data[at : at + size]
-        at += size
 
 
 def _as_int(value: int | bytes) -> int:

@@ -403,12 +403,3 @@ def v2_content_of(machine: Machine) -> str:
     """Return the encoded v2 store without events and statistics, which differ by member."""
     saved = v2store.capture(machine.node.v2.store).encode().decode()
     return saved.partition(',"WatcherHub"')[0]
-
-
-def simulate_cluster(
-    seed: int, members: int = 3, on_trace: Callable[[str], None] | None = None
-) -> ClusterSimulation:
-    """Run a seed. Raises Violation and whatever a member raises."""
-    simulation = ClusterSimulation(seed, members=members, on_trace=on_trace)
-    simulation.run()
-    return simulation

@@ -137,10 +137,3 @@ class Simulation(Phases[Workload]):
         self.ask("Maintenance/HashKV", rpc.HashKVRequest())
         self.watchers_get_to(after.revision)
         return after.revision
-
-
-def simulate(seed: int, on_trace: Callable[[str], None] | None = None) -> str:
-    """Run a seed and return its trace hash. Raises Violation or the member's exception."""
-    simulation = Simulation(seed, on_trace=on_trace)
-    simulation.run()
-    return simulation.world.trace_hash

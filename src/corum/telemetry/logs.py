@@ -165,6 +165,11 @@ class Logger:
         if LEVELS[level] >= _log.level:
             self._write(level, message, fields)
 
+    def __call__(self, level: str, message: str, /, **fields: object) -> None:
+        """Log a record for a part that takes a `telemetry.logger.Logger`."""
+        if LEVELS[level] >= _log.level:
+            self._write(level, message, fields)
+
     def bug(self, message: str, error: BaseException, **fields: object) -> None:
         """Log an unexpected exception with its stack trace."""
         import traceback  # lazy: the import takes 2 ms

@@ -12,9 +12,10 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final
 
+from corum.common.gotext import format_float
 from corum.common.system import open_fds, read_proc, thread_count
 from corum.common.versions import go_version
-from corum.telemetry.prometheus import go_float, header
+from corum.telemetry.prometheus import header
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
@@ -24,7 +25,7 @@ def lines() -> Iterable[str]:
     """Return the text of all metrics that this system provides."""
     for name, kind, meaning, amount in (*_go(), *_os(), *_process()):
         yield from header(name, kind, meaning)
-        yield f"{name} {go_float(amount)}"
+        yield f"{name} {format_float(amount)}"
     yield from header("go_info", "gauge", "What runs this program; no Go.")
     yield f'go_info{{version="{go_version()}"}} 1'
 

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
-from decimal import Decimal
-from math import inf, isinf
+from math import inf
 from typing import Any, ClassVar, Final, Generic, TypeVar
+
+from corum.common.gotext import format_float
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 _NS: Final = 1e-9
@@ -36,7 +37,7 @@ class Counter:
     def samples(self, name: str, labels: str) -> Iterable[str]:
         """Yield the metric's lines in the text format."""
         found = self.source() if self.source else self.value
-        yield f"{name}{_braced(labels)} {go_float(found)}"
+        yield f"{name}{_braced(labels)} {format_float(found)}"
 
 
 class Gauge(Counter):
@@ -76,8 +77,8 @@ class Histogram:
         total = 0
         for bound, count in zip((*self.bounds, inf), self.counts, strict=True):
             total += count
-            yield f'{name}_bucket{{{prefix}le="{go_float(bound)}"}} {total}'
-        yield f"{name}_sum{_braced(labels)} {go_float(self.sum)}"
+            yield f'{name}_bucket{{{prefix}le="{format_float(bound)}"}} {total}'
+        yield f"{name}_sum{_braced(labels)} {format_float(self.sum)}"
         yield f"{name}_count{_braced(labels)} {total}"
 
 
@@ -198,21 +199,6 @@ def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
         bounds.append(start)
         start *= factor
     return tuple(bounds)
-
-
-def go_float(number: float) -> str:
-    """Format a number like Go's 'g' with the shortest precision: "8.388608e+06", "+Inf"."""
-    if isinf(number):
-        return "+Inf" if number > 0 else "-Inf"
-    if number == int(number) and abs(number) < 1_000_000:
-        return str(int(number))
-    sign, digits, _ = (decimal := Decimal(repr(number)).normalize()).as_tuple()
-    exponent = decimal.adjusted()
-    if -4 <= exponent < 6:
-        return format(decimal, "f")
-    text = "".join(map(str, digits))
-    fraction = f".{text[1:]}" if len(text) > 1 else ""
-    return f"{'-' if sign else ''}{text[0]}{fraction}e{exponent:+03}"
 
 
 def _braced(labels: str) -> str:

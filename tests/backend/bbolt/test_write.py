@@ -18,10 +18,10 @@ from corum.backend.bbolt import (
     Source,
     with_trailer,
     write_database,
-    write_snapshot,
 )
 from corum.backend.bbolt_read import _branches
 from corum.backend.bbolt_write import _Level
+from corum.common.files import write_file
 from support.go_files import golden
 
 from .test_read import read_all
@@ -141,7 +141,7 @@ def test_saved_snapshot_has_a_trailer(tmp_path: Path) -> None:
     """SHA-256 of the database at the end; mode 0600; no `.part` left."""
     image = Image([source(b"key", revisions(100))])
     path = tmp_path / "snapshot.db"
-    write_snapshot(path, image)
+    write_file(path, with_trailer(image.chunks()))
     content = path.read_bytes()
     assert content[-32:] == hashlib.sha256(content[:-32]).digest()
     assert content == b"".join(with_trailer(image.chunks()))
@@ -155,7 +155,7 @@ def test_go_computes_the_same_hash_for_our_copy(go_tools: Path, tmp_path: Path) 
     ours, theirs = tmp_path / "ours.db", tmp_path / "theirs.db"
     theirs.write_bytes(golden("go-3.5.1-deep.db"))
     sources = [source(name, rows) for name, rows in read_all(theirs).items()]
-    write_snapshot(ours, Image(sources))
+    write_file(ours, with_trailer(Image(sources).chunks()))
     status = [str(go_tools / "etcdutl"), "snapshot", "status"]
     told = [
         subprocess.run([*status, str(path)], capture_output=True, text=True, check=True).stdout

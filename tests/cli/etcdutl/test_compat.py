@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from corum.backend.bbolt import image_of, load, write_snapshot
+from corum.backend.bbolt import image_of, load, with_trailer
 from corum.backend.bbolt_read import Database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
+from corum.common.files import write_file
 from corum.datadir.restore import v2_members
 from corum.membership.bootstrap import static
 from corum.wal import SnapshotFiles
@@ -27,7 +28,7 @@ def our_snapshot(tmp_path: Path) -> Path:
     with Database(source) as database:
         assert load(database, backend, consistent_index=472, term=3) == []
     view = backend.view()
-    write_snapshot(saved, image_of(view))
+    write_file(saved, with_trailer(image_of(view).chunks()))
     view.close()
     backend.close()
     return saved

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from corum.common.gotext import format_float
 from corum.telemetry import metrics, process_metrics
 from corum.telemetry.metrics import Metrics
-from corum.telemetry.prometheus import Registry, exponential, go_float
+from corum.telemetry.prometheus import Registry, exponential
 
 
 @pytest.mark.parametrize(
@@ -29,7 +30,7 @@ from corum.telemetry.prometheus import Registry, exponential, go_float
 )
 def test_numbers_are_formatted_as_in_go(number: float, text: str) -> None:
     """Label values `le` must equal Go's, or series of mixed clusters do not add up."""
-    assert go_float(number) == text
+    assert format_float(number) == text
 
 
 def test_each_metric_type_has_the_prometheus_format() -> None:

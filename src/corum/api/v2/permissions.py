@@ -10,7 +10,7 @@ import json
 from typing import Any, Final, TypeAlias, cast
 
 from corum.common.values import value
-from corum.v2store.gojson import quote
+from corum.v2store.gojson import escape_rest
 
 ROOT: Final = "root"
 GUEST: Final = "guest"
@@ -139,14 +139,7 @@ def _permissions(role: Document, name: str) -> Document:
 
 def dumps(found: object) -> str:
     """Encode compact JSON with Go's escapes."""
-    if isinstance(found, str):
-        return quote(found)
-    if isinstance(found, dict):
-        pairs = cast("dict[str, Any]", found).items()
-        return "{" + ",".join(f"{quote(name)}:{dumps(item)}" for name, item in pairs) + "}"
-    if isinstance(found, list):
-        return "[" + ",".join(dumps(item) for item in cast("list[Any]", found)) + "]"
-    return json.dumps(found)
+    return escape_rest(json.dumps(found, separators=(",", ":"), ensure_ascii=False))
 
 
 # ---- roles

@@ -6,22 +6,19 @@ a cluster is new.
 
 from __future__ import annotations
 
-import json
 import secrets
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Final, Literal
 
 from corum import _transport
-from corum.common.values import ClusterId, value
+from corum.common.values import value
 from corum.config import Config
 from corum.daemon.blocking_http import Answer, ask_all
-from corum.daemon.joining import CLUSTER_ID, Running
+from corum.daemon.joining import CLUSTER_ID, Running, parse_members
 from corum.daemon.listeners import listen_all
 from corum.daemon.tls import PortTls
-from corum.membership.members import Member
 
 HEADER: Final = "x-corum-waiting"
 ASK_MS: Final = 2_000
@@ -106,23 +103,12 @@ def ask_peers(
     urls: Sequence[str], tls: _transport.ClientTls | None, local_address: str | None
 ) -> dict[str, Running | Waiting]:
     """Return the answers of those peer URLs at which a member or a beacon listens."""
-    with _transport.Transport() as transport:
-        answers = ask_all(
-            transport,
-            "GET",
-            urls,
-            "/members",
-            timeout_ms=ASK_MS,
-            tls=tls,
-            local_address=local_address,
-        )
-        return {urls[index]: found for index, answer in answers if (found := _decode(answer))}
+    answers = ask_all(urls, "/members", ASK_MS, tls, local_address)
+    return {url: found for url, answer in answers if (found := _decode(answer))}
 
 
 def _decode(answer: Answer) -> Running | Waiting | None:
-    with suppress(ValueError, KeyError, TypeError):
-        if HEADER in answer.headers:
-            return Waiting(*answer.headers[HEADER].split()[:4])
-        members = [Member.from_json(json.dumps(one)) for one in json.loads(answer.body)]
-        return Running(ClusterId(int(answer.headers[CLUSTER_ID], 16)), members)
-    return None
+    if HEADER not in answer.headers:
+        return parse_members(answer)
+    words = answer.headers[HEADER].split()
+    return Waiting(*words[:4]) if len(words) >= 3 else None

@@ -60,14 +60,14 @@ def prepare(
     network = Network(settings, connection, given)
     directory.create()
     directory.lock()
-    data = LocalData(directory, _logger, sync=settings.sync)
+    data = LocalData(directory, _log, sync=settings.sync)
     if restore is None:
-        founding = Founding(config, data, _logger)
+        founding = Founding(config, data, _log)
     else:
         from corum.daemon.rejoin.restoring import Restoring
 
-        founding = Restoring(config, data, _logger, restore)
-    start = Start(config, data, network, founding, _logger)
+        founding = Restoring(config, data, _log, restore)
+    start = Start(config, data, network, founding, _log)
     if not start.is_ready(repair_only=repair_only and restore is None):
         with closing(Beacon(config, client_tls, peer_tls, start.announcement)) as beacon:
             _repeat(start, beacon)
@@ -94,10 +94,6 @@ def _repeat(start: Start, beacon: Beacon) -> None:
             _log.warn("waiting to start this member", reason=reason)
             reported, remind_s = reason, time.monotonic() + REMIND_S
         time.sleep(pause_s)
-
-
-def _logger(level: str, message: str, /, **fields: object) -> None:
-    _log.log(level, message, fields)
 
 
 def _ignore(*_: object, **__: object) -> None:

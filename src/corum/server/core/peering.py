@@ -43,26 +43,6 @@ class Appends:
 class LinkStatistics:
     """Traffic, failures and latency for one peer. Latency is the round trip (etcd: the write)."""
 
-    __slots__ = (
-        "average_ms",
-        "current_ms",
-        "fail",
-        "losses",
-        "maximum_ms",
-        "minimum_ms",
-        "received_bytes",
-        "samples",
-        "sent_bytes",
-        "snapshots_coming",
-        "snapshots_going",
-        "snapshots_lost",
-        "snapshots_received",
-        "snapshots_refused",
-        "snapshots_sent",
-        "squares",
-        "success",
-    )
-
     def __init__(self) -> None:
         self.success = self.fail = self.losses = self.samples = 0
         self.sent_bytes = self.received_bytes = 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from corum import errors
@@ -40,23 +41,16 @@ class Facts:
     is_learner: bool  # False for a read replica
 
 
+@dataclass(eq=False, repr=False)
 class Monitoring:
     """A read-only view of the node."""
 
-    def __init__(
-        self,
-        context: NodeContext,
-        stores: Stores,
-        reads: Reads,
-        leadership: Leadership,
-        exports: Sequence[Callable[[], None]],
-    ) -> None:
-        """Each of `exports` copies the counters of some parts into the metrics."""
-        self._context = context
-        self._stores = stores
-        self._reads = reads
-        self._leadership = leadership
-        self._exports = exports
+    _context: NodeContext
+    _stores: Stores
+    _reads: Reads
+    _leadership: Leadership
+    _exports: Sequence[Callable[[], None]]
+    """Each copies the counters of some parts into the metrics."""
 
     def identity(self) -> JsonObject:
         context = self._context

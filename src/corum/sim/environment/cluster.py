@@ -16,7 +16,7 @@ from corum.sim.checkers.kv_model import History
 from corum.sim.checkers.raft import Invariants
 from corum.sim.checkers.watch import has_live_keys
 from corum.sim.environment.calls import META, NETWORK_NS, Call, OnEnd, OnMessage
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.machines import Machine, url_of
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, WAKE_NS, Faults
 from corum.sim.environment.wire import Fabric
 from corum.sim.environment.world import Violation, World
@@ -40,11 +40,6 @@ class Conditions:
 
 
 CALM: Final = Conditions()
-
-
-def url_of(name: str) -> str:
-    """Return a machine's first peer URL."""
-    return f"http://{name}:2380"
 
 
 class Cluster:
@@ -88,14 +83,12 @@ class Cluster:
             config,
             self.fabric,
             self.invariants,
-            lambda: first,
-            [url_of(name)],
-            joins=joins,
+            first,
             segment_bytes=self.segment_bytes,
             faults=self.faults,
-            pre_vote=self.pre_vote,
             lmdb=self.conditions.lmdb,
         )
+        machine.joins, machine.pre_vote = joins, self.pre_vote
         machine.network.meta = self.meta
         conditions = self.conditions
         machine.wake_ns, machine.restart_ns = conditions.wake_ns, conditions.restart_ns
@@ -160,9 +153,6 @@ class Cluster:
             if each.incarnation and each.node.members.local == member:
                 return each
         return None
-
-    def by_name(self, name: str) -> Machine:
-        return next(each for each in self.machines if each.name == name)
 
     def latest_unix_ns(self) -> int:
         """Return the latest wall time that any member has read."""

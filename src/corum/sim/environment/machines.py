@@ -6,7 +6,7 @@ duplicated or delayed messages. It also handles the exit of a removed member.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
 
@@ -30,6 +30,11 @@ NEVER_TWICE: Final = (MessageType.PROP,)
 SLOW_SYNC_NS: Final = 100 * NS_PER_MS
 """A disk does not count as healthy during a sync that takes longer."""
 _OFTEN: Final = ("log: ", "job: ")
+
+
+def url_of(name: str) -> str:
+    """Return a machine's first peer URL."""
+    return f"http://{name}:2380"
 
 
 @value
@@ -105,7 +110,7 @@ class CheckedLog(LogFiles):
 
 
 class Machine(SimMember):
-    """A machine of a cluster. `first` returns its initial member list."""
+    """A machine of a cluster. `first` is its initial member list."""
 
     def __init__(
         self,
@@ -113,22 +118,17 @@ class Machine(SimMember):
         config: NodeConfig,
         fabric: Fabric,
         invariants: Invariants,
-        first: Callable[[], FirstList],
-        urls: Sequence[str],
+        first: FirstList,
         *,
-        joins: bool,
         segment_bytes: int,
         faults: Faults = NO_FAULTS,
-        pre_vote: bool = True,
         lmdb: bool = False,
     ) -> None:
         super().__init__(world, config, segment_bytes=segment_bytes, faults=faults, lmdb=lmdb)
         self.name = config.name
         self.fabric = fabric
         self.invariants = invariants
-        self.urls = list(urls)
-        self.joins = joins
-        self.pre_vote = pre_vote
+        self.urls = [url_of(self.name)]
         self.mangling = Mangling()
         self.applied = invariants.applied
         self.promises = Promises()
@@ -154,8 +154,7 @@ class Machine(SimMember):
         self._slow_until_ns = 0
         self._first = first
         self._clock_offset_ns = 0
-        for url in urls:
-            fabric.hosts[url] = self
+        fabric.hosts[self.urls[0]] = self
 
     def __repr__(self) -> str:
         return self.name
@@ -256,7 +255,7 @@ class Machine(SimMember):
 
     def first_list(self) -> FirstList:
         """Return the first member list."""
-        return self._first()
+        return self._first
 
     def start(self) -> None:
         """Boot, unless it was removed from the cluster for good."""

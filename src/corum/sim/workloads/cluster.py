@@ -9,8 +9,8 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import authpb, rpc
 from corum.sim.checkers.v2_model import V2Record
 from corum.sim.environment.calls import Calls
-from corum.sim.environment.cluster import REPLICA, Balancer, Cluster, url_of
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.cluster import REPLICA, Balancer, Cluster
+from corum.sim.environment.machines import Machine, url_of
 from corum.sim.environment.world import World
 from corum.sim.workloads.auth import AuthWorkload
 from corum.sim.workloads.faults import Chaos

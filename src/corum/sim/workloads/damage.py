@@ -23,8 +23,8 @@ from corum.daemon.rejoin.start import Start
 from corum.membership.bootstrap import FirstList
 from corum.pb import rpc
 from corum.sim.environment import log
-from corum.sim.environment.cluster import Cluster, url_of
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.cluster import Cluster
+from corum.sim.environment.machines import Machine, url_of
 from corum.sim.environment.member import Crash
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Client, Operation

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 import re
-from decimal import Decimal
 from typing import Final
 
 from corum.apps.confd.gotemplate.values import (
@@ -21,7 +20,7 @@ from corum.apps.confd.gotemplate.values import (
     raw,
     type_name,
 )
-from corum.common.gotext import quote
+from corum.common.gotext import format_float, quote
 
 WIDTH_MAX: Final = 1_000_000
 """The largest width or precision that is accepted, as in Go."""
@@ -301,19 +300,4 @@ def _digits(spec: _Spec, verb: str, value: float) -> str:
     if spec.precision is not None:
         precision = spec.precision or 1
         return format(value, f"{mark}.{precision}{'G' if verb == 'G' else 'g'}")
-    return _shortest(value).upper() if verb == "G" else _shortest(value)
-
-
-def _shortest(value: float) -> str:
-    """Return the shortest round-trip form, with an exponent from 1e6 up and below 1e-4."""
-    _, decimals, shift = Decimal(repr(value)).normalize().as_tuple()
-    assert isinstance(shift, int), f"{value} is not finite"
-    digits = "".join(map(str, decimals))
-    exponent = len(digits) - 1 + shift if value else 0
-    if not -4 <= exponent < 6:
-        point = "." if len(digits) > 1 else ""
-        return f"{digits[0]}{point}{digits[1:]}e{exponent:+03d}"
-    if exponent < 0:
-        return "0." + "0" * (-exponent - 1) + digits
-    whole, fraction = digits[: exponent + 1].ljust(exponent + 1, "0"), digits[exponent + 1 :]
-    return f"{whole}.{fraction}" if fraction else whole
+    return format_float(value).upper() if verb == "G" else format_float(value)

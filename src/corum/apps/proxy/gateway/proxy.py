@@ -18,11 +18,11 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from ipaddress import ip_address
 from typing import Final
 
 from corum.apps.proxy.gateway.targets import Picker, Target
 from corum.common.values import NS_PER_S
+from corum.config.urls import is_ip
 from corum.telemetry.logger import Logger
 
 PIECE_BYTES: Final = 1 << 17
@@ -239,7 +239,7 @@ class TcpGateway:
     def addresses(self, target: Target) -> Addresses:
         """Return a member's cached addresses, and refresh old ones in the background."""
         now_ns = time.monotonic_ns()
-        if now_ns - self._asked_ns.get(target, 0) >= LOOK_UP_NS and not _is_address(target.host):
+        if now_ns - self._asked_ns.get(target, 0) >= LOOK_UP_NS and not is_ip(target.host):
             self._asked_ns[target] = now_ns
             self._names.submit(self._look_up, target)
         return self._known[target]
@@ -363,14 +363,6 @@ class TcpGateway:
         for sock in (self._listener, self._wakeup_reader, self._wakeup_writer):
             sock.close()
         self._names.shutdown(wait=False)
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _keep_alive(sock: socket.socket) -> None:

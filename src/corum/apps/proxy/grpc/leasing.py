@@ -99,9 +99,9 @@ class Leasing:
             # Do not acquire a key that has a lease: it could expire without any write.
             lasting = rpc.Compare(key=key, target=rpc.Compare.LEASE, lease=0)
             own = rpc.RequestOp(request_put=rpc.PutRequest(key=entry, lease=self.lease))
-            look = rpc.RequestOp(request_range=rpc.RangeRequest(key=entry))
+            read_entry = rpc.RequestOp(request_range=rpc.RangeRequest(key=entry))
             wish = rpc.TxnRequest(
-                compare=[free, lasting], success=[asked, own], failure=[asked, look]
+                compare=[free, lasting], success=[asked, own], failure=[asked, read_entry]
             )
             plan = Plan(TXN, wish.SerializeToString(), "acquire", question)
             plan.lease = self.lease
@@ -144,8 +144,8 @@ class Leasing:
                 compare.target, compare.lease = rpc.Compare.LEASE, self.lease
             else:
                 compare.target, compare.create_revision = rpc.Compare.CREATE, 0
-            look = rpc.RangeRequest(key=entry, range_end=entry_end)
-            guarded.failure.append(rpc.RequestOp(request_range=look))
+            read_entry = rpc.RangeRequest(key=entry, range_end=entry_end)
+            guarded.failure.append(rpc.RequestOp(request_range=read_entry))
             for one in ours:
                 self._owned[one].clear()
             if range_end:
