@@ -138,10 +138,10 @@ class Peak:
         self._pid = pid
         self._mib = 0.0
         self._over = threading.Event()
-        self._thread = threading.Thread(target=self._look, daemon=True)
+        self._thread = threading.Thread(target=self._sample, daemon=True)
         self._thread.start()
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         while not self._over.wait(0.005):
             try:
                 self._mib = max(self._mib, own_mib(self._pid))

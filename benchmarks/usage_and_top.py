@@ -88,7 +88,7 @@ def meter_ns(batch: int, gap_ns: int) -> float:
     message = rpc.PutRequest(key=b"/registry/pods/default/a", value=bytes(256)).SerializeToString()
     calls = range(1_000, 1_000 + batch)
     counts = MethodCounts(Grpc([("/etcdserverpb.KV/Put", "unary")]), 0)
-    out.replies = [(call, bytes(30)) for call in calls]
+    out.answers = [(call, bytes(30)) for call in calls]
 
     def replay_ns(is_metered: bool) -> int:
         began = time.process_time_ns()

@@ -124,7 +124,7 @@ class Leasing(RuleBasedStateMachine):
             self.model[lease].named = self.now
 
     @rule(limit=st.integers(1, 3))
-    def look_at_checkpoints(self, limit: int) -> None:
+    def check_checkpoints(self, limit: int) -> None:
         due = self.lessor.checkpoints_due(self.now, limit)
         assert len(due) <= limit
         for lease, left in due:

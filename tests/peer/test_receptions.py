@@ -35,13 +35,13 @@ class Peers:
         sink = SimpleNamespace(offer=lambda message, done: self.offered.append(done))
         self.durations = PeerDurations(self.metrics.network, self.metrics.disk)
         self.unreadable: list[str] = []
-        self.replies: dict[int, tuple[int, str]] = {}
+        self.answers: dict[int, tuple[int, str]] = {}
         self.files: set[int] = set()
         self.counts = {SENDER: LinkStatistics(), OTHER: LinkStatistics()}
         self.incoming = Incoming(self, self, sink, self, self.durations)  # type: ignore[arg-type]
 
-    def reply(self, call: int, status: int, text: str = "") -> None:
-        self.replies[call] = status, text
+    def answer(self, call: int, status: int, text: str = "") -> None:
+        self.answers[call] = status, text
 
     def note(self, *about: Any, **fields: Any) -> None: ...
 
@@ -118,7 +118,7 @@ def test_a_transfer_from_a_dead_machine_is_abandoned(peers: Peers) -> None:
     peers.do_work()
     assert not peers.incoming.is_receiving(SENDER)
     assert not peers.files
-    assert peers.replies[7][0] == 500
+    assert peers.answers[7][0] == 500
     assert peers.counts[SENDER].snapshots_refused == 1
     peers.chunk(7)  # of no consequence
     assert not peers.work
@@ -128,10 +128,10 @@ def test_silent_connections_do_not_block_other_transfers(peers: Peers) -> None:
     for call in range(RECEIVED_MAX):
         peers.open(call, 0)
     peers.open(8, SENDER)
-    assert "busy" in peers.replies[8][1]
+    assert "busy" in peers.answers[8][1]
     peers.pass_time(IDLE_NS)
     peers.open(9, SENDER)
-    assert 9 not in peers.replies
+    assert 9 not in peers.answers
     assert peers.incoming.is_receiving(SENDER)
 
 
@@ -151,7 +151,7 @@ def test_a_slow_local_disk_does_not_time_out_the_sender(peers: Peers) -> None:
     peers.do_work()
     peers.pass_time(2 * IDLE_NS)
     assert peers.offered
-    assert not peers.replies
+    assert not peers.answers
 
 
 def test_a_paused_member_does_not_time_out_its_senders(peers: Peers) -> None:
@@ -167,17 +167,17 @@ def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> Non
     peers.head(7, SENDER)
     peers.do_work()
     peers.open(8, OTHER)
-    assert not peers.replies
+    assert not peers.answers
     peers.open(9, SENDER)
     peers.do_work()
-    assert set(peers.replies) == {7}
+    assert set(peers.answers) == {7}
     assert peers.incoming.is_receiving(SENDER)
     peers.head(9, SENDER)
     peers.incoming.end((_transport.HTTP_END, 9, ()))
     peers.incoming.cancelled(8)
     peers.open(10, SENDER)
     peers.do_work()
-    assert set(peers.replies) == {7}
+    assert set(peers.answers) == {7}
     assert peers.offered
 
 
@@ -195,7 +195,7 @@ def test_durations_are_recorded(peers: Peers) -> None:
     peers.pass_time(NS_PER_S)
     peers.offered[0](None)
     assert recorded == [(SENDER, SnapshotTimes(2 * NS_PER_S, NS_PER_S, 3 * NS_PER_MS))]
-    assert peers.replies[7][0] == 204
+    assert peers.answers[7][0] == 204
     assert (peers.counts[SENDER].snapshots_coming, peers.counts[SENDER].snapshots_received) == (
         0,
         1,
@@ -205,7 +205,7 @@ def test_durations_are_recorded(peers: Peers) -> None:
 def test_malformed_messages_are_counted_by_sender(peers: Peers) -> None:
     peers.open(7, SENDER)
     peers.chunk(7, frame(b"\xff"))
-    assert peers.replies[7][0] == 400
+    assert peers.answers[7][0] == 400
     assert peers.unreadable == ["10.0.0.2:2380"]
     assert peers.counts[SENDER].snapshots_coming == 0
 
@@ -214,4 +214,4 @@ def test_a_snapshot_for_another_member_is_refused(peers: Peers) -> None:
     peers.open(7, SENDER)
     message = Message(MessageType.SNAP, to=OTHER, sender=SENDER, term=1, snapshot=SNAPSHOT)
     peers.chunk(7, frame(encode(message)))
-    assert peers.replies[7][0] == 412
+    assert peers.answers[7][0] == 412

@@ -28,14 +28,14 @@ class Hub:
 
     def __init__(self) -> None:
         self.now_ns = 1
-        self.replies: dict[int, tuple[int, str]] = {}
+        self.answers: dict[int, tuple[int, str]] = {}
         self.lines: list[dict[str, Any]] = []
         self.went_on: list[tuple[Any, ...]] = []
         self.asked: list[tuple[str, Sequence[str], Callable[[str], None]]] = []
         self.san_check = SanCheck(self.went_on.append, self, self.look_up, self.logger)
 
-    def reply(self, call: int, status: int, text: str) -> None:
-        self.replies[call] = status, text
+    def answer(self, call: int, status: int, text: str) -> None:
+        self.answers[call] = status, text
 
     def logger(self, level: str, message: str, **fields: Any) -> None:
         assert (level, message) == ("warn", "rejected connection on peer endpoint")
@@ -116,7 +116,7 @@ def test_waiting_requests_share_one_dns_lookup(hub: Hub) -> None:
     hub.now_ns += FITS_NS
     assert not hub.event(_transport.HTTP, 5, "a")
     assert len(hub.asked) == 2
-    assert not hub.replies
+    assert not hub.answers
 
 
 def test_a_mismatched_peer_is_refused_and_logged_once(hub: Hub) -> None:
@@ -125,8 +125,8 @@ def test_a_mismatched_peer_is_refused_and_logged_once(hub: Hub) -> None:
     hub.asked[0][2]("wrong")
     assert not hub.event(_transport.HTTP, 2, "a")
     assert not hub.event(_transport.HTTP, 3, addresses=["10.0.0.2"])
-    assert {status for status, _ in hub.replies.values()} == {403}
-    assert set(hub.replies) == {1, 2, 3}
+    assert {status for status, _ in hub.answers.values()} == {403}
+    assert set(hub.answers) == {1, 2, 3}
     assert [line["error"] for line in hub.lines] == ["wrong"]
     assert hub.lines[0]["remote-addr"] == "10.0.0.1:4711"
     hub.now_ns += LOG_NS
@@ -134,7 +134,7 @@ def test_a_mismatched_peer_is_refused_and_logged_once(hub: Hub) -> None:
     assert len(hub.lines) == 2
     assert UNFIT_NS < LOG_NS
     assert not hub.event(_transport.HTTP, 5, "a")
-    assert 5 not in hub.replies, "names are asked for again"
+    assert 5 not in hub.answers, "names are asked for again"
     assert not hub.went_on
 
 
@@ -142,7 +142,7 @@ def test_waiting_requests_are_bounded_and_dropped_on_disconnect(hub: Hub) -> Non
     for call in range(HELD_MAX):
         hub.event(_transport.HTTP, call, "a")
     hub.event(_transport.HTTP, HELD_MAX, "a")
-    assert set(hub.replies) == {HELD_MAX}
+    assert set(hub.answers) == {HELD_MAX}
     for call in range(1, HELD_MAX):
         hub.san_check.closed(call)
     hub.asked[0][2]("")

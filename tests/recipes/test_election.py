@@ -80,12 +80,12 @@ def test_observer_sees_every_leader_and_value(client: Client, name: str) -> None
     seen: list[bytes] = []
     with Session(client) as session, Observer(client, name).observe() as leaders:
 
-        def look() -> None:
+        def observe_all() -> None:
             seen.extend(leader.value for leader in leaders)
 
         with pytest.raises(TimeoutError):
             leaders.receive(0.01)
-        looking = beside(look)
+        observing = beside(observe_all)
         first, second = Election(session, name), Election(session, name)
         first.campaign("a")
         first.proclaim("b")
@@ -99,7 +99,7 @@ def test_observer_sees_every_leader_and_value(client: Client, name: str) -> None
         second.proclaim("d")
         until(lambda: seen[-1:] == [b"d"])
         leaders.close()
-        looking.result(WAIT_S)
+        observing.result(WAIT_S)
     assert seen in ([b"a", b"b", b"c", b"d"], [b"b", b"c", b"d"])
 
 

@@ -142,7 +142,7 @@ class Audit:
     def _answered(self, out: Outbox) -> None:
         """Record the answers in the outbox before it is flushed."""
         if self._open:
-            for call, response in out.replies:
+            for call, response in out.answers:
                 pending = self._open.pop(call, None)
                 if pending is not None and pending.changes:
                     self._write(pending, DONE, response)

@@ -53,17 +53,17 @@ class Endpoints:
         self, call: int, verb: str, target: str, headers: dict[str, str], body: bytes
     ) -> None:
         path = target.partition("?")[0]
-        reply = self._peers.reply
+        answer = self._peers.answer
         if path == "/raft/probing":
-            reply(call, 200, _dumps({"OK": True, "Now": _now(self._clock)}) + "\n", JSON)
+            answer(call, 200, _dumps({"OK": True, "Now": _now(self._clock)}) + "\n", JSON)
         elif path in ONLY_READ and verb != "GET":
-            reply(call, 405, "Method Not Allowed\n")
+            answer(call, 405, "Method Not Allowed\n")
         elif path == "/version":
-            reply(call, 200, self._version(), JSON)
+            answer(call, 200, self._version(), JSON)
         elif path == POSITION_PATH:
-            reply(call, 200, _dumps(self._requests.position()), JSON)
+            answer(call, 200, _dumps(self._requests.position()), JSON)
         elif path == "/members":
-            reply(call, 200, members_json(self._members), JSON)
+            answer(call, 200, members_json(self._members), JSON)
         elif path.startswith(PROMOTE):
             self._promote(call, verb, path.removeprefix(PROMOTE), headers)
         elif path == "/leases" and verb == "POST":
@@ -73,13 +73,13 @@ class Endpoints:
         elif path == "/leases/internal" and verb == "POST":
             self._time_to_live(call, body)
         elif path.startswith("/leases"):
-            reply(call, 405, "Method Not Allowed\n")
+            answer(call, 405, "Method Not Allowed\n")
         elif path == "/members/hashkv":
             self._hash_kv(call, headers, body)
         elif path == "/downgrade/enabled":
             self._downgrade(call)
         else:
-            reply(call, 404, "404 page not found\n")
+            answer(call, 404, "404 page not found\n")
 
     def _version(self) -> str:
         cluster = self._members.version or "not_decided"
@@ -93,29 +93,29 @@ class Endpoints:
         The client must be an admin, as in etcd 3.7. A learner that requests its own promotion needs
         no credentials, because an admin added it.
         """
-        reply = self._peers.reply
+        answer = self._peers.answer
         if verb != "POST":
-            reply(call, 405, "Method Not Allowed\n")
+            answer(call, 405, "Method Not Allowed\n")
             return
         if not (who.isascii() and who.isdigit() and len(who) <= ID_DIGITS_MAX):
-            reply(call, 404, f"member {who} not found in cluster\n")
+            answer(call, 404, f"member {who} not found in cluster\n")
             return
 
         def done(error: BaseException | None) -> None:
             if error is None:
-                reply(call, 200, members_json(self._members), JSON)
+                answer(call, 200, members_json(self._members), JSON)
             elif isinstance(error, errors.MEMBER_NOT_FOUND):
-                reply(call, 404, "membership: ID not found\n")
+                answer(call, 404, "membership: ID not found\n")
             elif isinstance(error, errors.MEMBER_NOT_LEARNER | errors.LEARNER_NOT_READY):
-                reply(call, 412, f"{error}\n")
+                answer(call, 412, f"{error}\n")
             else:
-                reply(call, 500, f"{error}\n")
+                answer(call, 500, f"{error}\n")
 
         def checked(error: errors.EtcdError | None) -> None:
             if error is None:
                 self._requests.promote(int(who), done, token)
             else:
-                reply(call, 403, f"{error.text}\n")
+                answer(call, 403, f"{error.text}\n")
 
         token = headers.get("authorization")
         if headers.get("x-server-from") == f"{int(who):x}":
@@ -129,11 +129,11 @@ class Endpoints:
         try:
             request = rpc.LeaseKeepAliveRequest.FromString(body)
         except DecodeError:
-            self._peers.reply(call, 400, "error unmarshalling request\n")
+            self._peers.answer(call, 400, "error unmarshalling request\n")
             return
         leases = self._leases
         if not leases.primary:
-            self._peers.reply(call, 400, "not a primary lessor\n")
+            self._peers.answer(call, 400, "not a primary lessor\n")
             return
         try:
             leases.renew(LeaseId(request.ID), self, call)
@@ -144,9 +144,9 @@ class Endpoints:
         peers = self._peers
         leases = [LeaseId(lease) for lease in unpacked(body)] if len(body) <= 8 * BATCH_MAX else []
         if not leases:
-            peers.reply(call, 400, "error unmarshalling request\n")
+            peers.answer(call, 400, "error unmarshalling request\n")
         elif not self._leases.primary:
-            peers.reply(call, 400, "not a primary lessor\n")
+            peers.answer(call, 400, "not a primary lessor\n")
         else:
             self._leases.renew_all(
                 leases, lambda ttls: peers.wire.http_reply(call, 200, (), packed(ttls))
@@ -157,28 +157,28 @@ class Endpoints:
         if ttl_s:
             self._protobuf(call, rpc.LeaseKeepAliveResponse(ID=lease, TTL=ttl_s))
         else:
-            self._peers.reply(call, 404, "lease not found\n")
+            self._peers.answer(call, 404, "lease not found\n")
 
     def failed(self, call: int, error: BaseException) -> None:
         """See `renewals.Asker`."""
-        self._peers.reply(call, 500, f"{error}\n")
+        self._peers.answer(call, 500, f"{error}\n")
 
     def _time_to_live(self, call: int, body: bytes) -> None:
         try:
             request = leasepb.LeaseInternalRequest.FromString(body).LeaseTimeToLiveRequest
         except DecodeError:
-            self._peers.reply(call, 400, "error unmarshalling request\n")
+            self._peers.answer(call, 400, "error unmarshalling request\n")
             return
         if not self._leases.primary:
-            self._peers.reply(call, 500, "not a primary lessor\n")
+            self._peers.answer(call, 500, "not a primary lessor\n")
             return
 
         def done(result: Any) -> None:
             if isinstance(result, BaseException):
-                self._peers.reply(call, 500, f"{result}\n")
+                self._peers.answer(call, 500, f"{result}\n")
                 return
             if not result.grantedTTL:  # TTL -1 could also be an overdue lease
-                self._peers.reply(call, 404, "lease not found\n")
+                self._peers.answer(call, 404, "lease not found\n")
                 return
             response = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=result)
             response.LeaseTimeToLiveResponse.header.SetInParent()  # a Go member panics without it
@@ -193,33 +193,33 @@ class Endpoints:
     # ---- the rest
 
     def _hash_kv(self, call: int, headers: dict[str, str], body: bytes) -> None:
-        reply = self._peers.reply
+        answer = self._peers.answer
         cluster = headers.get("x-etcd-cluster-id")
         if cluster is not None and cluster != f"{self._members.cluster:x}":
-            reply(call, 412, "cluster ID mismatch\n")
+            answer(call, 412, "cluster ID mismatch\n")
             return
 
         def done(found: bytes | BaseException) -> None:
             if isinstance(found, BaseException):
-                reply(call, 400, f"{found}\n".replace("etcdserver: ", ""))
+                answer(call, 400, f"{found}\n".replace("etcdserver: ", ""))
             else:
-                reply(call, 200, found.decode(), JSON)
+                answer(call, 200, found.decode(), JSON)
 
         try:
             revision = int(json.loads(body[:QUESTION_MAX]).get("revision", 0))
             self._requests.hash_kv(revision, done)
         except (ValueError, AttributeError, TypeError):
-            reply(call, 400, "error unmarshalling request\n")
+            answer(call, 400, "error unmarshalling request\n")
         except errors.EtcdError as error:
-            reply(call, 400, error.text.removeprefix("etcdserver: ") + "\n")
+            answer(call, 400, error.text.removeprefix("etcdserver: ") + "\n")
 
     def _downgrade(self, call: int) -> None:
         def confirmed() -> None:
             enabled = self._members.downgrade_target is not None
-            self._peers.reply(call, 200, "true" if enabled else "false")
+            self._peers.answer(call, 200, "true" if enabled else "false")
 
         def failed(error: BaseException) -> None:
-            self._peers.reply(call, 500, f"failed linearized read: {error}\n")
+            self._peers.answer(call, 500, f"failed linearized read: {error}\n")
 
         try:
             self._requests.confirm(confirmed, failed)

@@ -389,11 +389,11 @@ class Peers:
             self._posted(event, found)
         elif path == RECEIVING:
             sender = rules.member_id(found.get("x-server-from", ""))
-            self.reply(call, 200 if self.incoming.is_receiving(sender) else 404)
+            self.answer(call, 200 if self.incoming.is_receiving(sender) else 404)
         else:
             self._endpoints.answer(call, verb, target, found, body)
 
-    def reply(
+    def answer(
         self, call: int, status: int, text: str = "", kind: str = "text/plain; charset=utf-8"
     ) -> None:
         """Send a complete response. An error's `text` should end with a newline."""
@@ -409,15 +409,15 @@ class Peers:
         member = rules.member_id(who)
         refusal = self.identity.refusal(headers)
         if verb != "GET":
-            self.reply(call, 405, "Method Not Allowed\n")
+            self.answer(call, 405, "Method Not Allowed\n")
         elif refusal is not None:
-            self.reply(call, refusal[0], refusal[1] + "\n")
+            self.answer(call, refusal[0], refusal[1] + "\n")
         elif kind not in (APP, MESSAGE):
-            self.reply(call, 404, "invalid path\n")
+            self.answer(call, 404, "invalid path\n")
         elif not member:
-            self.reply(call, 404, "invalid from\n")
+            self.answer(call, 404, "invalid from\n")
         elif member in members.removed:
-            self.reply(call, 410, rules.REMOVED + "\n")
+            self.answer(call, 410, rules.REMOVED + "\n")
         else:
             self._attach(call, kind, member, headers)
 
@@ -425,10 +425,10 @@ class Peers:
         peer = self.get(member)
         if peer is None:
             self.remember(member, rules.urls(headers.get("x-peerurls", "")))
-            self.reply(call, 404, "error sender not found\n")
+            self.answer(call, 404, "error sender not found\n")
             return
         if rules.member_id(headers.get("x-raft-to", "")) != self._members.local:
-            self.reply(call, 412, rules.OTHER_MEMBER + "\n")
+            self.answer(call, 412, rules.OTHER_MEMBER + "\n")
             return
         self.wire.http_start(
             call,
@@ -455,10 +455,10 @@ class Peers:
         _, call, _, verb, _, _, body, _ = event
         refusal = self.identity.refusal(headers)
         if verb != "POST":
-            self.reply(call, 405, "Method Not Allowed\n")
+            self.answer(call, 405, "Method Not Allowed\n")
             return
         if refusal is not None:
-            self.reply(call, refusal[0], refusal[1] + "\n")
+            self.answer(call, refusal[0], refusal[1] + "\n")
             return
         sender = rules.member_id(headers.get("x-server-from", ""))
         self.remember(sender, rules.urls(headers.get("x-peerurls", "")))
@@ -467,17 +467,17 @@ class Peers:
             message = decode(body)
         except CodecError:
             self.not_read(rules.address_of(event))
-            self.reply(call, 400, "error unmarshalling raft message\n")
+            self.answer(call, 400, "error unmarshalling raft message\n")
             return
         if message.sender in self._members.removed:
             text = '{"message":"cannot process message from removed member"}'
-            self.reply(call, 403, text, "application/json")
+            self.answer(call, 403, text, "application/json")
             return
         # the message is for a member that had this address before
         if message.to != self.identity.local:
-            self.reply(call, 412, rules.OTHER_MEMBER + "\n")
+            self.answer(call, 412, rules.OTHER_MEMBER + "\n")
             return
         if message.type == MessageType.APP:
             self.appends_received.count(self.now_ns, 1, len(body))
         self._receive([message])
-        self.reply(call, 204)
+        self.answer(call, 204)

@@ -80,9 +80,9 @@ class Incoming:
         found = dict(headers)
         refusal = self._peers.identity.refusal(found)
         if verb != "POST":
-            self._peers.reply(call, 405, "Method Not Allowed\n")
+            self._peers.answer(call, 405, "Method Not Allowed\n")
         elif refusal is not None:
-            self._peers.reply(call, refusal[0], refusal[1] + "\n")
+            self._peers.answer(call, refusal[0], refusal[1] + "\n")
         else:
             self._begin(call, member_id(found.get("x-server-from", "")), address_of(event))
 
@@ -91,7 +91,7 @@ class Incoming:
             if sender and old.sender == sender:
                 old.replaced()
         if self._databases is None or len(self._receptions) >= RECEIVED_MAX:
-            self._peers.reply(call, 500, "failed to save KV snapshot (busy)\n")
+            self._peers.answer(call, 500, "failed to save KV snapshot (busy)\n")
         else:
             self._receptions[call] = Reception(self, self._databases, call, sender, address)
 
@@ -263,7 +263,7 @@ class Reception:
     def _refuse(self, status: int, text: str) -> None:
         message = "failed to save incoming database snapshot"
         self._peers.note(message, self.sender, "warn", error=text)
-        self._peers.reply(self._call, status, text + "\n")
+        self._peers.answer(self._call, status, text + "\n")
         self.cancelled()
 
     def _write(self) -> None:
@@ -313,9 +313,9 @@ class Reception:
         self._count(ok=error is None)
         self._over(self._call)
         if error is None:
-            self._peers.reply(self._call, 204)
+            self._peers.answer(self._call, 204)
         else:
-            self._peers.reply(self._call, 500, f"failed to process raft message ({error})\n")
+            self._peers.answer(self._call, 500, f"failed to process raft message ({error})\n")
 
 
 def _nothing(_: object) -> None:

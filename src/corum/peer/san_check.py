@@ -116,7 +116,7 @@ class SanCheck:
                 self._refuse(event, why)
 
     def _refuse(self, event: TransportEvent, why: str) -> None:
-        self._hub.reply(event[1], 403, why + "\n")
+        self._hub.answer(event[1], 403, why + "\n")
         peer, now_ns = event[-1], self._hub.now_ns
         host = host_of(peer.address)
         if now_ns < self._logged.get(host, 0):

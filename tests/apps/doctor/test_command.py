@@ -22,7 +22,7 @@ from support.waiting import fill_quota, until
 pytestmark = [pytest.mark.process]
 
 
-def look(endpoints: str, *words: str) -> tuple[int, dict[str, dict[str, Any]]]:
+def run_doctor(endpoints: str, *words: str) -> tuple[int, dict[str, dict[str, Any]]]:
     """(exit status, findings by topic)."""
     words = ("--json", "--endpoints", endpoints, *words)
     result = CliRunner().invoke(doctor, words, env={"ETCDCTL_USER": ""})
@@ -38,16 +38,16 @@ def test_corum_and_go_members_are_examined_and_a_dead_one_is_reported(
         cluster.add(program, name)
     cluster.start(["a", "b", "c"])
     one = cluster.members["a"].endpoint
-    _, found = look(one)
+    _, found = run_doctor(one)
     assert not found.keys() & {"quorum", "reachability", "metrics", "members", "lag", "alarm"}
     cluster.members["c"].kill()
     cluster.leader()
-    status, found = look(one)
+    status, found = run_doctor(one)
     assert status == 4
     assert found["quorum"]["fact"].startswith("2 of 3")
     assert found["reachability"]["member"].endswith(cluster.members["c"].endpoint)
     cluster.members["b"].kill()
-    status, found = look(one)
+    status, found = run_doctor(one)
     assert status == 4
     assert found["quorum"]["severity"] == "critical"
 
@@ -61,7 +61,7 @@ def test_members_behind_a_load_balancer_are_not_mixed_up(
 
         def problems() -> set[str]:
             topics = {"isolation", "split", "quorum", "reachability", "metrics"}
-            return look(balancer.endpoint)[1].keys() & topics
+            return run_doctor(balancer.endpoint)[1].keys() & topics
 
         until(lambda: not problems(), complaint=lambda: str(problems()))
 
@@ -74,7 +74,7 @@ def test_a_full_database_is_found(
     with servers.running(program, tmp_path, f"--quota-backend-bytes={1 << 20}") as server:
         with Client(server.endpoint) as client, pytest.raises(ClientError, match="space exceeded"):
             fill_quota(client)
-        status, found = look(server.endpoint)
+        status, found = run_doctor(server.endpoint)
     assert status == 4
     assert "NOSPACE" in found["alarm"]["fact"]
     assert found["quota"]["severity"] == "critical"
@@ -87,7 +87,7 @@ def test_the_backup_of_a_lost_cluster_is_named(our_server: servers.Server, tmp_p
     assert text.startswith(f"corum doctor {corum.__version__}\n")
     assert f"backup: {store} is complete up to revision 1 " in text
     our_server.kill()
-    _, found = look(our_server.endpoint, "--store", str(store))
+    _, found = run_doctor(our_server.endpoint, "--store", str(store))
     assert f"{store} is complete up to revision 1 " in found["recovery"]["fact"]
 
 
@@ -97,7 +97,7 @@ def test_metrics_are_read_from_the_members_metrics_urls(
     port = servers.free_port()
     flags = ("--enable-client-metrics=false", f"--listen-metrics-urls=http://127.0.0.1:{port}")
     with servers.running(our_program, tmp_path, *flags) as server:
-        _, found = look(server.endpoint)
+        _, found = run_doctor(server.endpoint)
         assert "--metrics-port" in found["metrics"]["next_steps"][1]
-        _, found = look(server.endpoint, "--metrics-port", str(port))
+        _, found = run_doctor(server.endpoint, "--metrics-port", str(port))
         assert "metrics" not in found

@@ -26,7 +26,7 @@ class Health:
         """Answer SERVING for the whole server, or NotFound for any named service."""
         if call.request.service:
             raise errors.EtcdError(errors.NOT_FOUND, "unknown service")
-        self._out.replies.append((call.id, SERVING))
+        self._out.answers.append((call.id, SERVING))
 
     def watch(self, call: Rpc) -> None:
         """Send the current status and keep the stream open, even for an unknown service."""
@@ -36,7 +36,7 @@ class Health:
         """List the status of each service."""
         serving = health.HealthCheckResponse.FromString(SERVING)
         answer = health.HealthListResponse(statuses={"": serving})
-        self._out.replies.append((call.id, answer.SerializeToString()))
+        self._out.answers.append((call.id, answer.SerializeToString()))
 
 
 class Reflection:

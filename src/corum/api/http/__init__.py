@@ -1,4 +1,5 @@
 """HTTP on the client port: the JSON gateway, websockets, health, metrics and debugging pages.
 
-Start with `routes`: it sends each request to its handler.
+Start with `routes`, which sends each request to its handler, and `rules`. Then read `gateway` and
+`gateway_calls` for JSON, `websocket_streams`, and `status` for health and metrics.
 """

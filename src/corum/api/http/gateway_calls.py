@@ -163,7 +163,7 @@ class Gateway:
             self._calls.stream_message(call, message)
         converter.half_close()
 
-    def reply(self, call: _Call, message: bytes) -> None:
+    def answer(self, call: _Call, message: bytes) -> None:
         """Send the response to a unary call."""
         self._services.deadlines.forget(call.call)
         try:
@@ -241,17 +241,17 @@ class _Call:
 
     def prepare(self, parts: Iterable[bytes]) -> int:
         """See `outbox.Converter`."""
-        with suppress(Exception):  # `reply` tries again and reports the error
+        with suppress(Exception):  # `answer` tries again and reports the error
             self.body = gateway.encode_parts(self.method, parts)
         return len(self.body)
 
-    def reply(self, message: bytes) -> None:
+    def answer(self, message: bytes) -> None:
         """See `outbox.Converter`."""
         if self.streaming:
             self._owner.send(self, message)
             self._owner.fail(self, 0, "")
         else:
-            self._owner.reply(self, message)
+            self._owner.answer(self, message)
 
     def fail(self, code: int, text: str) -> None:
         """See `outbox.Converter`."""

@@ -142,7 +142,7 @@ class Socket:
     def prepare(self, parts: Iterable[bytes]) -> int:
         return 0  # websockets carry no reads
 
-    def reply(self, message: bytes) -> None:
+    def answer(self, message: bytes) -> None:
         self.send(message)
         self.fail(0, "")
 

@@ -39,14 +39,14 @@ class Converter(Protocol):
     """Receives the answers of a JSON gateway call in place of the gRPC transport."""
 
     def prepare(self, parts: Iterable[bytes]) -> int:
-        """Encode the answer ahead of `reply`, on any thread, and return the encoded size.
+        """Encode a message ahead of `answer`, on any thread, and return the encoded size.
 
         `parts` is either the whole message, or a range response in pieces: the header, groups of
         KeyValues, and the remaining fields.
         """
         ...
 
-    def reply(self, message: bytes) -> None: ...
+    def answer(self, message: bytes) -> None: ...
     def fail(self, code: int, text: str) -> None: ...
     def send(self, message: bytes) -> bool: ...
 
@@ -69,10 +69,10 @@ class Outbox:
     `pages` holds complete HTTP responses (see `Transport.http_replies`).
     """
 
-    __slots__ = ("_observers", "converters", "failures", "messages", "pages", "replies")
+    __slots__ = ("_observers", "answers", "converters", "failures", "messages", "pages")
 
     def __init__(self) -> None:
-        self.replies: list[tuple[int, Message]] = []
+        self.answers: list[tuple[int, Message]] = []
         self.failures: list[tuple[int, int, str]] = []
         self.messages: list[tuple[int, bytes]] = []
         self.pages: list[tuple[int, int, bytes, bytes]] = []
@@ -86,9 +86,9 @@ class Outbox:
     def answer(self, call: int, result: object) -> None:
         """Queue a call's result: response bytes, a list of response pieces, or an error."""
         if type(result) is bytes:
-            self.replies.append((call, result))
+            self.answers.append((call, result))
         elif type(result) is list:
-            self.replies.append((call, cast("list[bytes]", result)))
+            self.answers.append((call, cast("list[bytes]", result)))
         else:
             self.error(call, result)
 
@@ -119,11 +119,11 @@ class Outbox:
         for observer in self._observers:
             observer(self)
         blocked: list[int] = self._convert() if self.converters else []
-        # Send replies first: a client is waiting for each, whereas watch events may go to thousands
+        # Send answers first: a client is waiting for each, whereas watch events may go to thousands
         # of watchers.
-        if self.replies:
-            replies, self.replies = self.replies, []
-            transport.reply(replies)
+        if self.answers:
+            answers, self.answers = self.answers, []
+            transport.reply(answers)
         if self.pages:
             pages, self.pages = self.pages, []
             transport.http_replies(pages)
@@ -146,13 +146,13 @@ class Outbox:
                 self.messages.append(item)
             elif converter.send(item[1]):
                 blocked.append(item[0])
-        replies, self.replies = self.replies, []
-        for call, message in replies:
+        answers, self.answers = self.answers, []
+        for call, message in answers:
             converter = converters.pop(call, None)
             if converter is None:
-                self.replies.append((call, message))
+                self.answers.append((call, message))
             else:
-                converter.reply(whole(message))
+                converter.answer(whole(message))
         failures, self.failures = self.failures, []
         for call, code, text in failures:
             converter = converters.pop(call, None)

@@ -112,7 +112,7 @@ class Ranges:
         self.ranges_total += 1
         kv = self._store.get(key)
         if kv is None or len(kv) <= SMALL_BYTES:
-            self._out.replies.append((call, self._key_body(kv)))
+            self._out.answers.append((call, self._key_body(kv)))
         else:
             self._enqueue(self._ticket(KEY, call, key, meta), self.medium)
 
@@ -206,7 +206,7 @@ class Ranges:
             self._context.streams.owners[call] = stream
             stream.writable()
         else:
-            self._out.replies.append((call, answer))
+            self._out.answers.append((call, answer))
 
     # ---- waiting reads
 

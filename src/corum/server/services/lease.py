@@ -110,7 +110,7 @@ class LeaseService:
             self._out.error(call, result)
             return
         header = self._headers.at(self._store.revision)
-        self._out.replies.append((call, header + result.SerializeToString()))
+        self._out.answers.append((call, header + result.SerializeToString()))
 
     def leases(self, call: Rpc) -> None:
         """List all leases in order of expiry."""

@@ -96,7 +96,7 @@ class MaintenanceService:
                 self._out.error(call.id, result)
             else:
                 body = rpc.HashResponse(hash=result).SerializeToString()
-                self._out.replies.append((call.id, self._stores.headers.at(revision) + body))
+                self._out.answers.append((call.id, self._stores.headers.at(revision) + body))
 
         self._maintenance.hashing.whole(done)
 
@@ -114,7 +114,7 @@ class MaintenanceService:
             if self._config.reports_storage:
                 response.hash_revision = result.hash_revision
             body = response.SerializeToString()
-            self._out.replies.append((call.id, self._stores.headers.at(revision) + body))
+            self._out.answers.append((call.id, self._stores.headers.at(revision) + body))
 
         self._maintenance.hashing.up_to(call.request.revision, done)
 
@@ -124,7 +124,7 @@ class MaintenanceService:
 
     def _finish(self, call: int, error: BaseException | None) -> None:
         if error is None:
-            self._out.replies.append((call, b""))
+            self._out.answers.append((call, b""))
         else:
             self._out.error(call, error)
 
@@ -157,4 +157,4 @@ class MaintenanceService:
         )
 
     def _answer(self, call: int, response: Any) -> None:
-        self._out.replies.append((call, self._stores.header() + response.SerializeToString()))
+        self._out.answers.append((call, self._stores.header() + response.SerializeToString()))

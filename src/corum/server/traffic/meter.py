@@ -203,14 +203,14 @@ class Meter:
             self._messages.restart()
 
     def _answered(self, out: Outbox) -> None:
-        if not (out.replies or out.messages or out.failures or out.pages):
+        if not (out.answers or out.messages or out.failures or out.pages):
             return
         self._advance(self._clock.clock_ns())
         calls = self._calls
         for call, message in out.messages:
             self.sent(call, message)
-        for call, reply in out.replies:
-            self._finish(calls.pop(call, None), size_of(reply), "ok")
+        for call, answer in out.answers:
+            self._finish(calls.pop(call, None), size_of(answer), "ok")
         for call, code, _ in out.failures:
             self._end(call, code, "failed" if code else "ok")
         for call, status, _, body in out.pages:

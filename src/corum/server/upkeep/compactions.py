@@ -106,7 +106,7 @@ class Compactions:
         if isinstance(result, BaseException):
             out.error(call, result)
         else:
-            self.when_done(lambda: out.replies.append((call, result)))
+            self.when_done(lambda: out.answers.append((call, result)))
 
     def when_done(self, then: Callable[[], None]) -> None:
         """Call `then` once the rows of the running compaction are gone from the disk."""

@@ -68,7 +68,7 @@ class CommittedEntries:
         is_near_quota = self.space.free_bytes() < self.proposals.request_bytes_max + PUT_COST
         if is_near_quota and self.state.published:
             operations = self.space.guarded(operations)
-        waiting, replies = self.proposals.waiting, self.out.replies
+        waiting, answers = self.proposals.waiting, self.out.answers
         consistent, durations = self.state.consistent_index, self.durations
         users = self.auth.store
         oldest: object = None
@@ -103,7 +103,7 @@ class CommittedEntries:
                 if oldest is None:
                     oldest = waiter
                 if waiter.answer is None and type(result) is bytes:
-                    replies.append((waiter.call, result))
+                    answers.append((waiter.call, result))
                 else:
                     self._answer(waiter, result)
         except (OSError, BackendError):  # a disk error must not be blamed on the entry

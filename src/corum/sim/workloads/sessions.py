@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from corum import errors
 from corum.api.grpc.methods import METHODS
 from corum.pb.methods import methods
-from corum.sim.environment.calls import BROKEN, REFUSED, Calls
+from corum.sim.environment.calls import BROKEN, Calls
 from corum.sim.environment.world import World
 
 Later = Callable[[Callable[[Any], None]], None]
@@ -153,6 +153,3 @@ class Client:
                 world.after(timeout_ns, give_up)
 
         return begin
-
-
-__all__ = ["REFUSED", "Client", "Later", "Operation", "Process", "spawn"]

@@ -136,7 +136,7 @@ class Parts:
         self.grpc.handled[method][0] += 1
         if self._logs_answers:
             self.log_message(method, message, is_answer=True)
-        self.out.replies.append((call, message))
+        self.out.answers.append((call, message))
 
     def refuse(self, call: int, method: int, code: int, text: str) -> None:
         """End a client's call with a status. Code 0 ends a stream normally."""
