@@ -1,11 +1,14 @@
-"""Streams that this member opens to receive messages, and when it closes them."""
+"""Streams of Raft messages: how they are written, opened and closed."""
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
-from corum.common.values import NS_PER_MS
-from corum.peer.stream import APP, InStream, PeerTimeouts
+from corum.common.values import MIB, NS_PER_MS
+from corum.peer.codec import AppReader, AppWriter
+from corum.peer.stream import APP, InStream, OutStream, PeerTimeouts
+from corum.raft import Entry, EntryType, Message, MessageType
 
 
 class Other:
@@ -77,3 +80,29 @@ def test_failed_dials_back_off_until_the_member_connects() -> None:
             dialled_ms.append(now_ms)
             stream.end(14, "connection refused", now_ms * NS_PER_MS)
     assert dialled_ms == [0, 100, 300, 700, 1_200, 1_700, 1_800, 1_900]
+
+
+def test_a_backlog_is_encoded_only_as_fast_as_the_follower_reads() -> None:
+    unread = bytearray()
+
+    def http_send(_call: int, chunk: bytes) -> bool:
+        unread.extend(chunk)
+        return len(unread) > MIB
+
+    wire: Any = SimpleNamespace(http_send=http_send)
+    stream, reader, data = OutStream(wire, AppWriter), AppReader(2, 1), bytes(MIB)
+    stream.attach(7, 1)
+    entries = [Entry(1, index, EntryType.NORMAL, data) for index in range(1, 21)]
+    appends = [
+        Message(MessageType.APP, to=2, sender=1, term=1, log_term=1, index=at, entries=[entry])
+        for at, entry in enumerate(entries)
+    ]
+    assert stream.send(appends[:-1], 1)
+    assert stream.send(appends[-1:], 1)
+    received: list[Message] = []
+    while unread:
+        assert len(unread) < 2 * MIB
+        received += reader.feed(bytes(unread))
+        unread.clear()
+        stream.writable(1)
+    assert [entry.index for one in received for entry in one.entries] == list(range(1, 21))

@@ -11,12 +11,16 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
-from corum.common.values import NS_PER_MS, value
+from corum.common.values import MIB, NS_PER_MS, value
 from corum.peer.codec import AppReader, AppWriter, CodecError, MessageReader, MessageWriter
 from corum.peer.rules import Headers
 from corum.raft import Message
+from corum.raft.messages import payload_bytes
 
 QUEUE_MAX: Final = 4_096
+WRITE_BYTES: Final = MIB // 2
+"""A write ends after this many bytes of entries. Raft sends a returning follower up to 512 MiB at
+once, which are encoded only as fast as it reads them."""
 CONSUMED_BYTES: Final = 128 * 1024
 """The 1 MiB receive window is reopened in steps of this size, because each step wakes the
 transport's thread."""
@@ -93,17 +97,18 @@ class OutStream:
         self.heartbeat(now_ns)
 
     def send(self, messages: Sequence[Message], now_ns: int) -> bool:
-        """Send the messages, or queue them if the stream is blocked.
+        """Send the messages, and queue those that the reader cannot take yet.
 
         Return False if any are dropped.
         """
         if self.call is None:
             return False
         if self._blocked_ns:
-            free = QUEUE_MAX - len(self._waiting)
+            free = max(0, QUEUE_MAX - len(self._waiting))
             self._waiting.extend(messages[:free])
             return len(messages) <= free
-        self._write(self._writer.encode(messages), now_ns)
+        self._waiting.extend(messages)
+        self.writable(now_ns)
         return True
 
     def _write(self, data: bytes, now_ns: int) -> None:
@@ -117,7 +122,12 @@ class OutStream:
         """Send queued messages until the reader falls behind again."""
         self._blocked_ns = 0
         while self._waiting and not self._blocked_ns:
-            self._write(self._writer.encode((self._waiting.popleft(),)), now_ns)
+            messages: list[Message] = []
+            size_bytes = 0
+            while self._waiting and size_bytes < WRITE_BYTES:
+                messages.append(self._waiting.popleft())
+                size_bytes += payload_bytes(messages[-1].entries)
+            self._write(self._writer.encode(messages), now_ns)
 
     def heartbeat(self, now_ns: int) -> None:
         if self.call is not None and not self._blocked_ns:
