@@ -317,20 +317,26 @@ def test_the_answer_to_a_cancelled_single_call_is_dropped(connect: Connect) -> N
 
 
 def test_fast_path_answers_reach_a_slow_reader_intact(connect: Connect) -> None:
-    """Answers that do not fit into the socket or the window arrive complete and in order."""
+    """Each stream gets its own answer, whole, even if the socket takes only part of a write.
+
+    Streams have no order among each other (RFC 9113 §5): an answer that is written directly can
+    overtake the previous one, which still waits for the runtime thread.
+    """
     server, wire = connect()
     body = bytes(range(250)) * 60
-    message = struct.pack(">BI", 0, len(body)) + body
-    count = 600  # more than the sockets' buffers hold: some answers are cut
+    streams = range(1, 1_200, 2)  # more than the sockets' buffers hold: some answers are cut
+    messages = {one: struct.pack(">BII", 0, 4 + len(body), one) + body for one in streams}
     wire.send(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
-    for number in range(count):
-        stream = 2 * number + 1
+    for number, (stream, message) in enumerate(messages.items()):
         wire.send(HEADERS, END_HEADERS, stream, request_block(b"/test.Echo/Unary"))
         wire.send(DATA, END_STREAM, stream, message)
         server.wait_for(_transport.UNARY, number + 1)
-    for number in range(count):
-        _, _, stream, data = wire.next(DATA)
-        assert (stream, data) == (2 * number + 1, message)
+    frames: dict[int, list[tuple[int, int, bytes]]] = {stream: [] for stream in streams}
+    for _ in range(3 * len(streams)):
+        kind, flags, stream, payload = wire.next(HEADERS, DATA, RST_STREAM, GOAWAY)
+        frames[stream].append((kind, flags & END_STREAM, payload if kind == DATA else b""))
+    for stream, message in messages.items():
+        assert frames[stream] == [(HEADERS, 0, b""), (DATA, 0, message), (HEADERS, END_STREAM, b"")]
     wire.send(PING, 0, 0, bytes(8))
     wire.next(PING)
     assert server.transport.stats()["calls"] == 0
