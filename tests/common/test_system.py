@@ -69,6 +69,17 @@ def test_linux_and_portable_branches_give_the_same_results(
     assert bool(system.read_proc("self/stat")) == is_linux
 
 
+@pytest.mark.skipif(not system.is_linux, reason="control groups")
+@pytest.mark.parametrize(("quota", "cores"), [("max", 8), ("250000", 3), ("9900000", 8)])
+def test_a_containers_limit_counts_as_its_cores(
+    quota: str, cores: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "cpu.max").write_text(f"{quota} 100000\n")
+    monkeypatch.setattr(system, "_CPU_LIMIT", tmp_path / "cpu.max")
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: range(8))
+    assert system.usable_cpus() == cores
+
+
 def test_a_full_sync_falls_back_only_where_it_is_unsupported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -35,6 +35,8 @@ class HandClock:
 class HandJobs:
     """Workers that run their jobs one by one when `run` is called."""
 
+    login_workers = 2
+
     def __init__(self) -> None:
         self.queue: deque[tuple[Callable[[], object], Callable[[object], None]]] = deque()
 

@@ -21,6 +21,7 @@ is_linux = sys.platform == "linux"
 
 _FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length (0: all), pid
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
+_CPU_LIMIT: Final = "/sys/fs/cgroup/cpu.max"
 _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2
 _MCL_ONFAULT: Final = 4
@@ -98,7 +99,14 @@ def is_only_opener(fd: int) -> bool:
 
 
 def usable_cpus() -> int:
-    return len(os.sched_getaffinity(0)) if is_linux else os.cpu_count() or 1
+    """Count the cores that this process may use, within its container's CPU limit."""
+    if not is_linux:
+        return os.cpu_count() or 1
+    cores = len(os.sched_getaffinity(0))
+    with suppress(OSError, ValueError), open(_CPU_LIMIT, encoding="ascii") as file:
+        quota_us, period_us = map(int, file.read().split())  # without a limit, the first is "max"
+        cores = min(cores, -(-quota_us // period_us))
+    return cores
 
 
 def lower_thread_priority(niceness: int) -> None:

@@ -14,9 +14,9 @@ from corum.common import system
 WORKERS: Final = 2
 """The general-purpose workers. Commits and the log's rotation each have another one."""
 COPY_WORKERS_MAX: Final = 4
-LOGIN_WORKERS: Final = 2
+LOGIN_WORKERS_MAX: Final = 32
 LOGIN_NICENESS: Final = 10
-"""bcrypt is CPU-bound, so its threads run at a lower priority than the loop."""
+"""As in etcd, bcrypt may use all cores, so its threads run at a lower priority than the loop."""
 
 Job: TypeAlias = tuple[Callable[[], object], Callable[[object], None]]
 Queue: TypeAlias = "SimpleQueue[Job | None]"
@@ -43,6 +43,7 @@ class Jobs:
     def __init__(self, transport: Poster, name: str) -> None:
         self._transport = transport
         self._name = name
+        self.login_workers = min(max(system.usable_cpus(), 2), LOGIN_WORKERS_MAX)
         self._queue: Queue = SimpleQueue()
         self._urgent: Queue = SimpleQueue()
         self._log: Queue = SimpleQueue()
@@ -82,7 +83,7 @@ class Jobs:
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` for the password workers, starting them on first use. Call it on the loop."""
         if self._logins not in self._threads:
-            self._add_threads(self._logins, "login", LOGIN_WORKERS)
+            self._add_threads(self._logins, "login", self.login_workers)
         self._logins.put((run, done))
 
     def _work(self, queue: Queue) -> None:

@@ -4,15 +4,23 @@ from __future__ import annotations
 
 import http.client
 import re
+from contextlib import closing
+from queue import SimpleQueue
+from threading import Barrier
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import corum
 from corum import errors
+from corum.auth.password_cache import PasswordCache
+from corum.common import system
+from corum.daemon.jobs import Jobs
 from corum.server.auth import logins
 from corum.server.auth.logins import LoginAttempt
-from support.lone_node import Lone
+from support.lone_node import HandClock, Lone
 from support.talk import Talk
 
 ROOT, USER = LoginAttempt("root", "10.0.0.1"), LoginAttempt("u", "10.0.0.1")
@@ -50,7 +58,7 @@ def test_password_guessing_does_not_delay_other_users() -> None:
     guesses.start(USER, right=True)
     guesses.start(LoginAttempt("root", "10.0.0.2"), right=True, name="root from elsewhere")
     guesses.lone.turn()
-    first = guesses.checked[: logins.WORKERS + 2]
+    first = guesses.checked[: guesses.lone.jobs.login_workers + 2]
     assert {"u", "root from elsewhere"} <= set(first)
 
 
@@ -144,3 +152,14 @@ def test_a_member_reports_failed_logins() -> None:
         assert "\ncorum_logins_failed_total 3\n" in page
         counted = r'grpc_code="InvalidArgument",grpc_method="Authenticate".*} 2\n'
         assert re.search(counted, page)
+
+
+def test_passwords_are_checked_on_all_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Go's etcd does so too, and a fleet with a user for each machine logs in at once."""
+    monkeypatch.setattr(system, "usable_cpus", lambda: 6)
+    posted, together = SimpleQueue(), Barrier(6, timeout=10)
+    with closing(Jobs(SimpleNamespace(post=posted.put), "test")) as jobs:
+        checks = logins.Logins(HandClock(), jobs, Mock(), PasswordCache(b"key", 0))
+        for number in range(6):
+            checks.start(LoginAttempt(f"user{number}", "10.0.0.1"), together.wait, Mock())
+        assert {posted.get()[1] for _ in range(6)} == set(range(6))

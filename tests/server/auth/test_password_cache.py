@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from corum.auth import CheckPasswords, HashPassword, decoy
 from corum.auth.password_cache import PasswordCache
-from corum.server.auth.logins import CACHE_FIRST_MAX, WORKERS, LoginAttempt, Logins
+from corum.server.auth.logins import CACHE_FIRST_MAX, LoginAttempt, Logins
 from support.lone_node import HandClock, HandJobs
 
 HASH = HashPassword("pw", 4).run()
@@ -51,7 +51,7 @@ def test_queued_logins_use_the_result_of_the_first() -> None:
     checks = Checks()
     for _ in range(100):
         checks.start(CORRECT)
-    assert checks.jobs.run() == WORKERS
+    assert checks.jobs.run() == checks.jobs.login_workers
     assert checks.results == [{HASH}] * 100
 
 

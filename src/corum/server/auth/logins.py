@@ -25,7 +25,6 @@ from corum.telemetry.logger import Logger
 if TYPE_CHECKING:
     from corum._transport import Peer
 
-WORKERS: Final = 2
 CHECKS_MAX: Final = 100_000
 CACHE_FIRST_MAX: Final = 32
 """While an address has this many pending logins, its further ones use the cache only in their turn.
@@ -130,7 +129,7 @@ class Logins:
         self._next()
 
     def _next(self) -> None:
-        while self._queue and self._running < WORKERS:
+        while self._queue and self._running < self._jobs.login_workers:
             job = heappop(self._queue)[-1]
             if matching := self._cache.get(job.digest, self._clock.now_ns):
                 self._answer(job.who, job.done, matching)

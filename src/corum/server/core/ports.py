@@ -123,6 +123,9 @@ class Clock(Protocol):
 class Jobs(Protocol):
     """Runs `run()` in a worker thread, then calls `done(result)` on the loop."""
 
+    login_workers: int
+    """The number of threads behind `start_login`."""
+
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Like `start`, on a thread that never waits behind big reads."""
         ...

@@ -22,6 +22,7 @@ class SimJobs:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._urgent_free_ns = 0
+        self.login_workers = 2
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue a job for the urgent worker, which runs its jobs in order."""
