@@ -272,6 +272,13 @@ impl Transport {
         py.detach(|| listener::listen(&self.shared, &url, rules))
     }
 
+    #[pyo3(signature = (sheds, /))]
+    fn shed_grpc(&self, sheds: bool) {
+        for shared in self.shared.all() {
+            shared.sheds_grpc.store(sheds, SeqCst);
+        }
+    }
+
     #[pyo3(signature = (is_held, /))]
     fn hold_grpc(&self, is_held: bool) {
         for shared in self.shared.all() {

@@ -401,6 +401,12 @@ class Transport:
         gRPC clients wait for the settings, and use other servers meanwhile. HTTP clients do not.
         """
 
+    def shed_grpc(self, sheds: bool, /) -> None:
+        """While set, a call that fails brings GOAWAY to its connection, if that is 2 s old.
+
+        Open calls go on. For new ones the client connects again, so a load balancer can move it.
+        """
+
     def connect(self, target: str, settings: ChannelSettings | None = None) -> Channel:
         """Return a lazily connected channel to "http(s)://host:port", "host:port" or
         "unix(s)://path".

@@ -105,6 +105,8 @@ pub struct Shared {
     pub closed: AtomicBool,
     /// See `Transport.hold_grpc`.
     pub holds_grpc: AtomicBool,
+    /// See `Transport.shed_grpc`.
+    pub sheds_grpc: AtomicBool,
     pub process: OwnerProcess,
     pub rules: Arc<Rules>,
 }
@@ -126,6 +128,7 @@ impl Shared {
                 stats: Stats::default(),
                 closed: false.into(),
                 holds_grpc: false.into(),
+                sheds_grpc: false.into(),
                 process: OwnerProcess::current(),
                 rules: Arc::clone(rules),
             })

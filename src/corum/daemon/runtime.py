@@ -336,6 +336,10 @@ class Runtime(Host[_transport.Transport]):
         super().published()
         self._ready()
 
+    def replica_lags(self, lags: bool) -> None:
+        self.transport.shed_grpc(lags)
+        super().replica_lags(lags)
+
     def _received_backends(self) -> Received:
         assert self._received is not None, "a member without files receives no snapshot"
         return self._received

@@ -15,6 +15,7 @@ from corum.apps.doctor.rules import examine
 from corum.client.options import Options
 from corum.cluster.commands import execute
 from support.clusters import Cluster
+from support.load_balancers import balancing
 from support.servers import Program
 from support.waiting import until
 
@@ -56,7 +57,7 @@ def test_replicas_join_by_member_run_and_serve_users(
 
 
 def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program) -> None:
-    with LocalCluster(1, directory=tmp_path) as cluster:
+    with LocalCluster(1, directory=tmp_path, flags=["--bcrypt-cost=4"]) as cluster:
         execute(cluster, ["add", "r", "replica"])
         cluster.wait_ready()
         assert "read replica of m1" in execute(cluster, ["status"])
@@ -70,6 +71,7 @@ def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program
             assert next(iter(watch)).value == b"v"
         assert not replica.is_healthy()
         etcdctl = [Path(newest.argv[0]).with_name("etcdctl"), "--command-timeout=30s"]
+        etcdctl.append("--user=root:secret")  # it logs in first, though no login is needed
         etcdctl.append(f"--endpoints={','.join(cluster.endpoints[::-1])}")
         for words in ("put k w", "get k") * 3:
             subprocess.run([*etcdctl, *words.split()], check=True, capture_output=True)
@@ -77,6 +79,20 @@ def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program
         until(replica.is_healthy)
     with LocalCluster(1, directory=tmp_path) as again, Client(again.endpoints[1]) as client:
         assert client.get_text("k") == "w"
+
+
+def test_a_client_behind_a_load_balancer_leaves_a_replica_that_is_cut_off(tmp_path: Path) -> None:
+    with LocalCluster(1, directory=tmp_path / "cluster") as cluster:
+        replica = cluster.add("r", replica=True)
+        with (
+            balancing("haproxy-tcp", tmp_path / "balancer", cluster.endpoints) as balancer,
+            Client(balancer.endpoint) as one,
+            Client(balancer.endpoint) as other,
+        ):
+            until(lambda: one.status().is_learner or other.status().is_learner)
+            cluster.partition(["r"])
+            until(lambda: not replica.is_healthy())
+            assert [client.get("k", timeout_s=60) for client in (one, other)] == [None, None]
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,10 @@ impl Server {
             }
             Command::Fail { code, text, .. } => {
                 self.finished(ctx.core, id);
+                let sheds = code != 0 && ctx.core.shared.sheds_grpc.load(Relaxed);
+                if sheds && self.opened.elapsed() >= SHED_AGE {
+                    self.drain(ctx); // first, so that the client repeats the call elsewhere
+                }
                 self.end_grpc(ctx, id, code, &text);
             }
             Command::Send { at, len, .. } => self.send(ctx, id, call, &arena[at..at + len]),

@@ -93,6 +93,8 @@ const METAS_MAX: usize = 16;
 const PING_STRIKES_MAX: u32 = 2;
 /// grpc-go's rule for clients without a call: one ping in two hours.
 const IDLE_PING_TIME: Duration = Duration::from_secs(7200);
+/// A younger connection is not shed, which limits the handshakes of a client that returns.
+const SHED_AGE: Duration = Duration::from_secs(2);
 
 pub struct Server {
     h2: Connection<Stream, Request>,
@@ -104,6 +106,7 @@ pub struct Server {
     unread: Unread,
     strikes: u32,
     last_ping: Option<Instant>,
+    opened: Instant,
     draining: bool,
     /// The output holds nothing but acknowledgements of pings, and an answer will follow.
     acks_wait: bool,
@@ -130,6 +133,7 @@ impl Server {
             unread: Unread::default(),
             strikes,
             last_ping,
+            opened: Instant::now(),
             draining,
             acks_wait: false,
             was_congested: false,
