@@ -33,6 +33,19 @@ def test_the_console_reports_a_lost_quorum(blank: Page) -> None:
         blank.wait("!document.body.innerText.includes('may be out of date')")
 
 
+def test_the_verdict_goes_when_the_page_loses_its_member(blank: Page) -> None:
+    with corum.LocalCluster(1) as cluster:
+        with corum.Client(cluster.endpoints) as client:
+            client.range("", prefix=True)
+        blank.open(f"{cluster.members['m1'].client_url}/console/#/clients")
+        blank.sees("(all keys)")
+        blank.click("Overview")
+        blank.sees("All members are running")
+        cluster.kill("m1")
+        blank.wait("!document.body.innerText.includes('All members are running')")
+        blank.open("about:blank")
+
+
 def test_the_console_of_a_read_replica_shows_its_role(blank: Page) -> None:
     with corum.LocalCluster(1) as cluster:
         replica = cluster.add("r", replica=True)

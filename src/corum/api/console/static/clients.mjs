@@ -71,7 +71,8 @@ function tableOf(reports, amountOf) {
 function rowOf({ id, requests, received_bytes, sent_bytes, seconds, watchers }) {
   const [user, address, prefix] = JSON.parse(id);
   const link = h("a", { class: "key", href: hrefOf("keys", { prefix }) }, prefix);
-  const names = [user, address, prefix && prefix !== "(other)" ? link : prefix];
+  const plain = { "": "", "(other)": prefix, "\\x00": "(all keys)" };
+  const names = [user, address, Object.hasOwn(plain, prefix) ? plain[prefix] : link];
   const amounts = [whole(requests), bytes(received_bytes), bytes(sent_bytes)];
   return {
     id,

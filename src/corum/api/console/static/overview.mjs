@@ -56,7 +56,10 @@ export function show(place, query, signal) {
   const samples = new Map();
   repeat(
     async () => {
-      const found = await cluster(signal);
+      const found = await cluster(signal).catch((error) => {
+        verdict.replaceChildren(); // it may no longer be true
+        throw error;
+      });
       patchChildren(verdict, [verdictNote(verdictOf(found))]);
       const own = await sample(found, samples, signal);
       renew(list, memberTable(found, samples));
