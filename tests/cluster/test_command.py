@@ -15,8 +15,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from click.shell_completion import ShellComplete
 
-from corum.cli.cluster import PROMPT, Screen
+from corum.cli.cluster import PROMPT, Screen, cluster
 from corum.cluster.control import ask
 from support.servers import free_port, plain_environment
 from support.waiting import until
@@ -134,6 +135,13 @@ def test_options_reach_the_members(tmp_path: Path) -> None:
     assert f"--endpoints 127.0.0.1:{ports[0]},127.0.0.1:{ports[1]} put" in shown
     assert "Running:" not in shown, "logs are in files unless asked for"
     assert "Running:" in (tmp_path / "c" / "m1" / "log").read_text()
+
+
+@pytest.mark.parametrize(("typed", "offered"), [("sta", ["status", "start"]), ("stop sta", [])])
+def test_the_shell_completes_the_commands(typed: str, offered: list[str]) -> None:
+    *words, begun = typed.split()
+    found = ShellComplete(cluster, {}, "cluster", "").get_completions(words, begun)
+    assert [one.value for one in found] == offered
 
 
 def test_the_prompt_stays_below_the_output(capsys):

@@ -46,11 +46,16 @@ PORT_ADVICE: Final = (
 )
 
 
+def _complete(context: click.Context, _: click.Parameter, begun: str) -> list[str]:
+    names = [line.split()[0] for line in HELP.splitlines() if line[0] != " "]
+    return [] if context.params["command"] else [name for name in names if name.startswith(begun)]
+
+
 @click.command(
     epilog="\b\nCommands, typed at the prompt or given as COMMAND:\n  "
     + HELP.replace("\n", "\n  "),
 )
-@click.argument("command", nargs=-1)
+@click.argument("command", nargs=-1, shell_complete=_complete)
 @click.option("-m", "--members", "size", default=3, show_default=True, help="number of members")
 @click.option("--names", help="names of the members, separated by commas (default m1, m2, ...)")
 @click.option(
