@@ -1,5 +1,7 @@
 """Compiled modules are used only while they are current, and the source stays compilable."""
 
+import ast
+import builtins
 import importlib
 import os
 import pkgutil
@@ -72,6 +74,18 @@ def test_compiled_base_classes_allow_their_interpreted_subclasses():
         source = (REPOSITORY / "src" / f"{base.__module__.replace('.', '/')}.py").read_text()
         above = source.partition(f"\nclass {base.__name__}")[0].rpartition("\n")[2]
         assert "allow_interpreted_subclasses=True" in above, base
+
+
+def test_the_types_of_compiled_records_are_imported_at_run_time():
+    """mypyc looks up a field's class on import, so one under TYPE_CHECKING raises KeyError."""
+    for name in COMPILED:
+        source = (REPOSITORY / "src" / f"{name.replace('.', '/')}.py").read_text()
+        known = vars(importlib.import_module(name)) | vars(builtins)
+        for node in ast.parse(source).body:
+            if isinstance(node, ast.ClassDef) and node.decorator_list:
+                fields = [item.annotation for item in node.body if isinstance(item, ast.AnnAssign)]
+                types = {field.id for field in fields if isinstance(field, ast.Name)}
+                assert types <= known.keys(), f"{name}.{node.name}"
 
 
 def test_source_rewriting_preserves_meaning_and_line_numbers():
