@@ -62,6 +62,7 @@ jobs:
           wheel/bin/etcd &
           wheel/bin/etcdctl --command-timeout=60s put key value
           kill $!
+          wait # the next step needs its ports
       - name: Start the Debian package
         run: |
           sudo apt-get install --yes ./dist/*.deb
