@@ -98,7 +98,7 @@ def compile_modules() -> None:
 
 def corum() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    print(f"serving with {EXTENSION.read_text()}", flush=True)
+    print(f"serving with {EXTENSION.read_text()}", *WORDS, flush=True)
     signal.pause()
 
 

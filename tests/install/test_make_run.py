@@ -62,7 +62,9 @@ def test_the_first_start_serves_at_once_and_the_next_is_optimised(checkout):
         running.wait_for("The optimised build is ready")
         running.wait_for("serving with")
     assert steps(checkout) == ["ensurepip", "pip", "develop", "build", "pip", "compile"]
-    assert "continues behind" not in serves(checkout, "optimised 1.95.0")
+    second = serves(checkout, "optimised 1.95.0")
+    assert "continues behind" not in second
+    assert f"--data-dir=port-{checkout.port}.etcd" in second
     assert steps(checkout) == []
 
 
