@@ -6,6 +6,7 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_checksums import SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.pb.varints import bytes_field
+from support.waiting import WAIT_S
 
 PAGE = os.sysconf("SC_PAGE_SIZE")
 NAMES = (schema.KEY, schema.LEASE, schema.CURRENT)
@@ -143,7 +145,10 @@ def test_a_gathered_row_is_checked(path: Path) -> None:
         backend.gather(schema.KEY, [key], FRAME, 1 << 20)()
 
 
-def test_a_gather_outlives_commits_and_a_defragmentation(backend: LmdbBackend) -> None:
+def test_a_gather_outlives_commits_and_a_defragmentation(
+    backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("corum.backend.lmdb_backend._JOB_WAIT_S", 0)
     rows = backend.range(schema.KEY)
     random.Random(1).shuffle(rows)
     keys, size = [key for key, _ in rows], sum(len(value) for _, value in rows)
@@ -157,6 +162,22 @@ def test_a_gather_outlives_commits_and_a_defragmentation(backend: LmdbBackend) -
     assert too_large() is None
     message, expected = fits(), b"".join(bytes_field(2, value) for _, value in rows)
     assert (len(message), bytes(message)) == (len(expected), expected)
+
+
+def test_the_old_file_is_freed_in_steps_although_a_gather_was_running(
+    backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    freed: list[int] = []
+    monkeypatch.setattr("corum.backend.paced_files.free", freed.append)
+    monkeypatch.setattr("corum.backend.lmdb_backend._JOB_WAIT_S", WAIT_S)
+    gather = backend.gather(schema.KEY, [backend.range(schema.KEY)[0][0]], FRAME, 1 << 20)
+    job = backend.defragment()
+    assert job.run() is None
+    backend.defragmented(job)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(job.free)
+        assert gather() is not None
+    assert len(freed) == 1
 
 
 def test_rows_are_read_as_lmdb_reads_them(backend: LmdbBackend) -> None:

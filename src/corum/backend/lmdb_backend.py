@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from stat import S_IMODE
+from threading import Lock
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -57,6 +58,7 @@ COPIES_AS: Final = f"lmdb-format{FORMAT}-{sys.byteorder}-{sys.maxsize:x}"
 _PINNING_COMMITS: Final = 8
 """If the file grows while a reader is this many commits behind, that reader is the cause. A batch
 takes two commits."""
+_JOB_WAIT_S: Final = 1.0
 
 T = TypeVar("T")
 
@@ -109,7 +111,7 @@ class _Batch:
 
 
 class _DefragmentJob:
-    __slots__ = ("_checksums", "_env", "_old", "copied", "copy", "is_old_unused")
+    __slots__ = ("_checksums", "_env", "_old", "copied", "copy", "is_old_unused", "readers")
 
     def __init__(self, env: Environment, checksums: Checksums, copy: Path) -> None:
         self._env = env
@@ -119,6 +121,8 @@ class _DefragmentJob:
         self.copy = copy
         self.copied = False
         self.is_old_unused = False
+        self.readers: list[Lock] = []
+        """The short jobs on the old file. One that outlasts `free` would free it all at once."""
 
     def run(self) -> BackendError | None:
         try:
@@ -144,7 +148,7 @@ class _DefragmentJob:
 
     def free(self) -> None:
         if self._old is not None:
-            if self.is_old_unused:
+            if self.is_old_unused and all(one.acquire(timeout=_JOB_WAIT_S) for one in self.readers):
                 self._env.close()
                 self._checksums.pages.close()
                 with suppress(OSError):  # closing the file frees any remaining blocks
@@ -174,7 +178,8 @@ class LmdbBackend(LayeredBackend):
         self.path: Final = Path(path)
         self.databases: dict[str, Any] = {}
         self.buckets = {}
-        self._jobs: set[object] = set()
+        self._jobs: set[Lock] = set()
+        """A lock for each job that reads the file. It is held until the job has run."""
         self._map_bytes = map_bytes
         self._durable = durable
         self._copy = self.path.with_name(self.path.name + ".tmp")
@@ -244,7 +249,8 @@ class LmdbBackend(LayeredBackend):
 
     def _holding(self, read: Callable[[Committed], T]) -> Callable[[], T]:
         """Return `read` as a job that holds the last commit until it has run."""
-        committed, holder = self._committed, object()
+        committed, holder = self._committed, Lock()
+        holder.acquire()
         committed.hold(holder)
         self._jobs.add(holder)
 
@@ -254,12 +260,9 @@ class LmdbBackend(LayeredBackend):
             finally:
                 committed.release(holder)
                 self._jobs.discard(holder)
+                holder.release()
 
         return run
-
-    @property
-    def _has_readers(self) -> bool:
-        return bool(self._views.open or self._jobs)
 
     @property
     def size_reusable(self) -> int:
@@ -290,7 +293,7 @@ class LmdbBackend(LayeredBackend):
         assert job is self._defragmenting, "not the rewrite in progress"
         assert isinstance(job, _DefragmentJob)
         if job.copied:
-            job.is_old_unused = not self._has_readers
+            job.is_old_unused, job.readers = not self._views.open, list(self._jobs)
             self._replace(job.copy)
             self._open()
         else:
@@ -301,7 +304,7 @@ class LmdbBackend(LayeredBackend):
     def adopt(self, path: Path) -> None:
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"
-        old = None if self._has_readers else self.env
+        old = None if self._views.open or self._jobs else self.env
         self._replace(path)
         if old is not None:
             old.close()
