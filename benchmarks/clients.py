@@ -164,10 +164,10 @@ def start_to_exit(words: list[str]) -> tuple[float, float]:
 
 
 def commands(program: servers.Program, port: int) -> dict[str, tuple[float, float]]:
-    """Medians of `etcdctl get` of one key, ours and Go's in turns."""
+    """Medians of `etcdctl get` of one key, with corum's command and Go's in turns."""
     tools = {
-        "ours": Path(sys.executable).with_name("etcdctl"),
-        "Go's": Path(program.argv[0]).with_name("etcdctl"),
+        "corum": Path(sys.executable).with_name("etcdctl"),
+        "Go": Path(program.argv[0]).with_name("etcdctl"),
     }
     taken: dict[str, list[tuple[float, float]]] = {name: [] for name in tools}
     for run in range(COMMAND_RUNS + 1):
@@ -263,7 +263,7 @@ def main() -> None:
     program = servers.go_newest() or servers.go35()
     if program is not None and not options.no_member:
         with member(program) as port:
-            rows += play(program.name, port, options)
+            rows += play(f"etcd {program.version()}", port, options)
             if not options.only or options.only == "etcdctl":
                 shell = commands(program, port)
     if not options.quick and not options.only:

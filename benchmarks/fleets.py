@@ -155,7 +155,7 @@ def fleet_row(phase: str, found: dict[str, Figures]) -> list[str]:
     if phase == FAILED:
         names = (side for side, name in zip(sides, (OURS, NEWEST), strict=True) if name in found)
         return ["", "", "", "", f"the load failed on {' and '.join(names)}"]
-    ours, theirs = (per_operation_us(one, "cpu_s") if one else 0 for one in sides.values())
+    ours, theirs = (one.get("ops") and per_operation_us(one, "cpu_s") for one in sides.values())
     times = [
         ", ".join(f"{one[name]:.{digits}f}" if one else "none" for one in sides.values())
         for name, digits in (("wall", 1), ("probe", 2))

@@ -92,7 +92,7 @@ def table(results: dict[str, Rounds]) -> list[str]:
 def remarks(results: dict[str, Rounds]) -> list[str]:
     """Return paragraphs on the runs that failed, and on those of a minute that did not."""
     failed = [
-        f"`{name}` on {program}, {count} of {len(runs)}"
+        f"`{name}` on {OURS if program == OURS else 'etcd'}, {count} of {len(runs)}"
         for name, by_program in results.items()
         for program, runs in by_program.items()
         if (count := sum("failed" in run for run in runs))

@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -55,6 +56,7 @@ var (
 	certs        = flag.String("certs", "", "folder with ca.pem, cert.pem and key.pem")
 	shape        = flag.String("shape", "", "name of the load")
 	size         = flag.Int("n", 0, "size of the load; its meaning depends on the shape")
+	isProbe      = flag.Bool("probe", false, "run as the probe of a phase")
 	patience     = flag.Duration("patience", 2*time.Minute, "longest wait for events or a member")
 
 	endpoints []string
@@ -65,6 +67,10 @@ var (
 func main() {
 	flag.Parse()
 	endpoints = strings.Split(*endpointList, ",")
+	if *isProbe {
+		probe()
+		return
+	}
 	run, known := shapes[*shape]
 	if !known || len(endpoints) != members {
 		log.Fatal("a known shape and three endpoints are needed")
@@ -161,29 +167,45 @@ func fill(c *v3.Client, count, length int, op func(i int) v3.Op) {
 // figures are the results of a phase. "ops" is what CPU time is divided by.
 type figures map[string]any
 
-var prober = sync.OnceValue(func() *v3.Client { return connect(endpoints[probed]) })
-
-// phase measures work, while a probe on a connection of its own puts a key five times a second.
-func phase(name string, work func() figures) {
-	probe := func() uint64 { return put(prober(), "probe", "x").Header.RaftTerm }
-	firstTerm := probe()
+// probe puts a key five times a second until its input ends, and prints what it has seen.
+// It has a process of its own, where it does not wait behind the load's goroutines.
+func probe() {
+	c := connect(endpoints[probed])
+	term := func() uint64 { return put(c, "probe", "x").Header.RaftTerm }
+	firstTerm := term()
 	var longest time.Duration
-	var done atomic.Bool
-	var probing sync.WaitGroup
+	done := make(chan error)
+	go func() { _, err := replies.ReadByte(); done <- err }()
+	fmt.Println("ready")
+	for {
+		sent := time.Now()
+		term()
+		longest = max(longest, time.Since(sent))
+		select {
+		case <-done:
+			fmt.Println(longest.Seconds(), term()-firstTerm)
+			return
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// phase measures work beside a probe.
+func phase(name string, work func() figures) {
+	prober := exec.Command(must(os.Executable()), "-probe", "-certs", *certs, "-endpoints", *endpointList)
+	prober.Stderr = os.Stderr
+	input, output := must(prober.StdinPipe()), bufio.NewReader(must(prober.StdoutPipe()))
+	must(0, prober.Start())
+	must(output.ReadString('\n'))
 	ask("begin")
 	began := time.Now()
-	probing.Go(func() {
-		for !done.Load() {
-			sent := time.Now()
-			probe()
-			longest = max(longest, time.Since(sent))
-			time.Sleep(200 * time.Millisecond)
-		}
-	})
 	result := work()
 	result["wall"] = time.Since(began).Seconds()
-	done.Store(true)
-	probing.Wait()
-	result["phase"], result["probe"], result["elections"] = name, longest.Seconds(), probe()-firstTerm
+	must(0, input.Close())
+	var longest float64
+	var elections int
+	must(fmt.Fscan(output, &longest, &elections))
+	must(0, prober.Wait())
+	result["phase"], result["probe"], result["elections"] = name, longest, elections
 	ask("end", string(must(json.Marshal(result))))
 }
