@@ -76,14 +76,14 @@ def publish(data: DataDir, metrics: Metrics) -> None:
 
 def check_database(data: DataDir, logger: Logger) -> None:
     """Read all of the database in a locked directory, and rebuild its index if only that is
-    damaged. Raises BackendError, OSError."""
+    damaged. Raises BackendError, BboltError, OSError."""
     from corum.backend.lmdb_read import check_database as check_file
-    from corum.datadir.database import repair_index
+    from corum.datadir.database import check_rows, repair_index
 
-    if not data.backend.exists() or not data.backend.stat().st_size:
-        return  # the log shows whether there should be one
-    if is_bbolt(data.backend):
-        return  # it was copied here, and the start imports it
+    if not data.backend.exists() or not data.backend.stat().st_size or is_bbolt(data.backend):
+        if data.bbolt.exists() and data.bbolt.stat().st_size:
+            check_rows(data.bbolt)  # the start imports it
+        return  # the log shows whether there should be a database
     try:
         check_file(data.backend)
     except BackendCorrupt as error:

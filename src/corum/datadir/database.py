@@ -34,8 +34,13 @@ def check_files(data: DataDir) -> None:
     v2_store_of(read_log(data).snapshot)
     if data.backend.exists() or not data.bbolt.exists():
         check_database(data.backend)
-        return
-    with Database(data.bbolt) as saved:
+    else:
+        check_rows(data.bbolt)
+
+
+def check_rows(path: Path) -> None:
+    """Read all that an import of the file would read. Raises BackendError, BboltError, OSError."""
+    with open_saved(path) as saved:
         for bucket in saved.buckets():
             deque(bucket.scan(), maxlen=0)
 

@@ -2,6 +2,7 @@
 
 import mmap
 import os
+import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -12,6 +13,7 @@ import corum
 from corum.common.values import MemberId
 from corum.daemon import boot, notes, repairs
 from corum.daemon.rejoin.local_data import Examined, LocalData
+from corum.datadir.database import check_files
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.membership.members import Member
 from corum.raft import LogLost
@@ -101,6 +103,16 @@ def test_a_damaged_index_is_rebuilt_in_place(data: DataDir) -> None:
     assert repairs.read(data)["index"].total == 1
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
         assert client.get("key148")
+
+
+def test_damage_in_a_database_that_the_start_imports_is_found(data: DataDir) -> None:
+    """Otherwise the check would pass, and the member would fail in the same way again."""
+    data.backend.unlink()
+    check_files(data)
+    for place in re.finditer(b"v" * 500, data.bbolt.read_bytes()):
+        overwrite(data.bbolt, place.start(), 1)
+    notes.DAMAGED.write(data, "the import failed")
+    assert examine(data).state == "damaged"
 
 
 def test_a_note_alone_discards_nothing(data: DataDir) -> None:
