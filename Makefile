@@ -125,7 +125,8 @@ soak: dev ## the property tests with new examples; ROUNDS=10
 ##@ Measure (needs Go)
 
 bench: dev native .build/.go ## corum beside Go's etcd; BENCH="--quick"
-	@$(BIN)/python benchmarks/run.py $(BENCH)
+	@$(if $(BENCH),,$(BIN)/python benchmarks/run.py --minutes)
+	@$(BIN)/python benchmarks/run.py $(or $(BENCH),--add)
 	@$(if $(BENCH),,$(BIN)/python benchmarks/fleets.py)
 
 bench-fleets: dev native .build/.go ## the same with fleets of clients
