@@ -128,7 +128,7 @@ def _become_etcd(
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
         logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
         return 1
-    promotes &= "auto-promote" not in config.given and not config.read_replica
+    promotes &= "auto-promote" not in config.given
     login = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("ETCDCTL_")}
     faults.offer_restart([sys.executable, *sys.orig_argv[1:]], login)
     if not config.config_file:

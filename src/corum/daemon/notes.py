@@ -1,4 +1,4 @@
-"""The files in which a failing member tells its next start what is wrong with its data."""
+"""The files in which a member tells its next start what is wrong with its data, or what it is."""
 
 from __future__ import annotations
 
@@ -44,3 +44,5 @@ members can detect that, because an old copy of a data directory looks intact.""
 DAMAGED: Final = Note("damaged")
 """The member has failed in a way that damaged files could explain. So could a bug: the note only
 causes a full check."""
+REPLICA: Final = Note("read-replica")
+"""`corum member run` has started a read replica here. A forgotten flag must not make it a voter."""

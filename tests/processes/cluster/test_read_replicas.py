@@ -11,6 +11,7 @@ import pytest
 from corum import Client, LocalCluster, errors
 from corum.apps.doctor.facts import collect
 from corum.apps.doctor.findings import Shell
+from corum.apps.doctor.pages import read_page
 from corum.apps.doctor.rules import examine
 from corum.client.options import Options
 from corum.cluster.commands import execute
@@ -54,6 +55,12 @@ def test_replicas_join_by_member_run_and_serve_users(
     found = collect(Options(replicas[0].endpoint, user="root", password="secret"))
     assert len(found.statuses) == 3
     assert not [one for one in examine(found, Shell({}, ())) if one.topic in ("members", "lag")]
+    forgetful = replicas[0]  # a forgotten flag does not make it a voter
+    forgetful.stop()
+    forgetful.flags = [flag for flag in forgetful.flags if flag != "--read-replica"]
+    forgetful.spawn()
+    arguments = until(lambda: read_page(forgetful.endpoint, None).arguments)
+    assert "--auto-promote" not in arguments
 
 
 def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.config import Config
-from corum.daemon import repairs, tls
+from corum.daemon import notes, repairs, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.rejoin.admin import NO_PLACE, POLL_S, Blocked
 from corum.daemon.rejoin.beacon import Beacon
@@ -72,7 +72,11 @@ def prepare(
         with closing(Beacon(config, client_tls, peer_tls, start.announcement)) as beacon:
             _repeat(start, beacon)
     data.forget_agreements()
+    if config.read_replica and any(directory.wal.glob("*.wal")):
+        notes.REPLICA.write(directory, "started with --read-replica")
     directory.unlock()
+    if config.read_replica or notes.REPLICA.read(directory):
+        return False
     # A learner that an operator has added is left for the operator to promote.
     return not repair_only or repairs.read(directory)["rejoin"].total > 0
 
