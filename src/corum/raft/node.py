@@ -183,8 +183,16 @@ class RawNode:
         self.raft.step(msg)
 
     def heartbeats(self) -> list[Message]:
-        """Return heartbeats that prevent elections while this leader is busy. Changes no state."""
+        """Return the messages that prevent elections while this member is busy. Changes no state.
+
+        A follower's answer has no context, so it passes the quorum check but confirms no read.
+        """
         raft = self.raft
+        if not self.is_leader:
+            answer = Message(
+                MessageType.HEARTBEAT_RESP, to=raft.leader, sender=raft.id, term=raft.term
+            )
+            return [answer] if raft.leader else []
         committed, send = raft.log.committed, MessageType.HEARTBEAT
         return [
             Message(

@@ -1,4 +1,4 @@
-"""Heartbeats of a leader that is busy applying a long write."""
+"""Heartbeats of a member that is busy applying a long write."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from corum.server.core.context import NodeContext
 
 
 class Heartbeats:
-    """Sends heartbeats during a long write, so that the followers do not start an election."""
+    """Sends heartbeats, or a follower's answers to them, during a long write.
+
+    Otherwise followers would start an election, or a leader that finishes first would step down.
+    """
 
     def __init__(self, context: NodeContext) -> None:
         self._state = context.state
@@ -23,7 +26,7 @@ class Heartbeats:
         granted or renewed after it in this turn.
         """
         now_ns = self._state.now_ns = self._clock.clock_ns()
-        if now_ns >= self._next_ns and self._state.is_leader:
+        if now_ns >= self._next_ns:
             self._next_ns = now_ns + self._interval_ns
             messages = self._raft.heartbeats()
             if messages:
