@@ -207,6 +207,9 @@ class Host(ABC, Generic[T]):
         if lags:
             self.calls.admit_again()
 
+    def hold_new_clients(self, is_held: bool) -> None:
+        """Only a real process has connections."""
+
     def install(self, snapshot: Snapshot) -> None:
         received = self._received_backends()
         received.install(self.backend, snapshot)

@@ -231,6 +231,11 @@ class Runtime(Host[_transport.Transport]):
                 "a read replica must join a running cluster as a learner: use `corum member run`, "
                 "or `etcdctl member add --learner` and --initial-cluster-state=existing"
             )
+        learners = sum(member.is_learner for member in first.members)
+        if settings.node.is_replica and learners > settings.max_learners:
+            raise BootstrapError(
+                f"the cluster has {learners} learners: give --max-learners the other members' value"
+            )
         if settings.initial_cluster_state == "existing":
             self._join(first)
         return first
@@ -339,6 +344,9 @@ class Runtime(Host[_transport.Transport]):
     def replica_lags(self, lags: bool) -> None:
         self.transport.shed_grpc(lags)
         super().replica_lags(lags)
+
+    def hold_new_clients(self, is_held: bool) -> None:
+        self.transport.hold_grpc(is_held)
 
     def _received_backends(self) -> Received:
         assert self._received is not None, "a member without files receives no snapshot"

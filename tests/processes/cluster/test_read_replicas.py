@@ -15,6 +15,7 @@ from corum.apps.doctor.pages import read_page
 from corum.apps.doctor.rules import examine
 from corum.client.options import Options
 from corum.cluster.commands import execute
+from corum.cluster.process import ClusterError
 from support.clusters import Cluster
 from support.load_balancers import balancing
 from support.servers import Program
@@ -82,9 +83,22 @@ def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program
         etcdctl.append(f"--endpoints={','.join(cluster.endpoints[::-1])}")
         for words in ("put k w", "get k") * 3:
             subprocess.run([*etcdctl, *words.split()], check=True, capture_output=True)
+        with Client(cluster.endpoints[0]) as voter:
+            voter.auth.add_user("root", "secret")
+            voter.auth.grant_role("root", "root")
+            lease = f"{int(voter.lease(600)):x}"
+            voter.auth.enable()
+        renew = [*etcdctl, "--dial-timeout=60s", "lease", "keep-alive", lease]
+        with subprocess.Popen(renew, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as renewer:
+            first_line = renewer.stdout.readline()
+            renewer.kill()
+        assert b"keepalived" in first_line
         cluster.heal()
         until(replica.is_healthy)
-    with LocalCluster(1, directory=tmp_path) as again, Client(again.endpoints[1]) as client:
+    with (
+        LocalCluster(1, directory=tmp_path) as again,
+        Client(again.endpoints[1], user="root", password="secret") as client,
+    ):
         assert client.get_text("k") == "w"
 
 
@@ -113,3 +127,10 @@ def test_a_replica_never_starts_as_a_voter(
     cluster.spawn("r")
     assert replica.wait() != 0
     assert complaint in replica.log()
+
+
+def test_a_replica_that_would_ignore_itself_does_not_start(tmp_path: Path) -> None:
+    with LocalCluster(1, directory=tmp_path, flags=[PLACES]) as cluster:
+        cluster.add("r1", replica=True)
+        with pytest.raises(ClusterError, match="give --max-learners the other members' value"):
+            cluster.add("r2", replica=True, flags=["--max-learners=1"])

@@ -24,6 +24,12 @@ LAG_NS: Final = 2 * NS_PER_S
 """How long a probe may take, in addition to one election timeout."""
 CAUGHT_UP_NS: Final = NS_PER_S
 """A replica returns after a probe this quick. It is below the limit, to avoid flapping."""
+HOLD_NS: Final = 1_500 * NS_PER_MS
+"""While behind, a replica lets new connections in at this interval, within etcdctl's dial timeout.
+
+Errors alone are not enough. Go's client logs in before each stream and alternates between two
+endpoints, so each of its streams would come here.
+"""
 
 
 class ReadReplica:
@@ -35,6 +41,8 @@ class ReadReplica:
         self._reads = reads
         self._is_probing = False
         self._began_ns = 0
+        self._release_ns = 0
+        """When to let the waiting connections in; 0 while none are held."""
 
     def tick(self, now_ns: int) -> None:
         context, state = self._context, self._state
@@ -52,8 +60,15 @@ class ReadReplica:
             with suppress(errors.TOO_MANY_REQUESTS):  # the next tick tries again
                 self._reads.confirm(self._confirmed, self._failed)
                 self._is_probing, self._began_ns = True, now_ns
-        if state.is_behind and not state.leader:
-            context.ports.replica_lags(True)  # ends the renewals that went on while it only lagged
+        if state.is_behind:
+            if now_ns >= self._release_ns:
+                self._hold(not self._release_ns)
+            if not state.leader:
+                context.ports.replica_lags(True)  # ends the renewals that had gone on
+
+    def _hold(self, is_held: bool) -> None:
+        self._release_ns = self._state.now_ns + HOLD_NS if is_held else 0
+        self._context.ports.hold_new_clients(is_held)
 
     def _confirmed(self) -> None:
         self._is_probing = False
@@ -74,3 +89,4 @@ class ReadReplica:
             self._state.is_behind = False
             self._context.ports.logger("info", "this read replica serves again")
             self._context.ports.replica_lags(False)
+            self._hold(False)

@@ -273,6 +273,10 @@ class Ports(Clock, Protocol):
         """Send a read replica's clients to other members, or stop doing so."""
         ...
 
+    def hold_new_clients(self, is_held: bool) -> None:
+        """Keep new gRPC connections waiting, so that their clients prefer other members."""
+        ...
+
     def bug(self, where: str, error: Exception) -> None:
         """Report an unexpected exception in a handler."""
         ...
