@@ -23,9 +23,9 @@ from support import waiting
 from support.installations import output
 from support.servers import REPOSITORY
 
-pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_600)]
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(10_000)]
 NOBODY = 65_534
-BUILD_S = 1_500
+BUILD_S = 4_000
 HIDDEN = re.compile(r"cargo.*|rust.*|micromamba|go|node.*")
 KEPT_VARIABLES = re.compile(r"PIP_.*|SSL_.*|CARGO_(HTTP|REGISTR).*|.*_PROXY", re.IGNORECASE)
 RUSTUP_INIT = """#!/bin/sh

@@ -27,6 +27,14 @@ def maturin(*words: str) -> None:
     subprocess.run(command, cwd=REPOSITORY, env=os.environ | virtual, check=True)
 
 
+def run_the_main_job(commands: Path, folder: Path) -> None:
+    """Three installed members with TLS serve a foreign client through a leader kill."""
+    tests = REPOSITORY / "tests/processes/test_main_job.py"
+    command = [sys.executable, "-m", "pytest", "--require-tools", f"--basetemp={folder}", tests]
+    installed = {"CORUM_TEST_SERVER": str(commands / "etcd")}
+    subprocess.run(command, cwd=folder.parent, env=os.environ | installed, check=True)
+
+
 @pytest.fixture
 def cargo() -> None:
     if shutil.which("cargo") is None:
@@ -72,6 +80,7 @@ def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
         [commands / "pip", "install", "--quiet", wanted, "pytest"], cwd=tmp_path, check=True
     )
     installations.check(commands, tmp_path / "work")
+    run_the_main_job(commands, tmp_path / "main")
     version = installations.output((commands / "etcd", "--version"), tmp_path)
     assert "-compiled" in version
     commit = installations.output(("git", "rev-parse", "HEAD"), REPOSITORY)[:8]
