@@ -141,6 +141,9 @@ bench-pauses: dev native .build/.go ## the slowest put during large requests; BE
 bench-client: dev native ## corum's Python clients beside etcd3 and aetcd; BENCH="--quick"
 	@$(BIN)/python benchmarks/clients.py $(BENCH)
 
+bench-script: dev native .build/.go ## SCRIPT=overload, slow_disk, replicas or usage_and_top; BENCH="--help"
+	@$(BIN)/python benchmarks/$(or $(SCRIPT),overload).py $(BENCH)
+
 profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn'"
 	@CORUM_INTERPRETED=1 $(BIN)/python benchmarks/profile_put.py $(PROFILE)
 
@@ -160,5 +163,6 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 	@git diff --stat tools/constraints.txt
 
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
-.PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client profile
+.PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client
+.PHONY: bench-script profile
 .PHONY: wheel dist newest

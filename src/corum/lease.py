@@ -51,13 +51,8 @@ class Lease:
 class Lessor:
     """All leases of one member."""
 
-    def __init__(self, min_ttl_s: int, *, persist_checkpoints: bool = True) -> None:
-        """Create a lessor that silently raises every shorter TTL to `min_ttl_s`, even 0 or less.
-
-        With `persist_checkpoints`, remaining TTLs are written to the bucket, so that they survive a
-        restart (as etcd does from 3.6 on).
-        """
-        self.persist_checkpoints = persist_checkpoints
+    def __init__(self, min_ttl_s: int) -> None:
+        """Create a lessor that silently raises every shorter TTL to `min_ttl_s`, even 0 or less."""
         self.primary = False
         self._min_ttl_s = min_ttl_s
         self._leases: dict[LeaseId, Lease] = {}
@@ -142,7 +137,7 @@ class Lessor:
         lease.remaining_s = remaining_s
         if self.primary:
             self._schedule_checkpoint(lease, now_ns)
-        return self.persist_checkpoints
+        return True  # so that the TTL survives a restart, as in etcd from 3.6 on
 
     # -- persistence: bucket `lease` -----------------------------------------------------------
 
