@@ -54,6 +54,7 @@ def check(commands: Path, folder: Path) -> None:
     printed = output((commands / "python", "-c", CLIENT_PROGRAM), folder)
     assert printed.startswith("hello ")
     assert Path(printed.split()[1]).is_relative_to(commands.parent), "another installation"
+    (folder / "pytest.ini").touch()  # or pytest takes the settings of some folder above
     (folder / "test_plugin.py").write_text(PLUGIN_TEST)
     assert "1 passed" in output((commands / "python", "-m", "pytest", "-q"), folder)
 
