@@ -74,3 +74,21 @@ def test_usual_accidents_are_named(tmp_path: Path, damaged: int, cause: str) -> 
     file.write_bytes(ACCIDENTS[cause](file.read_bytes()))
     with pytest.raises(ValueError, match=f"{file.name}: .*{cause}"):
         check_key_pair(*pair)
+
+
+@pytest.mark.parametrize("cause", ["byte-order mark", "indented", "certificate first"])
+def test_accidents_in_a_chain_are_named(tmp_path: Path, cause: str) -> None:
+    """The CA's certificate is then the first readable one, and the key does not match it."""
+    own, authority = issue("own", None), issue("ca", None).pem
+    cert, key = write(tmp_path, "own", own)
+    damaged = ACCIDENTS[cause](own.pem).rstrip(b" ") if cause in ACCIDENTS else authority + own.pem
+    Path(cert).write_bytes(damaged + authority)
+    with pytest.raises(ValueError, match=f"does not match .*own.crt: .*{cause}"):
+        check_key_pair(cert, key)
+
+
+def test_a_combined_file_whose_key_is_cut_short_is_not_called_swapped(tmp_path: Path) -> None:
+    cert, key = write(tmp_path, "own", issue("own", None))
+    Path(cert).write_bytes(Path(cert).read_bytes() + Path(key).read_bytes()[:100])
+    with pytest.raises(ValueError, match="cut short"):
+        check_key_pair(cert, cert)

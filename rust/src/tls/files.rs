@@ -120,11 +120,18 @@ pub fn certified(
     let chain = certificates(cert, &data, pem::parse(&data).blocks)?;
     let own = Certificate::read(&chain[0]).ok_or_else(|| bad_file(cert, &UNREADABLE))?;
     let secret = private_key(key, provider)?;
-    if secret.public_key().is_some_and(|public| *public != *own.key_info) {
-        return Err(bad_file(
-            key,
-            &format!("private key does not match the certificate in {cert}"),
-        ));
+    if let Some(public) = secret.public_key().filter(|public| **public != *own.key_info) {
+        let fits = |der: &[u8]| Certificate::read(der).is_some_and(|one| *public == *one.key_info);
+        let cause = match pem::flaw(&data) {
+            _ if chain.iter().any(|der| fits(der)) => {
+                ": put the key's certificate first".to_owned()
+            }
+            // A flaw can hide the first certificate of a chain, and leave the others readable.
+            Some(flaw) => format!(": {flaw}"),
+            None => String::new(),
+        };
+        let text = format!("private key does not match the certificate in {cert}{cause}");
+        return Err(bad_file(key, &text));
     }
     Ok(Arc::new(CertifiedKey::new(chain, secret)))
 }

@@ -41,7 +41,7 @@ pub fn parse(data: &[u8]) -> Pem {
     Pem { blocks, is_truncated: open.is_some() }
 }
 
-/// Why a file has no block, if it shows one of the usual accidents.
+/// Why a file lacks a block, if it shows one of the usual accidents.
 pub fn flaw(data: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(data);
     let is_marker = |line: &str| line.starts_with("-----BEGIN ") || line.starts_with("-----END ");
@@ -58,7 +58,7 @@ pub fn flaw(data: &[u8]) -> Option<&'static str> {
             "its line breaks are missing, or are written as \\n"
         }
         _ if markers.any(|line| !is_marker(line)) => "its lines are indented; remove the blanks",
-        _ if text.contains("-----BEGIN ") && !text.contains("-----END ") => "it is cut short",
+        _ if text.rfind("-----BEGIN ") > text.rfind("-----END ") => "it is cut short",
         _ => return None,
     })
 }
