@@ -212,7 +212,7 @@ class Settings:
             answer.
         unread_max_bytes: bytes queued for the open-ended streams of one HTTP/2 connection, without
             the largest (0: unlimited). After `FULL`, send no large messages on them. If the client
-            then reads none for a second, though it reads its socket, the unread ones are reset.
+            then reads none for a second, though it could read another, the unread ones are reset.
         keepalive_min_time_ms: gRPC clients that ping more often are sent away with GOAWAY
             ENHANCE_YOUR_CALM "too_many_pings" (0: any rate is fine).
         keepalive_limits_tls: whether that also holds for connections with TLS.

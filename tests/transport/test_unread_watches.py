@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -30,20 +31,35 @@ INTERNAL_ERROR = 2
 
 
 @pytest.fixture
-def wire() -> Iterator[Wire]:
+def endpoint() -> Iterator[str]:
     with corum.Member() as member, corum.Client(member.endpoint) as client:
         client.put("k", bytes(MIB))
-        wire = Wire(member.endpoint)
-        with wire.socket:
-            wire.socket.settimeout(60)
-            wire.send(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
-            yield wire
+        yield member.endpoint
 
 
-def watch(wire: Wire, stream: int, watch_id: int) -> None:
-    create = {"key": b"k", "start_revision": 1, "watch_id": watch_id}
-    message = rpc.WatchRequest(create_request=create).SerializeToString()
+@contextmanager
+def connected(endpoint: str) -> Iterator[Wire]:
+    wire = Wire(endpoint)
+    with wire.socket:
+        wire.socket.settimeout(60)
+        wire.send(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
+        yield wire
+
+
+@pytest.fixture
+def wire(endpoint: str) -> Iterator[Wire]:
+    with connected(endpoint) as wire:
+        yield wire
+
+
+def watch(wire: Wire, stream: int, watch_id: int, key: bytes = b"k") -> None:
     wire.send(HEADERS, END_HEADERS, stream, request_block(b"/etcdserverpb.Watch/Watch"))
+    add_watch(wire, stream, watch_id, key)
+
+
+def add_watch(wire: Wire, stream: int, watch_id: int, key: bytes) -> None:
+    create = {"key": key, "start_revision": 1, "watch_id": watch_id}
+    message = rpc.WatchRequest(create_request=create).SerializeToString()
     wire.send(DATA, 0, stream, struct.pack(">BI", 0, len(message)) + message)
 
 
@@ -80,3 +96,24 @@ def test_streams_that_are_read_get_more_than_the_bound_without_a_reset(wire: Wir
     for stream in STREAMS:
         watch(wire, stream, watch_id=stream)
     assert not read(wire, list(STREAMS))
+
+
+def test_a_client_that_pauses_all_its_watches_keeps_them(endpoint: str, wire: Wire) -> None:
+    """A reset would help no other stream. Its lease renewals are never paused."""
+    wire.send(HEADERS, END_HEADERS, 1, request_block(b"/etcdserverpb.Lease/LeaseKeepAlive"))
+    paused = list(STREAMS[1:100])
+    window_bytes = len(paused) * 65_535
+    for stream in paused:
+        watch(wire, stream, watch_id=0, key=b"live")
+        window_bytes -= len(wire.next(DATA)[3])
+    with corum.Client(endpoint) as client:
+        client.put("live", bytes(100_000))
+    while window_bytes:  # the socket is read, but no stream
+        window_bytes -= len(wire.next(DATA)[3])
+    for stream in paused:
+        add_watch(wire, stream, stream, b"k")
+    with connected(endpoint) as later:  # its resets show that the time for them has passed
+        for stream in STREAMS:
+            watch(later, stream, watch_id=stream)
+        assert read(later, [READ])
+    assert not read(wire, paused)

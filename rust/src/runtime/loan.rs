@@ -7,7 +7,9 @@
 //! connection again (`Conn::state`). So the connection has one writer at any time, and an unused
 //! loan changes neither the encoder nor the windows.
 //!
-//! There is at most one loan, because batching is faster for concurrent calls.
+//! There is at most one loan, because batching is faster for concurrent calls. Its answer can
+//! overtake those of other calls that wait for the runtime thread. It is its stream's only message,
+//! and streams have no order among each other.
 
 use std::io::IoSlice;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

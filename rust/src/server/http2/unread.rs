@@ -2,8 +2,8 @@
 //!
 //! A message cannot be taken back, and only sending one shows whether its stream is read. So any
 //! number of streams could hold one large message each. Above the bound, Python sends nothing more
-//! on this connection. If the client then reads none of the messages, their streams are reset,
-//! because its other streams would wait for ever.
+//! on this connection. If the client then reads none of the messages but could read another
+//! stream, the unread streams are reset, because that one would wait for ever.
 
 use std::collections::HashSet;
 
@@ -42,6 +42,10 @@ impl Stream {
             Kind::Http { .. } => self.call != 0,
             Kind::Ignored => false,
         }
+    }
+
+    fn method(&self) -> Option<u16> {
+        if let Kind::Grpc { method, .. } = self.kind { Some(method) } else { None }
     }
 }
 
@@ -86,9 +90,14 @@ impl Server {
         if since.elapsed() < patience || !self.h2.could_send() {
             return false;
         }
-        let streams = self.h2.streams.iter();
-        let unread = streams.filter(|(_, one)| one.app.is_open_ended() && one.lacks_window());
-        for id in unread.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let streams = self.h2.streams.iter().filter(|(_, one)| one.app.is_open_ended());
+        let (unread, readable): (Vec<_>, Vec<_>) = streams.partition(|(_, one)| one.lacks_window());
+        // Nor does it if the client pauses all its streams of a kind.
+        let methods: HashSet<_> = unread.iter().map(|(_, one)| one.app.method()).collect();
+        if !readable.iter().any(|(_, one)| methods.contains(&one.app.method())) {
+            return false;
+        }
+        for id in unread.iter().map(|(id, _)| **id).collect::<Vec<_>>() {
             count(&ctx.core.stats().stalled_answers, 1);
             // etcd's client resumes its watches after this code, but not after ENHANCE_YOUR_CALM.
             self.drop_local(ctx, id, h2::code::INTERNAL);
