@@ -445,20 +445,6 @@ def test_pre_vote_keeps_an_isolated_member_from_raising_its_term() -> None:
     assert network.leader is network[1]
 
 
-def test_bootstrap_makes_one_cluster() -> None:
-    """etcd: initial members begin with ADD_NODE entries 1..n at term 1, committed, the same on
-    all of them; the first election is for term 2."""
-    network = Network(())
-    peers = [(member, b"context %d" % member) for member in (1, 2, 3)]
-    for member, _ in peers:
-        network.add(member).node.bootstrap(peers)
-    network.collect()
-    assert network[1].node.status().commit == 3
-    network.elect(2)
-    assert network[2].node.status().term == 2
-    assert network[2].conf_state.voters == (1, 2, 3)
-
-
 def test_a_restart_restores_the_state_from_storage() -> None:
     """Raft §8 (etcd): a member that restarts has its term, vote, commit index and log again, and
     applies again what the application had not remembered."""

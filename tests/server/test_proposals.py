@@ -2,12 +2,13 @@
 
 import pytest
 
-from corum import errors
+from corum import config, errors
 from corum.common.values import NS_PER_S
+from corum.daemon.from_flags import node_config_of
 from corum.pb import raft_internal, rpc
 from corum.server.core import operations as op
 from corum.server.core import proposals
-from corum.server.core.proposals import PENDING_MAX, Proposals, timeout_ns
+from corum.server.core.proposals import PENDING_MAX, Proposals
 from corum.server.core.request_ids import RequestIds
 from support.lone_node import HandClock
 
@@ -193,5 +194,5 @@ def test_stopping_returns_all_waiting_calls() -> None:
 
 def test_request_timeout_matches_etcd() -> None:
     """5 s and two election timeouts."""
-    assert timeout_ns(1_000) == 7 * NS_PER_S
+    assert node_config_of(config.parse(["--election-timeout=1000"], {})).timeout_ns == 7 * NS_PER_S
     assert proposals.APPLY_GAP_MAX == 5_000

@@ -56,8 +56,6 @@ class BadCopy(BackendError):
 class Batch(Protocol):
     """An immutable set of writes: those that were pending when `seal` was called."""
 
-    operations: int
-
     def write(self) -> BackendError | None:
         """Write and sync the batch as one transaction, in a worker. Return None on success.
 

@@ -6,7 +6,7 @@ Subclasses provide the committed layer and write batches to it. This module does
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from corum.backend import schema
@@ -150,8 +150,3 @@ class LayeredBackend(ABC):
     def _is_pinned(self) -> bool:
         """Whether an old reader keeps the free pages from being reused."""
         return False
-
-
-def operations(batch: Mapping[str, Data]) -> int:
-    """Count the distinct keys that a batch writes."""
-    return sum(map(len, batch.values()))

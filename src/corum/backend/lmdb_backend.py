@@ -32,7 +32,7 @@ from corum.backend.backend import (
     ScrubPlace,
     View,
 )
-from corum.backend.layered import LayeredBackend, operations
+from corum.backend.layered import LayeredBackend
 from corum.backend.layers import (
     Base,
     Bucket,
@@ -64,7 +64,7 @@ T = TypeVar("T")
 
 
 class _Batch:
-    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "long_keys", "operations")
+    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "long_keys")
 
     def __init__(
         self, backend: LmdbBackend, data: Mapping[str, Data], overlays: Sequence[Overlay]
@@ -75,7 +75,6 @@ class _Batch:
         self._is_written = False
         self.long_keys = backend.long_keys
         """The long keys as of this batch."""
-        self.operations = operations(data)
 
     def write(self) -> BackendError | None:
         backend = self._backend

@@ -21,7 +21,7 @@ from corum.backend.backend import (
     ScrubPlace,
     View,
 )
-from corum.backend.layered import LayeredBackend, operations
+from corum.backend.layered import LayeredBackend
 from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
 from corum.backend.sorted_rows import SortedRows
 from corum.backend.thresholds import DEFAULT, Thresholds
@@ -52,7 +52,7 @@ class MemoryDisk:
 
 
 class _Batch:
-    __slots__ = ("_disk", "_overlays", "data", "operations")
+    __slots__ = ("_disk", "_overlays", "data")
 
     def __init__(
         self, disk: MemoryDisk, data: dict[str, Data], overlays: Sequence[Overlay]
@@ -60,7 +60,6 @@ class _Batch:
         self._disk = disk
         self._overlays = overlays
         self.data = data
-        self.operations = operations(data)
 
     def write(self) -> BackendError | None:
         if self._disk.error is None:

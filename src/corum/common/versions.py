@@ -39,7 +39,6 @@ class Emulated:
     old_gateway: bool  # error bodies with "error", 408 for Canceled, plain 404/405 (up to 3.5)
     health_reason: bool  # whether /health includes a reason (since 3.5)
     storage_version: bool  # /version and Status name the storage version (since 3.6)
-    range_stream: bool  # KV/RangeStream exists (since 3.7)
 
     @property
     def cluster(self) -> str:
@@ -49,10 +48,10 @@ class Emulated:
 
 DEFAULT: Final = "3.7"
 EMULATED: Final[dict[str, Emulated]] = {
-    "3.4": Emulated("3.4", "3.4.45", True, False, False, False),
-    "3.5": Emulated("3.5", "3.5.35", True, True, False, False),
-    "3.6": Emulated("3.6", "3.6.16", False, True, True, False),
-    "3.7": Emulated("3.7", "3.7.3", False, True, True, True),
+    "3.4": Emulated("3.4", "3.4.45", True, False, False),
+    "3.5": Emulated("3.5", "3.5.35", True, True, False),
+    "3.6": Emulated("3.6", "3.6.16", False, True, True),
+    "3.7": Emulated("3.7", "3.7.3", False, True, True),
 }
 
 GIT_SHA: Final = f"corum-{BUILD_VERSION}"

@@ -20,8 +20,8 @@ commit index: its STORAGE_APPEND needs no fsync of its own and may join the next
 
 To restart, fill a storage with the newest snapshot, hard state and entries of the WAL, and start a
 RawNode on it with `Config.applied` set to the application's applied index. Later committed entries
-are handed out again. A new cluster starts with an empty storage and `bootstrap`, a joining member
-with just an empty storage.
+are handed out again. A new cluster's storage holds a committed ADD_NODE entry for each member. A
+joining member starts with an empty storage.
 """
 
 from __future__ import annotations
@@ -266,14 +266,6 @@ class RawNode:
     def report_snapshot(self, member: int, ok: bool) -> None:
         """Report the end of a snapshot transfer. Until then, `member` gets no more entries."""
         self.raft.step(Message(MessageType.SNAP_STATUS, sender=member, reject=not ok))
-
-    def bootstrap(self, peers: Sequence[tuple[int, bytes]]) -> None:
-        """Start a new cluster with a committed ADD_NODE entry for each (id, context), at term 1.
-
-        Every initial member must be given the same list in the same order. They come out as
-        committed entries to be applied, like later ones.
-        """
-        self.raft.bootstrap(peers)
 
     # Outputs
 

@@ -28,7 +28,6 @@ from corum.raft.messages import (
     ENTRY_OVERHEAD_BYTES,
     NO_MEMBER,
     ConfChange,
-    ConfChangeType,
     ConfChangeV2,
     ConfState,
     Entry,
@@ -47,7 +46,7 @@ from corum.raft.quorum import VoteResult, joint_vote_result
 from corum.raft.read_index import PendingReads
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from corum.raft.config import Config
     from corum.raft.messages import ReadState
@@ -451,24 +450,6 @@ class Raft:
         self.peers = tuple(member for member in sorted(self.progress) if member != self.id)
         own = self.progress.get(self.id)
         self.is_learner = own is not None and own.is_learner
-
-    def bootstrap(self, peers: Sequence[tuple[int, bytes]]) -> None:
-        """See RawNode.bootstrap."""
-        log = self.log
-        assert log.last_index == 0, f"a cluster cannot begin with a log: {log}"
-        assert peers, "a cluster without members"
-        self.become_follower(1, NO_MEMBER)
-        entries: list[Entry] = []
-        for index, (member, context) in enumerate(peers, start=1):
-            change = ConfChange(ConfChangeType.ADD_NODE, member, context)
-            kind, data = encode(change)
-            entries.append(Entry(1, index, kind, data))
-        log.append(entries)
-        log.committed = len(entries)
-        # Apply the changes now, so that this member can campaign at once. They are applied again
-        # when the entries are handed out.
-        for member, _ in peers:
-            self.apply_conf_change(ConfChange(ConfChangeType.ADD_NODE, member))
 
 
 def _on_hup(raft: Raft, msg: Message) -> None:

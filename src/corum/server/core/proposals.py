@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from corum import errors
-from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.common.values import MIB, NS_PER_MS
 from corum.pb import raftpb
 from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
@@ -332,11 +332,6 @@ class Proposals:
         self.waiting.clear()
         self.queued.clear()
         return everybody
-
-
-def timeout_ns(election_ms: int) -> int:
-    """Return etcd's request timeout: 5 s + 2 x election timeout."""
-    return 5 * NS_PER_S + 2 * election_ms * 1_000_000
 
 
 def nobody_waits(call: Call, result: object) -> None:

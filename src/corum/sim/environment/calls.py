@@ -83,10 +83,6 @@ class Call:
         """Send a message on the stream."""
         self._network.forward(self, (_transport.STREAM_MESSAGE, self.number, message))
 
-    def half_close(self) -> None:
-        """Close the client's sending side."""
-        self._network.forward(self, (_transport.STREAM_END, self.number))
-
     def cancel(self) -> None:
         """Cancel the call without calling `on_end`."""
         self.open = False

@@ -148,12 +148,6 @@ class Cluster:
         found = [each for each in self.up if each.node.state.is_leader]
         return max(found, key=lambda each: each.node.state.term) if found else None
 
-    def by_id(self, member: int) -> Machine | None:
-        for each in self.machines:
-            if each.incarnation and each.node.members.local == member:
-                return each
-        return None
-
     def latest_unix_ns(self) -> int:
         """Return the latest wall time that any member has read."""
         return max(each.latest_unix_ns for each in self.machines)

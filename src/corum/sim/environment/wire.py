@@ -78,13 +78,11 @@ class End:
 class Exchange:
     """One request and its answer."""
 
-    __slots__ = ("client", "over", "server", "streaming")
+    __slots__ = ("client", "over", "server")
 
-    def __init__(self, client: End, server: End, *, streaming: bool) -> None:
+    def __init__(self, client: End, server: End) -> None:
         self.client = client
         self.server = server
-        self.streaming = streaming
-        """Whether the request body is streamed."""
         self.over = False
 
 
@@ -250,7 +248,7 @@ class Fabric:
             self._fail(client, "no such host")
             return client.call
         server = End(other, self.call_id())
-        exchange = Exchange(client, server, streaming=body is None)
+        exchange = Exchange(client, server)
         self.exchanges[client.call] = self.exchanges[server.call] = exchange
         link = (host.name, other.name)
         found = [(name.lower(), text) for name, text in headers]

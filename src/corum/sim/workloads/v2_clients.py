@@ -184,7 +184,6 @@ class V2Stream:
         self.received: list[Received] = []
         self.leaves = True
         """Whether the stream periodically disconnects on purpose."""
-        self._resume: Callable[[Any], None] | None = None
 
     def run(self) -> Process:
         """Open streams in an endless loop."""
