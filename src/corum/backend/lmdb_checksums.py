@@ -79,6 +79,10 @@ class Checksums:
         with self._reading("header"):
             self.pages: Final = Pages(path, getattr(os, "O_DIRECT", 0))
         self.meta = self.newest_meta()
+        # Before LMDB opens the file, because it would report this as a lack of memory.
+        written = path.stat().st_size // self.pages.page_bytes
+        if self.meta.last_page > written + _UNWRITTEN_PAGES_MAX:
+            raise self._damaged("header", "the file is much shorter than it says")
         self.trees: dict[str, bytes] = {}
         """LMDB's record of each tree as of `meta`, by name. A commit replaces the dict."""
         self.digests: dict[str, int] = {}
@@ -111,11 +115,6 @@ class Checksums:
             raise BackendCorrupt(self.path, error.cause) from None
 
     def _load(self, meta: Meta) -> None:
-        if (
-            meta.last_page
-            > self.path.stat().st_size // self.pages.page_bytes + _UNWRITTEN_PAGES_MAX
-        ):
-            raise self._damaged("header", "the file is much shorter than it says")
         self._in_bookkeeping = self._adopt(CATALOG, meta.catalog)
         trees = self._catalog(meta)
         unknown = trees.keys() - {*DATABASES, *_BOOKKEEPING}

@@ -12,6 +12,7 @@ import pytest
 import corum
 from corum.common.values import MemberId
 from corum.daemon import boot, notes, repairs
+from corum.daemon.rejoin import local_data
 from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.datadir.database import check_files
 from corum.membership.bootstrap import AlreadyBootstrapped
@@ -21,6 +22,9 @@ from corum.wal import DataDir
 from support import servers
 
 pytestmark = pytest.mark.process
+
+LAST_PAGE_AT = 136
+"""The place of the last page's number in a meta page of LMDB."""
 
 
 @pytest.fixture(scope="module")
@@ -113,6 +117,15 @@ def test_damage_in_a_database_that_the_start_imports_is_found(data: DataDir) -> 
         overwrite(data.bbolt, place.start(), 1)
     notes.DAMAGED.write(data, "the import failed")
     assert examine(data).state == "damaged"
+
+
+def test_a_wrong_size_in_the_header_of_a_large_database_is_damage(
+    data: DataDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(local_data, "ALWAYS_CHECKED_BYTES", 0)
+    for page in (0, 1):
+        overwrite(data.backend, page * mmap.PAGESIZE + LAST_PAGE_AT + 4, 1)
+    assert "much shorter than it says" in examine(data).reason
 
 
 def test_a_note_alone_discards_nothing(data: DataDir) -> None:
