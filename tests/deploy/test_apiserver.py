@@ -234,3 +234,21 @@ def test_an_upgrade_stops_no_member_while_another_is_missing(
             assert job.wait(WAIT_S) == 0
         upgrade(CHART, "newer")
         assert "OnDelete" in api.call("/apis/apps/v1/namespaces/store/statefulsets/corum")[1]
+
+
+def test_a_restore_does_not_wait_for_the_backup_agent_and_its_job_ends_with_the_chart(
+    api: ApiServer, tmp_path: Path
+) -> None:
+    """No controller runs here, so no pod is ever ready."""
+    api.create("/api/v1/namespaces", {"metadata": {"name": "store"}})
+    backup = "--set=backup.enabled=true,backup.claim=backups"
+    assert helm("install", "corum", CHART, backup, kubeconfig=api.kubeconfig).returncode == 0
+    words = ("--reuse-values", "--set=restore.enabled=true", "--wait", "--timeout=5s")
+    helm("upgrade", "corum", CHART, *words, kubeconfig=api.kubeconfig)
+    jobs = "/apis/batch/v1/namespaces/store/jobs"
+    assert len(json.loads(api.call(jobs)[1])["items"]) == 1
+    with restart_job(api, tmp_path / "job") as job:
+        until((tmp_path / "job/log").read_text)
+        assert helm("uninstall", "corum", kubeconfig=api.kubeconfig).returncode == 0
+        job.wait(WAIT_S)
+    assert "uninstalled?" in (tmp_path / "job/log").read_text()

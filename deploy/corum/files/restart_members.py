@@ -76,6 +76,8 @@ class Members:
             text = response.read().decode()
         finally:
             connection.close()
+        if response.status == 401:  # the Job fails after a few of these exits, and is deleted
+            sys.exit("the service account is refused: has the chart been uninstalled?")
         if response.status == 404:
             return None
         if response.status >= 300:

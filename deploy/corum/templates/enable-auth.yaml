@@ -9,6 +9,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   activeDeadlineSeconds: 1800
+  ttlSecondsAfterFinished: 3600  # `helm uninstall` leaves hooks behind
   template:
     metadata:
       labels: {{- include "corum.labels" . | nindent 8 }}

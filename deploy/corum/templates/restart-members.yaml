@@ -36,13 +36,21 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}
   labels: {{- include "corum.labels" . | nindent 4 }}
+  {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $members }}
+  {{- if and $installed (not (dig "status" "readyReplicas" 0 $installed)) }}
+  # No hook while the cluster is down: --wait would hold it back until the backup agent and the read
+  # replicas are ready, and they need the members.
+  name: {{ $name }}-{{ .Release.Revision }}
+  {{- else }}
+  name: {{ $name }}
   annotations:
     helm.sh/hook: post-upgrade,post-rollback
     helm.sh/hook-weight: "-1"  # before enable-auth, which needs running members
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- end }}
 spec:
+  ttlSecondsAfterFinished: 3600  # `helm uninstall` leaves hooks behind
   template:
     metadata:
       labels: {{- include "corum.labels" . | nindent 8 }}
