@@ -93,7 +93,7 @@ def test_the_systemd_unit_starts_etcd_as_documented() -> None:
     [block] = re.findall(r"```ini\n(.*?)```", text, re.DOTALL)
     unit.read_string(block)
     assert unit["Service"]["Type"] == "notify"
-    assert unit["Service"]["ExecStart"] == "/usr/bin/etcd"
+    assert unit["Service"]["ExecStart"] == "/usr/bin/corum member run"
 
 
 def test_every_setting_of_the_manual_is_a_flag() -> None:
