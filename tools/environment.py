@@ -54,5 +54,8 @@ def install(name: str, requirements: Sequence[str]) -> None:
         if done.was_interrupted():  # pip takes a half-written package for an installed one
             pip.append("--force-reinstall")
         done.begin()
-        step(f"Installing Python packages ({name})", *pip, *requirements)
+        try:
+            step(f"Installing Python packages ({name})", *pip, *requirements)
+        except StepFailed as error:  # without its index, pip reports a conflict with our pins
+            raise StepFailed(f"{error}\n\nCheck first that pip can reach its index.") from None
         done.finish()

@@ -148,6 +148,11 @@ def test_a_failed_step_shows_its_output(checkout):
     assert "develop broke" in checkout.failure()
 
 
+def test_a_failure_of_pip_points_to_the_network(checkout):
+    (checkout.folder / "fail-pip").touch()
+    assert "that pip can reach its index" in checkout.failure()
+
+
 def test_a_python_without_ensurepip_gets_pip_from_apt_without_root(checkout):
     """Debian's Python is like that without the package python3-venv."""
     for name in ("apt-get", "dpkg-deb"):
