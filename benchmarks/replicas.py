@@ -30,7 +30,7 @@ INTRODUCTION = """\
 
 Three members and their [read replicas](operating/replicas.md) share one machine. The figures are \
 CPU time per request, with 100 writers at the leader or 200 linearizable readers at each replica. \
-The leader's time per read leaves out what it uses when idle."""
+The leader's time per read includes its heartbeats."""
 PROJECTION = """\
 A projection, not a measurement, for one core per member. It takes the costs of a read from the \
 first row with replicas, and a replica's cost per put from the last."""
@@ -46,32 +46,22 @@ class Bench:
         self.leader = cluster.members[cluster.leader()]
         self.replicas: list[LocalMember] = []
         self._seconds = seconds
-        self._idle_share = 0.0
 
     def rest(self) -> None:
-        """Wait until all have caught up, and measure the idle leader."""
+        """Wait until all have caught up."""
         self.cluster.wait_ready()
         time.sleep(SETTLE_S)
-        spent_s: list[float] = []
-        for _ in range(2):  # the lower of two, since work from the last load may be left
-            before_s = cpu_s(self.leader.pid)
-            time.sleep(self._seconds / 2)
-            spent_s.append(cpu_s(self.leader.pid) - before_s)
-        self._idle_share = min(spent_s) / (self._seconds / 2)
 
     def run(self, words: str, at: list[LocalMember]) -> Figures:
-        """Run a load. `cpu_us` is that of the members `at`, and `leader_us` the leader's
-        beyond what it uses when idle."""
+        """Run a load. `cpu_us` is that of the members `at`, and `leader_us` the leader's."""
         load = Load("", "", f"{words} {KEYS} -pinned -seconds {self._seconds} -warmup 0.5")
         pids = [member.pid for member in at]
-        began_s = time.monotonic()
         before = {pid: cpu_s(pid) for pid in (*pids, self.leader.pid)}
         found = generate(",".join(member.endpoint for member in at), pids, load, quick=False)
         spent = {pid: cpu_s(pid) - earlier for pid, earlier in before.items()}
-        idle_s = self._idle_share * (time.monotonic() - began_s)
         if self.cluster.leader() != self.leader.name:
             sys.exit("the leader has changed: run this on a quiet machine")
-        share = (spent[self.leader.pid] - idle_s) / sum(spent[pid] for pid in pids)
+        share = spent[self.leader.pid] / sum(spent[pid] for pid in pids)
         return found | {"leader_us": found["cpu_us"] * share}
 
     def puts(self) -> Figures:
@@ -108,7 +98,8 @@ def projection(put_us: float, each_us: float, read: Figures) -> Iterator[str]:
     yield "| replicas | reads per second | which take of the leader's core | or puts per second |"
     yield "|---|---|---|---|"
     for count in PROJECTED:
-        reads, puts = count * 1e6 / read["cpu_us"], 1e6 / (put_us + count * each_us)
+        reads = 1e6 / max(read["cpu_us"] / count, read["leader_us"])  # until the leader is full
+        puts = 1e6 / (put_us + count * each_us)
         share = reads * read["leader_us"] / 1e6
         yield f"| {count} | {round(reads, -3):,.0f} | {share:.0%} | {round(puts, -3):,.0f} |"
 
