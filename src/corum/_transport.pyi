@@ -680,7 +680,7 @@ class Pages:
     def table(self, tree: bytes, damaged: Callable[[str], Exception]) -> Table:
         """Return a reader of the tree. For a damaged page it raises `damaged(text)`."""
 
-    def adopt(self, tree: bytes, is_free_list: bool) -> tuple[int, int]:
+    def adopt(self, tree: bytes, is_free_list: bool, is_catalog: bool) -> tuple[int, int]:
         """Check a tree's structure and compute its checksums. Returns fingerprint and digest.
 
         The fingerprint of the free list includes the pages that it lists.

@@ -18,7 +18,7 @@ from corum.backend.backend import SCRUB_START, BadCopy
 from corum.backend.bbolt_transfer import commit
 from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.lmdb_checksums import SUMS, Checksums
+from corum.backend.lmdb_checksums import CATALOG, FREE_LIST, SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.pb.varints import bytes_field
 from support.waiting import WAIT_S
@@ -137,6 +137,23 @@ def test_no_damage_changes_a_row_now_or_after_further_commits(tmp_path: Path) ->
             change(backend, random.Random(2), 10)
             assert content(backend) == after
     assert refused > 100
+
+
+@pytest.mark.parametrize("name", [CATALOG, SUMS, FREE_LIST])
+@pytest.mark.parametrize("field", [0, 4], ids=["length", "kind"])
+def test_damage_that_only_a_commit_would_meet_fails_the_check(
+    path: Path, name: str, field: int
+) -> None:
+    """These trees have no stored checksums. A check that passed would repair nothing."""
+    checksums = Checksums(path)
+    checksums.load(checksums.meta)
+    root = int.from_bytes(checksums.trees[name][-8:], sys.byteorder) * PAGE
+    content = bytearray(path.read_bytes())
+    lowest_row = int.from_bytes(content[root + 14 : root + 16], sys.byteorder)
+    content[root + lowest_row + field] ^= 2
+    path.write_bytes(content)
+    with pytest.raises(BackendCorrupt):
+        check_database(path)
 
 
 def test_a_gathered_row_is_checked(path: Path) -> None:

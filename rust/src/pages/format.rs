@@ -179,6 +179,26 @@ impl Page {
         Ok(())
     }
 
+    /// Whether LMDB can change this leaf: its rows fill their space exactly, and either all or
+    /// none are records of trees. Reads depend on neither, so they would not notice such damage.
+    pub fn is_writable(&self, holds_trees: bool) -> bool {
+        let mut used = 0;
+        for index in 0..self.len() {
+            let at = self.node(index);
+            if (u16_at(&self.block, at + 4) == NODE_IS_TREE) != holds_trees {
+                return false;
+            }
+            let end = match self.value(index) {
+                Value::Inline(range) => range.end,
+                Value::Large(_) => self.value_start(index) + size_of::<u64>(),
+            };
+            used += (end - at).next_multiple_of(2);
+        }
+        let upper = self.layout.origin() + u16_at(&self.block, self.layout.head_bytes - 2) as usize;
+        // LMDB 1.0 stores more than the page number of a large value.
+        upper + used == self.block.len() || self.layout.is_1_0() && upper + used < self.block.len()
+    }
+
     fn value_fits(&self, index: usize) -> bool {
         let at = self.node(index);
         let bytes = match u16_at(&self.block, at + 4) {

@@ -94,9 +94,15 @@ impl Pages {
         Ok(Table { share: Share::of(self.0.file()?), tree: Tree::of(tree)?, damaged })
     }
 
-    fn adopt(&self, py: Python<'_>, tree: &[u8], is_free_list: bool) -> PyResult<(u64, u32)> {
+    fn adopt(
+        &self,
+        py: Python<'_>,
+        tree: &[u8],
+        is_free_list: bool,
+        is_catalog: bool,
+    ) -> PyResult<(u64, u32)> {
         let (file, tree) = (self.0.file()?, Tree::of(tree)?);
-        let walk = py.detach(|| Walk::adopt(&file, tree, is_free_list))?;
+        let walk = py.detach(|| Walk::adopt(&file, tree, is_free_list, is_catalog))?;
         Ok((walk.fingerprint.0, walk.digest.finalize()))
     }
 

@@ -30,6 +30,7 @@ pub struct Walk<'a> {
     tree: Tree,
     source: Source,
     is_free_list: bool,
+    is_catalog: bool,
     bytes_max: u64,
     sums: Vec<(u64, u32)>,
     entries: u64,
@@ -51,6 +52,7 @@ impl<'a> Walk<'a> {
             tree,
             source,
             is_free_list: false,
+            is_catalog: false,
             bytes_max: u64::MAX,
             sums: Vec::new(),
             entries: 0,
@@ -75,8 +77,9 @@ impl<'a> Walk<'a> {
     /// Check the structure of a tree that has no checksums, and compute them.
     ///
     /// The fingerprint of the free list includes the pages that it lists.
-    pub fn adopt(file: &'a File, tree: Tree, is_free_list: bool) -> Result<Self> {
-        let walk = Walk { is_free_list, ..Walk::new(file, tree, Source::Unchecked) }.run(b"")?;
+    pub fn adopt(file: &'a File, tree: Tree, is_free_list: bool, is_catalog: bool) -> Result<Self> {
+        let unchecked = Walk::new(file, tree, Source::Unchecked);
+        let walk = Walk { is_free_list, is_catalog, ..unchecked }.run(b"")?;
         let flags = if is_free_list { INTEGER_KEYS } else { 0 };
         let found = (walk.pages, walk.entries, flags);
         if found != (tree.pages, tree.entries, tree.flags & ORDER_FLAGS) {
@@ -98,6 +101,9 @@ impl<'a> Walk<'a> {
         self.count(number, 1, &page.block);
         if self.source == Source::Unchecked && !self.is_in_order(&page, height, bounds) {
             return damage(number, "has keys that are out of order");
+        }
+        if self.source == Source::Unchecked && height == 0 && !page.is_writable(self.is_catalog) {
+            return damage(number, "has a malformed row");
         }
         let first = match height {
             _ if start.is_empty() => 0,

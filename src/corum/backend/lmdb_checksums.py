@@ -172,7 +172,7 @@ class Checksums:
         if name != FREE_LIST and any(record[:_OPTIONS_BYTES]):
             raise self._damaged(name, "it has options that corum never sets")
         with self._reading(name):
-            fingerprint, digest = self.pages.adopt(record, name == FREE_LIST)
+            fingerprint, digest = self.pages.adopt(record, name == FREE_LIST, name == CATALOG)
         if name not in _BOOKKEEPING:
             self.digests[name] = digest
         return fingerprint
