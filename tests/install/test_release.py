@@ -1,5 +1,6 @@
 """The tools and the workflow that build a release."""
 
+import importlib.metadata
 import runpy
 import shutil
 import subprocess
@@ -7,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from packaging.specifiers import SpecifierSet
 
 from support.installations import output
 from support.servers import REPOSITORY
@@ -26,6 +28,14 @@ def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
     )
     assert (done.returncode, done.stderr) == (1, "Rust is missing: install it with rustup.\n")
     assert not out.exists()
+
+
+def test_the_pinned_packages_accept_the_python_of_debian_12() -> None:
+    pins = (REPOSITORY / "tools/constraints.txt").read_text().lower().replace("_", "-").split()
+    for package in importlib.metadata.distributions():
+        pin = f"{package.name}=={package.version}".lower().replace("_", "-")
+        if pin in pins:
+            assert "3.11.2" in SpecifierSet(package.metadata.get("Requires-Python", "")), pin
 
 
 def test_the_github_workflow_passes_actionlint() -> None:
