@@ -187,7 +187,8 @@ def damage(cluster: Cluster, rng: Random) -> None:
     if kind == "database in use":
         _alter(data.backend, rng)
         cluster.run_for(rng.uniform(1, 5))
-        cluster.wait(f"{member.name} runs", lambda: record.exists() or member.healthy())
+        status = member.root.status
+        cluster.wait(f"{member.name} runs", lambda: record.exists() or status(timeout_s=3))
         if not record.exists():
             os.kill(member.pid, signal.SIGBUS)  # nothing has read that place; leave none unchecked
         cluster.wait(f"{member.name} is checked", record.exists)
