@@ -95,6 +95,7 @@ def ask(directory: Path, words: Sequence[str]) -> str:
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(ASK_TIMEOUT_S)
         try:
+            os.stat(path)  # `connect` would call a missing long path too long
             connection.connect(path)
             with connection.makefile("rw", encoding="utf-8") as stream:
                 stream.write(json.dumps(list(words)) + "\n")
