@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from corum import _transport
+from support.waiting import until
 
 from .conftest import FAILURE, EchoServer
 
@@ -108,7 +109,8 @@ def test_a_deadline_is_propagated_and_enforced(server: EchoServer, channel: grpc
     assert cancelled[1] == unary[1]
     server.transport.reply([(unary[1], b"too late")])
     channel.unary_unary("/test.Echo/Unary")(b"")
-    assert server.transport.stats()["stale_replies"] == 1
+    # The next answer may be written directly, before the I/O thread has seen the late one.
+    until(lambda: server.transport.stats()["stale_replies"] == 1)
 
 
 def test_a_cancellation_is_reported_once(server: EchoServer, channel: grpc.Channel) -> None:

@@ -313,7 +313,8 @@ def test_the_answer_to_a_cancelled_single_call_is_dropped(connect: Connect) -> N
     server.transport.reply([(event[1], b"late")])
     wire.call(5)
     assert wire.next(DATA)[2] == 5
-    assert server.transport.stats()["stale_replies"] == 1
+    # The next answer may be written directly, before the I/O thread has seen the late one.
+    until(lambda: server.transport.stats()["stale_replies"] == 1)
 
 
 def test_fast_path_answers_reach_a_slow_reader_intact(connect: Connect) -> None:
