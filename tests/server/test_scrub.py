@@ -1,4 +1,4 @@
-"""The scrub reads the database in paced steps, once per interval, and ends a damaged member."""
+"""The scrub reads database and log in paced steps, once per interval, and ends a damaged member."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.server.core.ports import NodeConfig
 from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, Scrub
 from corum.telemetry.metrics import Metrics
 from support import servers
@@ -29,7 +30,7 @@ class Machine:
         self.now_ns, self.jobs, self.metrics = 0, self, Metrics().scrubs
         self.started_ns: list[int] = []
         self.failures: list[BaseException] = []
-        self._scrub = Scrub(backend, interval_ns, self, self.metrics)
+        self._scrub = Scrub(backend, NodeConfig(scrub_ns=interval_ns), self, self.metrics)
 
     def clock_ns(self) -> int:
         return self.now_ns
@@ -114,3 +115,20 @@ def test_a_member_finds_damage_that_no_client_reads(
             file.write(b"V")
         assert server.wait() != 0
         assert "db.lmdb is damaged: table key: page" in server.log()
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_a_member_finds_damage_in_its_log(our_program: servers.Program, tmp_path: Path) -> None:
+    with servers.running(our_program, tmp_path, "--scrub-interval=200ms") as server:
+        for value in (b"dmFs" * 100, b"", b""):
+            assert (
+                server.http("POST", "/v3/kv/put", b'{"key":"aw==","value":"%s"}' % value)[0] == 200
+            )
+        (path,) = (server.data_dir / "member/wal").glob("*.wal")
+        with path.open("r+b") as file:
+            file.seek(file.read(1 << 16).index(b"val" * 100))
+            file.write(b"V")
+        assert server.wait() != 0
+        assert "failed to scrub the log" in server.log()
+        assert path.name in (server.data_dir / "member/damaged").read_text()

@@ -42,6 +42,7 @@ from corum.server.core.callers import METADATA_KEYS
 from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles
+from corum.wal.live_check import check_live
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
@@ -184,6 +185,7 @@ class Runtime(Host[_transport.Transport]):
             settings.node,
             wal_path=str(self._data.wal) if self._data else "",
             backend_path=str(self._data.backend) if self._data else "",
+            check_log=partial(check_live, self._data) if self._data else settings.node.check_log,
             client_urls=urls,
             recovers_space=recovers,
         )

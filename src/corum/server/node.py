@@ -196,6 +196,6 @@ class Node:
             SelfPromotion(context, self.reads, cluster.reconfiguration),
             ReadReplica(context, self.reads),
             *(upkeep, self.deadlines, upkeep.commits),
-            Scrub(context.backend, config.scrub_ns, ports, ports.metrics.scrubs),
+            Scrub(context.backend, config, ports, ports.metrics.scrubs),
         )
         return Ticks(config.tick_ns, self.state, self.raft, slowness, parts)

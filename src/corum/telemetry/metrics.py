@@ -229,7 +229,7 @@ class Disk:
 
 
 class Scrubs:
-    """`corum_scrub_*`: the periodic check of the database on the disk."""
+    """`corum_scrub_*`: the periodic check of the database and the log on the disk."""
 
     def __init__(self, r: Registry) -> None:
         p = "corum_scrub_"

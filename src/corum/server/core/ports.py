@@ -7,7 +7,8 @@ ones.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
@@ -47,7 +48,9 @@ class NodeConfig:
     compact_hash_check_ns: int = 0
     """Time between two comparisons of the hashes taken at compactions; 0: never."""
     scrub_ns: int = 0
-    """Time between two checks of the whole database on the disk; 0: never."""
+    """Time between two checks of the database and the log on the disk; 0: never."""
+    check_log: Callable[[], Iterator[int]] = partial(iter, ())
+    """Begins a check of the log. A worker runs each step, which yields the bytes that it read."""
     strict_reconfig: bool = True
     promotes_itself: bool = False
     """A learner asks to be promoted once it has caught up."""

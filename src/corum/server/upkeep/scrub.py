@@ -1,17 +1,21 @@
-"""Reads the whole database from the disk once per `--scrub-interval`, and checks its checksums.
+"""Reads the database and the log from the disk once per `--scrub-interval`, and checks their sums.
 
 This finds damage in data that nobody reads, and damage that the kernel's cache hides. Each step is
 short and reads the newest commit, so a scrub never keeps the file from reusing its free pages.
+The log follows, one segment per step.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 from corum.backend.backend import SCRUB_START, Backend, BackendCorrupt, ScrubPlace
 from corum.common.values import KIB, NS_PER_S
-from corum.server.core.ports import Ports
+from corum.server.core.ports import NodeConfig, Ports
 from corum.telemetry.metrics import Scrubs
+from corum.wal import WalError
 
 STEP_BYTES: Final = 256 * KIB
 PAUSE_STEPS: Final = 9
@@ -23,10 +27,12 @@ FIRST_NS: Final = 600 * NS_PER_S
 class Scrub:
     """Runs at most one step per tick, in a worker."""
 
-    def __init__(self, backend: Backend, interval_ns: int, ports: Ports, metrics: Scrubs) -> None:
-        """An `interval_ns` of 0 turns scrubbing off."""
+    def __init__(self, backend: Backend, config: NodeConfig, ports: Ports, metrics: Scrubs) -> None:
         self._backend = backend
-        self._interval_ns = interval_ns
+        self._interval_ns = interval_ns = config.scrub_ns
+        self._check_log = config.check_log
+        self._segments: Iterator[int] | None = None
+        """The rest of the log's check, once the database is done."""
         self._ports = ports
         self._metrics = metrics
         self._place: ScrubPlace = SCRUB_START
@@ -39,26 +45,32 @@ class Scrub:
         if self._next_ns is None or now_ns < self._next_ns:
             return
         self._next_ns = None
-        if self._place == SCRUB_START:
+        if self._place == SCRUB_START and self._segments is None:
             self._began_ns = now_ns
-        run = self._backend.scrub(self._place, STEP_BYTES)
+        if self._segments is None:
+            run = self._backend.scrub(self._place, STEP_BYTES)
+        else:
+            run = partial(next, self._segments, None)
         if run is not None:
             self._ports.jobs.start(run, lambda result: self._stepped(result, now_ns))
 
     def _stepped(self, result: Any, started_ns: int) -> None:
         now_ns = self._ports.clock_ns()
-        if isinstance(result, BackendCorrupt):
-            self._ports.fatal("failed to scrub the database", result)
+        what = "the database" if self._segments is None else "the log"
+        if isinstance(result, BackendCorrupt | WalError):
+            self._ports.fatal(f"failed to scrub {what}", result)
         elif isinstance(result, BaseException):
-            self._ports.logger("warn", "failed to scrub the database", error=str(result))
-            self._next_ns = now_ns + min(self._interval_ns, FIRST_NS)
+            self._ports.logger("warn", f"failed to scrub {what}", error=str(result))
+            self._segments, self._next_ns = None, now_ns + min(self._interval_ns, FIRST_NS)
+        elif result is None:
+            self._finish(now_ns)
         else:
-            place, size_bytes = result
+            place, size_bytes = result if self._segments is None else (self._place, result)
             self._metrics.read_bytes_total.value += size_bytes
             if place is None:
-                self._finish(now_ns)
-                return
-            self._place = place
+                self._segments = self._check_log()
+            else:
+                self._place = place
             # On a slow disk the pauses shrink, so that together they take half of the interval.
             longest_ns = self._interval_ns * STEP_BYTES // (2 * self._backend.size)
             self._next_ns = now_ns + min(PAUSE_STEPS * (now_ns - started_ns), longest_ns)
@@ -68,4 +80,5 @@ class Scrub:
         self._metrics.last_duration_seconds.set(took_s)
         self._metrics.last_success_timestamp_seconds.set(self._ports.unix_time_ns() / NS_PER_S)
         self._ports.logger("info", "scrubbed the database", took=f"{took_s:.1f}s")
-        self._place, self._next_ns = SCRUB_START, self._began_ns + self._interval_ns
+        self._place, self._segments = SCRUB_START, None
+        self._next_ns = self._began_ns + self._interval_ns

@@ -1,0 +1,65 @@
+"""Checks the log of a running member on the disk: the files that its next start would read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from corum.common import system
+from corum.wal import records
+from corum.wal.datadir import DataDir
+from corum.wal.errors import WalCorrupt, WalError
+from corum.wal.replay import SegmentName, newest_snapshot, read_file, segments_from
+from corum.wal.snapshot_files import SnapshotFiles
+
+READS_MAX: Final = 5
+
+T = TypeVar("T")
+
+
+def check_live(data: DataDir) -> Iterator[int]:
+    """Check one segment after the other, and yield its used bytes. Raises WalError, OSError."""
+    segments, crc = _confirmed(partial(_needed, data)), 0
+    for segment in segments:
+        try:
+            crc, end = _confirmed(partial(_check, segment.path, crc, segment is segments[-1]))
+        except FileNotFoundError:  # a newer snapshot has replaced it
+            crc, end = 0, 0
+        yield end
+
+
+def _confirmed(read: Callable[[], T]) -> T:
+    """Raise only a fault that is read twice in a row, since the member writes meanwhile."""
+    seen = ""
+    for _ in range(READS_MAX):
+        try:
+            return read()
+        except WalError as error:
+            if str(error) == seen:
+                raise
+            seen = str(error)
+    raise BlockingIOError(f"the log changed during each read: {seen}")
+
+
+def _needed(data: DataDir) -> list[SegmentName]:
+    for path in data.snap.glob("*.snap"):
+        with suppress(FileNotFoundError):
+            _uncache(path)
+    snapshot = newest_snapshot(data.wal, SnapshotFiles(data.snap), rename=False)
+    return segments_from(data.wal, snapshot.index if snapshot else 0)
+
+
+def _check(path: Path, crc: int, is_last: bool) -> tuple[int, int]:
+    _uncache(path)
+    found = records.decode(read_file(path), crc, is_last=is_last)
+    if found.fault is not None and not found.fault.torn:
+        raise WalCorrupt(path, found.fault.offset, found.fault.reason)
+    return found.crc, found.end
+
+
+def _uncache(path: Path) -> None:
+    with path.open("rb") as file:
+        system.drop_cache(file.fileno())
