@@ -50,3 +50,8 @@ def test_an_uncommitted_removal_of_the_survivor_is_dropped(tmp_path: Path) -> No
     entries = forced(tmp_path, [Entry(2, 4, EntryType.NORMAL, b"one"), removal])
     assert writes(entries) == [b"one"]
     assert removal not in entries
+
+
+def test_terms_never_fall_if_the_last_hard_state_was_cut_off(tmp_path: Path) -> None:
+    terms = [entry.term for entry in forced(tmp_path, [Entry(3, 4, EntryType.NORMAL, b"one")])]
+    assert terms == sorted(terms)

@@ -52,6 +52,8 @@ def make_sole_member(
         for member in sorted(members)
         if member != local
     ]
+    if kept and kept[-1].term > state.term:  # a crash cut off the hard state behind these entries
+        state = HardState(kept[-1].term, 0, state.commit)
     added = [
         Entry(state.term, commit + place, *encode(change))
         for place, change in enumerate(changes, 1)
