@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,9 +13,11 @@ from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.membership.members import Member, Members
 from corum.server.core.ports import NodeConfig
 from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, Scrub
 from corum.telemetry.metrics import Metrics
+from corum.wal import WalError
 from support import servers
 from support.waiting import until
 
@@ -26,11 +29,18 @@ STEP_NS = 50 * NS_PER_MS
 class Machine:
     """The ports of a scrub. Each job takes `STEP_NS`."""
 
-    def __init__(self, backend: LmdbBackend, interval_ns: int) -> None:
-        self.now_ns, self.jobs, self.metrics = 0, self, Metrics().scrubs
+    def __init__(self, backend: LmdbBackend, interval_ns: int, voters: int = 1, **more) -> None:
+        self.now_ns, self.jobs, self.peers, self.metrics = 0, self, self, Metrics()
+        self.connected: set[int] = set()
         self.started_ns: list[int] = []
         self.failures: list[BaseException] = []
-        self._scrub = Scrub(backend, NodeConfig(scrub_ns=interval_ns), self, self.metrics)
+        config = NodeConfig(scrub_ns=interval_ns, **more)
+        members = Members(1, 1, [Member(n, [f"http://m{n}"]) for n in range(1, voters + 1)])
+        context = SimpleNamespace(backend=backend, config=config, ports=self, members=members)
+        self._scrub = Scrub(context)
+
+    def active_since(self, member: int) -> int:
+        return int(member in self.connected)
 
     def clock_ns(self) -> int:
         return self.now_ns
@@ -48,7 +58,7 @@ class Machine:
         self.now_ns += STEP_NS
         try:
             result = run()
-        except BackendCorrupt as error:
+        except (BackendCorrupt, WalError) as error:
             result = error
         done(result)
 
@@ -76,8 +86,8 @@ def test_a_scrub_reads_everything_with_pauses_once_per_interval(backend: LmdbBac
     first, second, *more = machine.run(FIRST_NS)
     assert more
     assert second - first >= (1 + PAUSE_STEPS) * STEP_NS
-    assert machine.metrics.read_bytes_total.value >= backend.size_in_use - 16_384
-    assert machine.metrics.last_success_timestamp_seconds.value > FIRST_NS / NS_PER_S
+    assert machine.metrics.scrubs.read_bytes_total.value >= backend.size_in_use - 16_384
+    assert machine.metrics.scrubs.last_success_timestamp_seconds.value > FIRST_NS / NS_PER_S
     assert machine.run(DAY_NS) == []
     assert machine.run(DAY_NS + FIRST_NS)
     assert machine.failures == []
@@ -94,7 +104,25 @@ def test_damage_is_fatal_and_no_success(backend: LmdbBackend) -> None:
     machine = Machine(backend, DAY_NS)
     machine.run(FIRST_NS)
     assert [type(error) for error in machine.failures] == [BackendCorrupt]
-    assert machine.metrics.last_success_timestamp_seconds.value == 0
+    assert machine.metrics.scrubs.last_success_timestamp_seconds.value == 0
+
+
+@pytest.mark.parametrize(
+    ("voters", "connected", "ends"),
+    [(1, set(), False), (2, {2}, False), (3, {2}, False), (3, {2, 3}, True)],
+)
+def test_a_damaged_log_ends_a_member_only_if_the_others_have_a_quorum(
+    backend: LmdbBackend, voters: int, connected: set[int], ends: bool
+) -> None:
+    def check_log() -> Iterator[int]:
+        yield 0
+        raise WalError("damaged")
+
+    machine = Machine(backend, DAY_NS, voters, check_log=check_log)
+    machine.connected = connected
+    machine.run(FIRST_NS)
+    assert bool(machine.failures) == ends
+    assert machine.metrics.scrubs.last_success_timestamp_seconds.value == 0
 
 
 @pytest.mark.process
@@ -119,7 +147,9 @@ def test_a_member_finds_damage_that_no_client_reads(
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_a_member_finds_damage_in_its_log(our_program: servers.Program, tmp_path: Path) -> None:
+def test_a_lone_member_reports_damage_in_its_log_and_still_serves(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
     with servers.running(our_program, tmp_path, "--scrub-interval=200ms") as server:
         for value in (b"dmFs" * 100, b"", b""):
             assert (
@@ -129,6 +159,6 @@ def test_a_member_finds_damage_in_its_log(our_program: servers.Program, tmp_path
         with path.open("r+b") as file:
             file.seek(file.read(1 << 16).index(b"val" * 100))
             file.write(b"V")
-        assert server.wait() != 0
-        assert "failed to scrub the log" in server.log()
-        assert path.name in (server.data_dir / "member/damaged").read_text()
+        until(lambda: "save a snapshot now" in server.log())
+        assert path.name in server.log()
+        assert server.http("POST", "/v3/kv/put", b'{"key":"aw=="}')[0] == 200

@@ -13,6 +13,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, Protocol
 
 from mypy_extensions import mypyc_attr
@@ -128,6 +129,11 @@ class LogFiles:
     def in_flight(self) -> bool:
         """Whether the log waits for the disk, other than for free space."""
         return not self.idle and self._full is None
+
+    @property
+    def synced_end(self) -> tuple[Path, int]:
+        """The current segment, and the number of synced bytes in it."""
+        return self.wal.path, self._synced_bytes
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
         """Submit or queue a write. Return False if there is nothing to write."""

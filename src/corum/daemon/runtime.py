@@ -11,7 +11,7 @@ import random
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -185,10 +185,15 @@ class Runtime(Host[_transport.Transport]):
             settings.node,
             wal_path=str(self._data.wal) if self._data else "",
             backend_path=str(self._data.backend) if self._data else "",
-            check_log=partial(check_live, self._data) if self._data else settings.node.check_log,
+            check_log=self._check_log,
             client_urls=urls,
             recovers_space=recovers,
         )
+
+    def _check_log(self) -> Iterator[int]:
+        if self._data is None or not isinstance(self.log, LogFiles):
+            return iter(())
+        return check_live(self._data, *self.log.synced_end)
 
     def _listen_to_peers(self) -> None:
         settings, peer_tls = self.settings, self.settings.peer_tls
@@ -403,7 +408,8 @@ class Runtime(Host[_transport.Transport]):
 
     def _purge(self) -> list[Path]:
         settings, data = self.settings, self._data
-        return data.purge(settings.max_snapshots, settings.max_wals) if data else []
+        recorded = self.node.raft_storage.snapshot().index
+        return data.purge(settings.max_snapshots, settings.max_wals, recorded) if data else []
 
     def refuse_new_calls(self) -> None:
         self.transport.drain(self.settings.node.finish_ms)

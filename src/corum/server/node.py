@@ -185,7 +185,6 @@ class Node:
     ) -> Ticks:
         """Create the parts that only run at ticks, and fix the order of all that do."""
         context, cluster, slowness = self.context, self.cluster, self.leadership.slowness
-        config, ports = context.config, context.ports
         alarms, requests = self.stores.alarms, self.alarm_requests
         parts = (
             *(health, self.ranges, FirstElection(context), disk, timeouts, self.leases),
@@ -196,6 +195,6 @@ class Node:
             SelfPromotion(context, self.reads, cluster.reconfiguration),
             ReadReplica(context, self.reads),
             *(upkeep, self.deadlines, upkeep.commits),
-            Scrub(context.backend, config, ports, ports.metrics.scrubs),
+            Scrub(context),
         )
-        return Ticks(config.tick_ns, self.state, self.raft, slowness, parts)
+        return Ticks(context.config.tick_ns, self.state, self.raft, slowness, parts)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from pathlib import Path
@@ -116,19 +117,23 @@ class DataDir:
             os.close(self._lock_fd)
             self._lock_fd = None
 
-    def purge(self, snapshots_max: int, wals_max: int) -> list[Path]:
+    def purge(self, snapshots_max: int, wals_max: int, recorded: int | None = None) -> list[Path]:
         """Remove the oldest files beyond these numbers (0: keep all), and return their paths.
 
-        Segments still locked (needed after the newest snapshot) stay. Call it every 30 s, in a
-        worker. Raises OSError.
+        Segments still locked (needed after the newest snapshot) stay. So does the snapshot at the
+        index `recorded`: a newer file is of no use until the log has its record. Call it every
+        30 s, in a worker. Raises OSError.
         """
-        removed = _purge(self.wal, ".wal", wals_max, spare_locked=True)
-        removed += _purge(self.snap, ".snap", snapshots_max, spare_locked=False)
-        return removed + _purge(self.snap, ".snap.db", snapshots_max, spare_locked=False)
+        removed = _purge(self.wal, ".wal", wals_max, _is_locked)
+        in_use = () if recorded is None else f"-{recorded:016x}"
+        removed += _purge(self.snap, ".snap", snapshots_max, lambda one: one.stem.endswith(in_use))
+        return removed + _purge(self.snap, ".snap.db", snapshots_max, lambda _: False)
 
 
-def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> list[Path]:
-    """Remove all but the newest `keep` files; with `spare_locked`, stop at the first locked one."""
+def _purge(
+    directory: Path, suffix: str, keep: int, is_needed: Callable[[Path], bool]
+) -> list[Path]:
+    """Remove all but the newest `keep` files, and stop at the first one that is needed."""
     if keep == 0:
         return []
     is_own = re.compile("([0-9a-f]{16}-)?[0-9a-f]{16}" + re.escape(suffix)).fullmatch
@@ -136,7 +141,7 @@ def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> li
     removed: list[Path] = []
     for name in names[:-keep]:
         path = directory / name
-        if spare_locked and not _is_free(path):
+        if is_needed(path):
             break
         path.unlink(missing_ok=True)
         # Sync after each file, or the next WAL sync would wait until all of them are freed.
@@ -145,9 +150,9 @@ def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> li
     return removed
 
 
-def _is_free(path: Path) -> bool:
+def _is_locked(path: Path) -> bool:
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
-        return try_lock(fd)
+        return not try_lock(fd)
     finally:
         os.close(fd)

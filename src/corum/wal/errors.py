@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
+
+UNREADABLE: Final = (errno.EIO, errno.EBADMSG)
+"""The errors of a bad sector, and of a checksum of the file system."""
 
 
 class WalError(Exception):

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from corum.common import system
 from corum.wal import records
 from corum.wal.datadir import DataDir
-from corum.wal.errors import WalCorrupt, WalError
+from corum.wal.errors import UNREADABLE, WalCorrupt, WalError, WalFilesMissing
 from corum.wal.replay import SegmentName, newest_snapshot, read_file, segments_from
 from corum.wal.snapshot_files import SnapshotFiles
 
@@ -20,14 +20,22 @@ READS_MAX: Final = 5
 T = TypeVar("T")
 
 
-def check_live(data: DataDir) -> Iterator[int]:
-    """Check one segment after the other, and yield its used bytes. Raises WalError, OSError."""
+def check_live(data: DataDir, current: Path, synced_bytes: int) -> Iterator[int]:
+    """Check one segment after the other, and yield its used bytes. Raises WalError, OSError.
+
+    The member has already synced `synced_bytes` of the segment `current`.
+    """
     segments, crc = _confirmed(partial(_needed, data)), 0
+    if segments[-1].path < current:
+        raise WalFilesMissing(f"wal: file not found ({current})")
     for segment in segments:
         try:
             crc, end = _confirmed(partial(_check, segment.path, crc, segment is segments[-1]))
         except FileNotFoundError:  # a newer snapshot has replaced it
             crc, end = 0, 0
+        else:
+            if segment.path == current and end < synced_bytes:
+                raise WalCorrupt(current, end, "wal: synced records are missing")
         yield end
 
 
@@ -37,6 +45,10 @@ def _confirmed(read: Callable[[], T]) -> T:
     for _ in range(READS_MAX):
         try:
             return read()
+        except OSError as error:
+            if error.errno in UNREADABLE:
+                raise WalError(str(error)) from error
+            raise
         except WalError as error:
             if str(error) == seen:
                 raise

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import struct
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -24,11 +23,10 @@ from corum.raft import Entry
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles, WalError
 from corum.wal.codec import decode_metadata
+from corum.wal.errors import UNREADABLE
 
 ALWAYS_CHECKED_BYTES: Final = 64 * MIB
 """A larger database is read completely only after a sign of damage, to keep starts quick."""
-UNREADABLE: Final = (errno.EIO, errno.EBADMSG)
-"""The errors of a bad sector, and of a checksum of the file system."""
 AGREEMENTS: Final = ("member/bootstrap-*", "restoring.*")
 
 

@@ -3,6 +3,9 @@
 This finds damage in data that nobody reads, and damage that the kernel's cache hides. Each step is
 short and reads the newest commit, so a scrub never keeps the file from reusing its free pages.
 The log follows, one segment per step.
+
+A running member never reads its log, and cannot start from a damaged one. So such damage ends it
+only while the others have a quorum, from which it can be repaired.
 """
 
 from __future__ import annotations
@@ -11,10 +14,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
-from corum.backend.backend import SCRUB_START, Backend, BackendCorrupt, ScrubPlace
+from corum.backend.backend import SCRUB_START, BackendCorrupt, ScrubPlace
 from corum.common.values import KIB, NS_PER_S
-from corum.server.core.ports import NodeConfig, Ports
-from corum.telemetry.metrics import Scrubs
+from corum.server.core.context import NodeContext
 from corum.wal import WalError
 
 STEP_BYTES: Final = 256 * KIB
@@ -22,19 +24,26 @@ PAUSE_STEPS: Final = 9
 """A pause takes this many times as long as the step before it, to leave the disk to the log."""
 FIRST_NS: Final = 600 * NS_PER_S
 """Time from the start to the first scrub, so that a member that restarts daily scrubs too."""
+NO_QUORUM: Final = (
+    "this member keeps serving, since the cluster has no quorum without it, but it may not start "
+    "again: bring the other members back, or save a snapshot now (etcdctl snapshot save) and "
+    "restore it"
+)
 
 
 class Scrub:
     """Runs at most one step per tick, in a worker."""
 
-    def __init__(self, backend: Backend, config: NodeConfig, ports: Ports, metrics: Scrubs) -> None:
-        self._backend = backend
+    def __init__(self, context: NodeContext) -> None:
+        config, ports = context.config, context.ports
+        self._backend = context.backend
+        self._members = context.members
         self._interval_ns = interval_ns = config.scrub_ns
         self._check_log = config.check_log
         self._segments: Iterator[int] | None = None
         """The rest of the log's check, once the database is done."""
         self._ports = ports
-        self._metrics = metrics
+        self._metrics = metrics = ports.metrics.scrubs
         self._place: ScrubPlace = SCRUB_START
         self._began_ns = 0
         self._next_ns = ports.clock_ns() + min(interval_ns, FIRST_NS) if interval_ns > 0 else None
@@ -57,10 +66,12 @@ class Scrub:
     def _stepped(self, result: Any, started_ns: int) -> None:
         now_ns = self._ports.clock_ns()
         what = "the database" if self._segments is None else "the log"
-        if isinstance(result, BackendCorrupt | WalError):
+        is_log_damage = isinstance(result, WalError)
+        if isinstance(result, BackendCorrupt) or (is_log_damage and self._others_have_quorum()):
             self._ports.fatal(f"failed to scrub {what}", result)
         elif isinstance(result, BaseException):
-            self._ports.logger("warn", f"failed to scrub {what}", error=str(result))
+            level, more = ("error", {"remedy": NO_QUORUM}) if is_log_damage else ("warn", {})
+            self._ports.logger(level, f"failed to scrub {what}", error=str(result), **more)
             self._segments, self._next_ns = None, now_ns + min(self._interval_ns, FIRST_NS)
         elif result is None:
             self._finish(now_ns)
@@ -74,6 +85,11 @@ class Scrub:
             # On a slow disk the pauses shrink, so that together they take half of the interval.
             longest_ns = self._interval_ns * STEP_BYTES // (2 * self._backend.size)
             self._next_ns = now_ns + min(PAUSE_STEPS * (now_ns - started_ns), longest_ns)
+
+    def _others_have_quorum(self) -> bool:
+        voters, local, peers = self._members.voters, self._members.local, self._ports.peers
+        others = sum(one.id != local and peers.active_since(one.id) > 0 for one in voters)
+        return others > len(voters) // 2
 
     def _finish(self, now_ns: int) -> None:
         took_s = (now_ns - self._began_ns) / NS_PER_S
