@@ -64,11 +64,22 @@ def build(*, for_tests: bool = False) -> None:
             installed.begin()
             title = "Building the Rust extension, for about a minute"
             _maturin(title, "develop", "--profile=quick")
+            _shorten_launcher(VENV / "bin/etcdctl")
             installed.finish()
         _use_optimised_extension()
         record_commit()
         # Where PYTHONDONTWRITEBYTECODE is set, each start would take three times as long.
         succeeds(PYTHON, "-m", "compileall", "-q", "src")
+
+
+def _shorten_launcher(launcher: Path) -> None:
+    """Remove the import of `re`, which takes a sixth of `etcdctl get`.
+
+    pip before 25.2 writes it into every launcher, only to cut ".exe" off the command's name.
+    """
+    lines = launcher.read_bytes().splitlines(keepends=True)
+    kept = [line for line in lines if line != b"import re\n" and b"= re.sub(" not in line]
+    launcher.write_bytes(b"".join(kept))
 
 
 def _install_test_packages(installed: Stamp) -> None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-
 from corum import native
 
+TYPE_CHECKING = False  # see `corum.common.hints`
 if TYPE_CHECKING:
+    from typing import Any
+
     from corum import recipes as recipes
     from corum import v2 as v2
     from corum.client._async.client import AsyncClient

@@ -10,7 +10,10 @@ Source: etcd api/v3rpc/rpctypes, 3.3 to 3.7; if a code changed between versions,
 
 from __future__ import annotations
 
-from typing import Final
+from corum.common.hints import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from typing import Final
 
 # gRPC's status codes (grpc/doc/statuscodes.md).
 OK: Final = 0

@@ -9,12 +9,16 @@ from __future__ import annotations
 
 import os
 import sys
+from _imp import extension_suffixes  # `importlib` costs every command a millisecond
 from functools import cache
-from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec
-from typing import Final
+
+TYPE_CHECKING = False  # see `corum.common.hints`
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+    from typing import Final
 
 PACKAGE: Final = os.path.dirname(__file__)
-FOLDER: Final = os.path.join(PACKAGE, "_compiled", EXTENSION_SUFFIXES[0].split(".")[1])
+FOLDER: Final = os.path.join(PACKAGE, "_compiled", extension_suffixes()[0].split(".")[1])
 """Named after the interpreter's ABI, such as cpython-311-x86_64-linux-gnu."""
 MANIFEST: Final = "sources.txt"
 """The file that lists each compiled source's checksum and path, one per line."""
@@ -55,6 +59,8 @@ class Finder:
         file = os.path.join(FOLDER, f"{name}.so")
         if not (os.path.exists(file) and is_used()):
             return None
+        from importlib.machinery import ExtensionFileLoader, ModuleSpec
+
         spec = ModuleSpec(name, ExtensionFileLoader(name, file), origin=file)
         spec.has_location = True
         return spec

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from install.checkouts import Checkout
+from support.installations import output
 from support.servers import REPOSITORY
 from support.waiting import WAIT_S, until
 
@@ -141,6 +142,13 @@ def test_an_interrupted_step_is_repeated(checkout, step):
     serves(checkout, "quick")
     assert ("--force-reinstall" in (checkout.folder / "calls").read_text()) == (step == "pip")
     assert steps(checkout).count(step) == 2
+
+
+def test_the_launcher_of_etcdctl_works_without_regular_expressions(checkout):
+    checkout.add_rust("1.95.0")
+    with checkout.make("build") as running:
+        assert running.process.wait(WAIT_S) == 0
+    assert output((sys.executable, "-S", ".venv/bin/etcdctl"), checkout.root) == "True False\n"
 
 
 def test_a_failed_step_shows_its_output(checkout):

@@ -3,7 +3,6 @@
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -15,7 +14,11 @@ NEVER = {
     *("asyncio", "click", "cryptography", "dns", "jwt", "logging", "rich", "ssl", "yaml"),
     *("google.protobuf.descriptor_pb2", "google.protobuf.internal.well_known_types"),
 }
-NOT_IN_ETCDCTL = {"dataclasses", "datetime", "inspect", "json", "pathlib", "socket", "urllib"}
+NOT_IN_ETCDCTL = {
+    *("contextlib", "dataclasses", "datetime", "enum", "importlib", "inspect", "json", "pathlib"),
+    *("re", "socket", "typing", "urllib"),
+}
+ETCDCTL = "from corum.cli.etcdctl import main; main()"  # some versions of pip add `import re`
 
 
 def imported(log: str) -> set[str]:
@@ -29,12 +32,12 @@ def test_a_member_and_etcdctl_import_no_expensive_module(our_program, tmp_path):
         assert modules & NEVER == set()
         for words in (("put", "k", "v"), ("get", "k"), ("del", "k")):
             done = subprocess.run(
-                [Path(sys.executable).with_name("etcdctl"), "--endpoints", member.endpoint, *words],
+                [sys.executable, "-c", ETCDCTL, "--endpoints", member.endpoint, *words],
                 env=servers.plain_environment(IMPORT_TIMES),
                 capture_output=True,
                 text=True,
                 check=True,
             )
-            modules = imported(done.stderr)
+            modules = imported(done.stderr.partition("| site\n")[2])  # after the .pth files
             assert "corum.pb.rpc" in modules
             assert modules & (NEVER | NOT_IN_ETCDCTL) == set(), words

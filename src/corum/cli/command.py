@@ -10,8 +10,8 @@ from __future__ import annotations
 import sys
 
 from corum.cli import flags as flagging
+from corum.common.hints import TYPE_CHECKING
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import Any

@@ -15,8 +15,8 @@ from corum.common.gotext import (
     parse_int,
     parse_uint,
 )
+from corum.common.hints import TYPE_CHECKING
 
-TYPE_CHECKING = False  # importing `typing` would add milliseconds to every start
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
     from typing import Literal

@@ -12,7 +12,7 @@ HTTP has its own stack: `sockets`, `http_pool`, `http`, and `v2` on top.
 Other packages import the names below from here. Each is loaded at its first use.
 """
 
-from typing import TYPE_CHECKING
+from corum.common.hints import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from corum.client._async import session as _session

@@ -6,7 +6,11 @@ Each cause is either temporary, like "connection refused", or permanent, like "n
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+
+from corum.common.hints import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from typing import Final
 
 NO_ANSWER: Final = "no answer in time"
 CLOSED: Final = "connection closed by the other side"

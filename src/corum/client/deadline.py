@@ -5,8 +5,8 @@ from __future__ import annotations
 from time import monotonic
 
 from corum.client.options import DEFAULT, seconds
+from corum.common.hints import TYPE_CHECKING
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from corum.client.options import Seconds
 

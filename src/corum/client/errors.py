@@ -9,8 +9,8 @@ that etcd has a name for also derives from the class of that name: `except error
 from __future__ import annotations
 
 from functools import cache
-from typing import Any, TypeVar, cast
 
+from corum.common.hints import Any, TypeVar, cast
 from corum.errors import EtcdError, by_text, code_name
 
 OK = 0

@@ -10,7 +10,8 @@ import _thread
 import os
 from _thread import LockType
 from _weakref import ref  # `weakref` costs every command a millisecond
-from typing import TYPE_CHECKING, Protocol
+
+from corum.common.hints import TYPE_CHECKING, Protocol
 
 
 class Forkable(Protocol):

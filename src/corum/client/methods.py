@@ -6,7 +6,7 @@ caller gets an error and the call is not sent again (see `retry`).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, TypeVar
+from corum.common.hints import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 
 from corum.common.addresses import Address, parse, split
+from corum.common.hints import TYPE_CHECKING
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from datetime import timedelta

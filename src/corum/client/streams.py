@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
-
 from corum._transport import Channel, ChannelSettings, ClientTls, RpcError, Transport
 from corum.client.options import Options
+from corum.common.hints import Any, Protocol
 
 PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
 PATIENT_BYTES_MAX = 4 * 1024 * 1024  # polling pauses when a download has more unread data

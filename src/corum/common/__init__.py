@@ -1,6 +1,7 @@
 """Small internal modules that every layer may use.
 
-`values` makes record classes and `system` holds the calls that depend on the operating system.
+`values` makes record classes, `hints` stands in for `typing`, and `system` holds the calls that
+depend on the operating system.
 `versions`, `addresses`, `srv` and `browsers` know etcd's versions, URLs, SRV records and origins.
 `gotext`, `plain_text` and `textfiles` read and print text. `files` writes files durably.
 """

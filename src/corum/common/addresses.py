@@ -4,9 +4,23 @@ In: "127.0.0.1:2379", " HTTPS://[::1]:2379/\\r", "::1:2379", "unix:///run/etcd.s
 Out: `Address`, or `BadAddress` with a sentence that says what is wrong.
 """
 
-# No postponed annotations: NamedTuple would compile them, which adds 1.3 ms to each command.
+from __future__ import annotations
+
+from collections import namedtuple
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+
+from corum.common.hints import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from typing import Final, NamedTuple
+
+    class _Parts(NamedTuple):
+        scheme: str
+        host: str
+        port: int
+
+else:
+    _Parts = namedtuple("_Parts", "scheme host port")
 
 AROUND: Final = " \t\r\n\v\f\xa0\u200b\ufeff\"'\u201c\u201d\u201e\u2018\u2019"
 """Characters that files, shells and editors leave around an address."""
@@ -19,16 +33,14 @@ class BadAddress(ValueError):
     """The text is not a server's address; `str()` says why and shows the right form."""
 
 
-class Address(NamedTuple):
+class Address(_Parts):
     """A parsed address.
 
     `scheme` is "" if none was given. `host` has no brackets. For a unix socket, `host` is the path
     and `port` is 0.
     """
 
-    scheme: str
-    host: str
-    port: int
+    __slots__ = ()
 
     @property
     def is_unix(self) -> bool:

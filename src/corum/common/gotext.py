@@ -6,13 +6,14 @@ here is specific to etcd. Keep imports few, because every `etcdctl` call loads t
 
 from __future__ import annotations
 
+NS_PER_S = 1_000_000_000  # also in `values`, which takes too long to import for `etcdctl`
 NS_PER_UNIT = {
     "ns": 1,
     "us": 1_000,
     "\u00b5s": 1_000,  # micro sign
     "\u03bcs": 1_000,  # Greek mu
     "ms": 1_000_000,
-    "s": 1_000_000_000,
+    "s": NS_PER_S,
     "m": 60_000_000_000,
     "h": 3_600_000_000_000,
 }

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import os.path
 import sys
-from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import cache
-from importlib import import_module
 from types import ModuleType
-from typing import Any
 
+from corum.common.hints import Any
 from corum.pb import wire
 
 # FileDescriptorProto, of descriptor.proto: the two fields that are read by hand.
@@ -54,17 +52,15 @@ def load(name: str) -> Any:
         proto = file_protos()[name]
         for dependency in dependencies(proto):
             load(dependency)
-        with _without_descriptor_pb2():
-            pool().AddSerializedFile(proto)
+        _add_file(proto)
         for descriptor in pool().FindFileByName(name).message_types_by_name.values():
             _classes[descriptor.full_name] = _runtime()[1](descriptor)
         _built.add(name)
     return pool().FindFileByName(name)
 
 
-@contextmanager
-def _without_descriptor_pb2() -> Generator[None]:
-    """Temporarily stub out `descriptor_pb2`, which saves 18 ms at startup.
+def _add_file(proto: bytes) -> None:
+    """Add a file to the pool with a stub for `descriptor_pb2`, which saves 18 ms at startup.
 
     protobuf 7.37 imports it with every file, although it also loads it on demand. The stub is used
     only while the process has one thread, so that no other code can see it, and only with
@@ -73,11 +69,11 @@ def _without_descriptor_pb2() -> Generator[None]:
     name = "google.protobuf.descriptor_pb2"
     is_extension = type(pool()).__module__ == _EXTENSION
     if name in sys.modules or len(sys._current_frames()) > 1 or not is_extension:
-        yield
+        pool().AddSerializedFile(proto)
         return
     sys.modules[name] = ModuleType(name)
     try:
-        yield
+        pool().AddSerializedFile(proto)
     finally:
         del sys.modules[name]
 
@@ -121,7 +117,7 @@ def fresh_runtime() -> tuple[Any, Callable[[Any], Any]]:
     try:
         from google.protobuf.message import Message
 
-        upb: Any = import_module(_EXTENSION)
+        upb: Any = __import__(_EXTENSION, fromlist=["*"])  # `importlib` would add a millisecond
         meta, new_pool = upb.MessageMeta, upb.DescriptorPool()
     except (ImportError, AttributeError):
         return _public_runtime()
@@ -131,6 +127,8 @@ def fresh_runtime() -> tuple[Any, Callable[[Any], Any]]:
 
 
 def _public_runtime() -> tuple[Any, Callable[[Any], Any]]:
+    from importlib import import_module
+
     public: Any = import_module("google.protobuf.message_factory")
     new_pool: Any = import_module("google.protobuf.descriptor_pool").DescriptorPool()
     if hasattr(public, "GetMessageClass"):  # since protobuf 4.22

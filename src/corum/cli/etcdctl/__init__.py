@@ -8,13 +8,15 @@ Reading order: `commands` (the table of everything), `context` (global flags, co
 
 from __future__ import annotations
 
-import contextlib
 import gc
 import os
 import sys
-from typing import NoReturn
 
+from corum.common.hints import TYPE_CHECKING
 from corum.pb import skip_well_known_types
+
+if TYPE_CHECKING:
+    from typing import NoReturn
 
 GARBAGE_MAX = 50_000  # allocations between collections; most commands never reach this
 
@@ -22,8 +24,8 @@ GARBAGE_MAX = 50_000  # allocations between collections; most commands never rea
 def main() -> NoReturn:
     """Run the command line and exit the process.
 
-    A command takes about 50 ms. Garbage collection during imports and module teardown would take a
-    fifth of that, so both are avoided.
+    Garbage collection during imports and module teardown would take a fifth of a command's time, so
+    both are avoided.
     """
     gc.set_threshold(GARBAGE_MAX)
     skip_well_known_types()
@@ -33,8 +35,10 @@ def main() -> NoReturn:
         # Avoid interpreter shutdown, which would stop the client's threads inside the transport.
         sys.excepthook(type(error), error, error.__traceback__)
         status = 1
-    with contextlib.suppress(OSError):  # flush the output of an interrupted command
-        sys.stdout.flush()
+    try:
+        sys.stdout.flush()  # the output of an interrupted command
+    except OSError:
+        pass
     sys.stderr.flush()
     os._exit(status)
 

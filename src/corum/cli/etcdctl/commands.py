@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from corum.cli.command import HELP_COMMAND, VERSION, Command
 from corum.cli.flags import Flag, boolean, duration, integer, text
-from corum.common.values import NS_PER_S as S
+from corum.common.gotext import NS_PER_S as S
 
 HERE = "corum.cli.etcdctl"
 FORMATS = ("fields", "json", "protobuf", "simple", "table")

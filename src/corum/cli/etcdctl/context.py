@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING, TypeVar
 
 from corum.cli.command import (
     EXIT_BAD_CONNECTION,
@@ -21,8 +20,8 @@ from corum.cli.etcdctl.printers import Printer
 from corum.client.errors import DEADLINE_TEXT, ClientError
 from corum.client.options import DEFAULT, LOGIN_ADVICE, RECV_MAX_BYTES, Options, Tls
 from corum.common.addresses import BadAddress, split
-from corum.common.gotext import GoSyntaxError, parse_int, parse_uint
-from corum.common.values import NS_PER_S
+from corum.common.gotext import NS_PER_S, GoSyntaxError, parse_int, parse_uint
+from corum.common.hints import TYPE_CHECKING, TypeVar
 from corum.errors import USER_EMPTY
 
 if TYPE_CHECKING:

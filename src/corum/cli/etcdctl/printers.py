@@ -7,19 +7,18 @@ message itself. Output is bytes: keys and values are printed as they are.
 from __future__ import annotations
 
 import sys
-from binascii import b2a_base64
-from typing import TYPE_CHECKING, Any
 
 from corum.cli.command import EXIT_BAD_FEATURE, ExitError
 from corum.cli.etcdctl.commands import FORMATS
 from corum.common.gotext import quote
-from corum.common.values import JsonObject
+from corum.common.hints import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from google.protobuf.message import Message
 
+    from corum.common.values import JsonObject
     from corum.pb import kv as kvpb
 
 EVENT_NAMES = ("PUT", "DELETE")
@@ -164,6 +163,8 @@ def _repeated(field: Any) -> bool:
 
 def _plain(value: object) -> Any:
     if isinstance(value, bytes):
+        from binascii import b2a_base64
+
         return b2a_base64(value, newline=False).decode()
     return value if isinstance(value, str | int | bool) else message_object(value)
 

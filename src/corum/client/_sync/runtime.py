@@ -14,7 +14,6 @@ import _thread
 import time
 from time import monotonic
 from types import BuiltinFunctionType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from corum._transport import (
     RESPONSE,
@@ -36,6 +35,7 @@ from corum.client.streams import (
     StreamState,
     channel_settings,
 )
+from corum.common.hints import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 from time import monotonic_ns
-from typing import TYPE_CHECKING, TypeVar, cast
 
 from corum.client import forks, methods, retry
 from corum.client._sync.runtime import Guard, Lock, Network, RpcError, Stream, sleep
@@ -27,7 +26,8 @@ from corum.client.errors import (
     from_status,
 )
 from corum.client.options import DEFAULT, seconds, target
-from corum.common.values import NS_PER_S
+from corum.common.gotext import NS_PER_S
+from corum.common.hints import TYPE_CHECKING, TypeVar, cast
 from corum.errors import EtcdError
 
 if TYPE_CHECKING:
