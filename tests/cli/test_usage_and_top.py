@@ -115,6 +115,29 @@ def test_top_quits_on_q_and_restores_the_terminal(endpoint: str) -> None:
             os.close(terminal)
 
 
+HANGING_REFRESH = """
+import os, threading
+from corum.cli import top
+top.REFRESH_S = 0
+top._show_live("", lambda: os.write(2, b"hangs") and threading.Event().wait())
+"""
+
+
+@pytest.mark.process
+def test_top_quits_on_q_while_a_refresh_hangs() -> None:
+    screen, terminal = os.openpty()
+    streams = {"stdin": terminal, "stdout": terminal, "stderr": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", HANGING_REFRESH], **streams) as top:
+        try:
+            assert top.stderr.read(5) == b"hangs"
+            os.write(screen, b"q")
+            assert top.wait(WAIT_S) == 0
+        finally:
+            top.kill()
+            os.close(screen)
+            os.close(terminal)
+
+
 def test_usage_accepts_another_separator(endpoint: str) -> None:
     assert "  user:\n" in run("usage", "--separator=:", "--endpoints", endpoint)
 

@@ -11,7 +11,7 @@ import time
 import tty
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import click
 
@@ -21,6 +21,7 @@ from corum.common.plain_text import printable, shortened
 from corum.common.values import JsonObject
 
 REFRESH_S: Final = 2.0
+POLL_S: Final = 0.05
 _COLUMNS: Final = ("user", "address", "prefix", "method", "member")
 _AMOUNTS: Final = "{:>10} {:>9} {:>9} {:>9} {:>8}  "
 
@@ -75,7 +76,10 @@ def top(by: str, once: bool, as_json: bool, **options: Any) -> None:
         _show_live(text, refresh)
 
 
-def _show_live(first: str, refresh: Callable[[], str]) -> None:
+def _show_live(first: str, refresh: Callable[[], str]) -> NoReturn:
+    """Refresh on another thread, so that a member that hangs does not delay q or Ctrl-C."""
+    from concurrent.futures import ThreadPoolExecutor
+
     from rich.live import Live
     from rich.text import Text  # unlike str, it is not parsed as markup
 
@@ -83,9 +87,16 @@ def _show_live(first: str, refresh: Callable[[], str]) -> None:
         return Text(f"{text}\n\nPress q to quit.")
 
     live = Live(screen(first), auto_refresh=False)
+    reader = ThreadPoolExecutor(1)
     with suppress(KeyboardInterrupt), _keyboard() as keyboard, live:
-        while not _wait_for_quit(keyboard):
-            live.update(screen(refresh()), refresh=True)
+        while True:
+            _wait(keyboard, REFRESH_S)
+            text = reader.submit(refresh)
+            while not text.done():
+                _wait(keyboard, POLL_S)
+            live.update(screen(text.result()), refresh=True)
+    sys.stdout.flush()
+    os._exit(0)  # a normal exit would wait for the reader
 
 
 @contextmanager
@@ -102,13 +113,12 @@ def _keyboard() -> Generator[list[int]]:
         termios.tcsetattr(0, termios.TCSAFLUSH, before)
 
 
-def _wait_for_quit(keyboard: list[int]) -> bool:
-    """Wait until the next refresh is due. Returns True at q, or if the terminal is gone."""
-    due = time.monotonic() + REFRESH_S
+def _wait(keyboard: list[int], duration_s: float) -> None:
+    """Sleep. Raises KeyboardInterrupt at q, or if the terminal is gone."""
+    due = time.monotonic() + duration_s
     while select.select(keyboard, [], [], max(due - time.monotonic(), 0))[0]:
         if os.read(0, 1) in (b"q", b"Q", b""):
-            return True
-    return False
+            raise KeyboardInterrupt
 
 
 def _cell(name: str, text: str) -> str:
