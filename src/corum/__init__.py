@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from corum import native
 
-TYPE_CHECKING = False  # see `corum.common.hints`
+TYPE_CHECKING: bool = False  # see `corum.common.hints`
 if TYPE_CHECKING:
     from typing import Any
 

@@ -12,7 +12,7 @@ import sys
 from _imp import extension_suffixes  # `importlib` costs every command a millisecond
 from functools import cache
 
-TYPE_CHECKING = False  # see `corum.common.hints`
+TYPE_CHECKING: bool = False  # see `corum.common.hints`
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from typing import Final

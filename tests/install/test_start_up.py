@@ -41,3 +41,11 @@ def test_a_member_and_etcdctl_import_no_expensive_module(our_program, tmp_path):
             modules = imported(done.stderr.partition("| site\n")[2])  # after the .pth files
             assert "corum.pb.rpc" in modules
             assert modules & (NEVER | NOT_IN_ETCDCTL) == set(), words
+
+
+def test_editors_cannot_tell_that_type_checking_is_false():
+    """Jedi skips the imports under a plain `False`, and then completes nothing of `Client`."""
+    sources = (servers.REPOSITORY / "src/corum").rglob("*.py")
+    definition = re.compile(r"^TYPE_CHECKING\b[^=\n]*=", re.MULTILINE)
+    found = {line for source in sources for line in definition.findall(source.read_text())}
+    assert found == {"TYPE_CHECKING: bool ="}

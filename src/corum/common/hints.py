@@ -7,7 +7,7 @@ checkers see the real names. At run time the stand-ins do just enough for a modu
 
 __all__ = ["TYPE_CHECKING", "Any", "Generic", "Protocol", "TypeVar", "cast"]
 
-TYPE_CHECKING = False
+TYPE_CHECKING: bool = False  # without `bool`, editors that use Jedi skip what this guards
 if TYPE_CHECKING:
     from typing import Any, Generic, Protocol, TypeVar, cast
 else:
