@@ -53,6 +53,7 @@ SHAPES = {
 """What the size counts, and the load's further arguments at each size."""
 TROUBLES = ("lost", "missing", "left", "repeated", "elections")
 FAILED = "failed"
+CEILING_ROUNDS = 3  # single runs differ by a third
 Results = dict[str, dict[str, dict[str, dict[str, Figures]]]]  # shape -> size -> phase -> program
 
 
@@ -206,12 +207,32 @@ def run(options: argparse.Namespace, results: Results) -> int:
         programs = {OURS: servers.ours(), NEWEST: servers.go_newest()}
         if options.earlier and shape == "ceiling":
             programs[EARLIER] = servers.Program(OURS, (str(options.earlier.resolve() / "etcd"),))
-        results[shape] = {}
-        for size in list(SHAPES[shape][1])[: 1 if options.quick else None]:
-            for side, program in programs.items():
-                failures += not play(shape, size, side, program, results) and side == OURS
-                options.data.write_text(json.dumps({"machine": machine(), "results": results}))
+        rounds: list[Results] = []
+        for _ in range(CEILING_ROUNDS if shape == "ceiling" and not options.quick else 1):
+            results[shape] = {}
+            for size in list(SHAPES[shape][1])[: 1 if options.quick else None]:
+                for side, program in programs.items():
+                    failures += not play(shape, size, side, program, results) and side == OURS
+                    save(options.data, results)
+            rounds.append(dict(results))
+        if shape == "ceiling":
+            keep_medians(results, rounds)
+            save(options.data, results)
     return failures
+
+
+def keep_medians(results: Results, rounds: list[Results]) -> None:
+    """Replace the last round's ceilings by those of the round with the median loop time."""
+    for size, by_phase in results["ceiling"].items():
+        for phase in by_phase.keys() - {FAILED}:
+            for side in by_phase[phase]:
+                runs = [one["ceiling"][size].get(phase, {}).get(side) for one in rounds]
+                ranked = sorted(filter(None, runs), key=lambda run: per_operation_us(run, "loop_s"))
+                by_phase[phase][side] = ranked[len(ranked) // 2]
+
+
+def save(path: Path, results: Results) -> None:
+    path.write_text(json.dumps({"machine": machine(), "results": results}))
 
 
 def main() -> int:
@@ -230,9 +251,12 @@ def main() -> int:
     kept = json.loads(options.data.read_text())["results"] if is_kept else {}
     failures = 0 if options.report else run(options, kept)
     data = json.loads(options.data.read_text())
-    head = "One run of each, measured on {date}: {cpu}, {memory} memory.".format(**data["machine"])
-    for name, table in (("ceilings", ceiling_table), ("fleets", fleet_table)):
-        lines = [head, "", *table(data["results"])]
+    where = "measured on {date}: {cpu}, {memory} memory.".format(**data["machine"])
+    for name, runs, table in (
+        ("ceilings", f"Medians of {CEILING_ROUNDS} runs in turns", ceiling_table),
+        ("fleets", "One run of each", fleet_table),
+    ):
+        lines = [f"{runs}, {where}", "", *table(data["results"])]
         print("\n".join(lines))
         if options.report or not (options.only or options.quick):
             sections.write(options.out, name, lines)
