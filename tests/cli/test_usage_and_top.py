@@ -98,7 +98,8 @@ def test_top_reports_a_stopped_member_without_an_error_number() -> None:
 
 
 @pytest.mark.process
-def test_top_quits_on_q_and_restores_the_terminal(endpoint: str) -> None:
+@pytest.mark.parametrize("end", ["q", "SIGTERM"])
+def test_top_quits_and_restores_the_terminal(endpoint: str, end: str) -> None:
     screen, terminal = os.openpty()
     before = termios.tcgetattr(terminal)
     command = [sys.executable, "-m", "corum", "top", "--limit=1", "--endpoints", endpoint]
@@ -106,7 +107,10 @@ def test_top_quits_on_q_and_restores_the_terminal(endpoint: str) -> None:
     with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=environment) as top:
         try:
             until(lambda: termios.tcgetattr(terminal) != before)
-            os.write(screen, b"xq")
+            if end == "q":
+                os.write(screen, b"xq")
+            else:
+                top.terminate()
             assert top.wait(WAIT_S) == 0
             assert termios.tcgetattr(terminal) == before
         finally:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import select
+import signal
 import sys
 import termios
 import time
@@ -88,6 +89,7 @@ def _show_live(first: str, refresh: Callable[[], str]) -> NoReturn:
 
     live = Live(screen(first), auto_refresh=False)
     reader = ThreadPoolExecutor(1)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # restore the terminal then, too
     with suppress(KeyboardInterrupt), _keyboard() as keyboard, live:
         while True:
             _wait(keyboard, REFRESH_S)
