@@ -124,3 +124,32 @@ def test_a_sweep_ends_although_writes_go_on() -> None:
     store.transact((b"k", b"v"))
     hub.sync_slice()
     assert not hub.slow_count
+
+
+def test_steps_beside_unread_streams_start_short_and_grow() -> None:
+    """They are of full size for other clients, and once the unread streams are closed."""
+    store = FakeStore()
+    for _ in range(3_000):
+        store.transact((b"a", bytes(500)), (b"b", bytes(500)))
+    hub = WatchHub(store, header)
+    for stream in range(10):
+        hub.open(stream, 0, 1, "greedy")
+        hub.blocked(stream)
+
+    def steps(stream: int, client: str) -> list[int]:
+        hub.open(stream, 0, 1, client)
+        hub.create(stream, b"a", b"c", start_revision=1)
+        revisions: list[list[int]] = []
+        while hub.has_work:
+            revisions += [[e.mod for e in decode(data).events] for _, data in hub.sync_slice()]
+        assert [main for step in revisions for main in step] == [c[0] for c in store.history]
+        assert all(len(step) % 2 == 0 for step in revisions)
+        return [len(step) for step in revisions]
+
+    short = steps(10, "greedy")
+    assert short[0] < 40
+    assert max(short) > 300
+    assert steps(OTHER, "other") == [1_000] * 6
+    for stream in range(10):
+        hub.close(stream)
+    assert steps(11, "greedy") == [1_000] * 6

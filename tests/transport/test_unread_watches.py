@@ -98,6 +98,16 @@ def test_streams_that_are_read_get_more_than_the_bound_without_a_reset(wire: Wir
     assert not read(wire, list(STREAMS))
 
 
+def test_streams_with_a_backlog_can_be_read_one_after_another(endpoint: str, wire: Wire) -> None:
+    with corum.Client(endpoint) as client:
+        for _ in range(60):
+            client.put("small", bytes(20_000))
+    for stream in STREAMS:
+        watch(wire, stream, stream, b"small")
+    assert not read(wire, [READ])
+    assert not read(wire, [STREAMS[0]])
+
+
 def test_a_client_that_pauses_all_its_watches_keeps_them(endpoint: str, wire: Wire) -> None:
     """A reset would help no other stream. Its lease renewals are never paused."""
     wire.send(HEADERS, END_HEADERS, 1, request_block(b"/etcdserverpb.Lease/LeaseKeepAlive"))

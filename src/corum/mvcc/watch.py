@@ -62,6 +62,8 @@ EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 SHARED_BYTES: Final = range(256 * KIB, 8 * MIB)
 """The transport copies shorter responses anyway, and a longer one is not worth keeping."""
+UNREAD_STREAMS_MAX: Final = 4
+"""A client with more unread streams catches up in short steps."""
 
 
 class History(Protocol):
@@ -108,6 +110,16 @@ def _nothing() -> None:
     """Do nothing; this is the default `between` callback."""
 
 
+def _cut(changes: Sequence[Change], hits: list[int], start: int, size_bytes: int) -> int:
+    """Return the end of the whole revisions from `hits[start]` on that reach `size_bytes`."""
+    for at in range(start, len(hits)):
+        revision, key, kv = changes[hits[at]]
+        if size_bytes <= 0 and revision != changes[hits[at - 1]][0]:
+            return at
+        size_bytes -= len(kv or key)
+    return len(hits)
+
+
 class WatchHub:
     """All watch streams of one member."""
 
@@ -144,6 +156,7 @@ class WatchHub:
         self._long: RevisionInParts | None = None
         self._blocked = 0  # blocked streams
         self._paused: set[object] = set()  # clients
+        self._unread: dict[object, int] = {}  # the number of each client's unread streams
         self._last_large = b""  # see `_shared`
         self._bytes_left = 0  # bytes that the current notify may still send
         # streams that get a progress notification in the next step
@@ -190,6 +203,7 @@ class WatchHub:
 
     def close(self, stream: int) -> None:
         """Remove a stream whose call has ended, and drop its watchers without a response."""
+        self._set_unread(stream, False)
         closed = self._streams.pop(stream, None)
         if closed is None:
             return
@@ -201,17 +215,11 @@ class WatchHub:
 
     def blocked(self, stream: int) -> None:
         """Stop sending events to a stream whose transport queue is over the high-water mark."""
-        found = self._streams.get(stream)
-        if found is not None:
-            found.is_unread = True
-            self._update_blocked(found)
+        self._set_unread(stream, True)
 
     def unblocked(self, stream: int) -> None:
         """Let a stream's watchers catch up after its transport queue has drained (WRITABLE)."""
-        found = self._streams.get(stream)
-        if found is not None:
-            found.is_unread = False
-            self._update_blocked(found)
+        self._set_unread(stream, False)
 
     def pause_client(self, client: object, is_paused: bool) -> None:
         """Block all streams of a client, including new ones, or end that."""
@@ -440,6 +448,16 @@ class WatchHub:
                     response = made[watcher.id_field] = self._shared(b"".join(parts))
                 out.append((watcher.stream.id, response))
 
+    def _set_unread(self, stream_id: int, is_unread: bool) -> None:
+        stream = self._streams.get(stream_id)
+        if stream is None or stream.is_unread == is_unread:
+            return
+        stream.is_unread = is_unread
+        count = self._unread.pop(stream.client, 0) + (1 if is_unread else -1)
+        if count:
+            self._unread[stream.client] = count
+        self._update_blocked(stream)
+
     def _update_blocked(self, stream: Stream) -> None:
         is_blocked = stream.is_unread or stream.client in self._paused
         if is_blocked == stream.blocked:
@@ -660,35 +678,52 @@ class WatchHub:
         ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
         matched = scratch.match(changes)
         batch = self._batch(changes, self.revision)
-        encoded: dict[tuple[Group, int, int, int], Output] = {}  # equal watchers share the bytes
+        encoded: dict[tuple[Group, int, int, int, int], Output] = {}  # equal watchers share bytes
         sent: dict[Stream, int] = {}
         total = 0
         for watcher, group in ranged:
             stream = watcher.stream
-            hits = matched.get(group)
+            hits, reached = matched.get(group), high
             if hits and changes[hits[-1]][0] >= watcher.next:
-                if (
-                    total >= self._thresholds.slice_bytes
-                    or sent.get(stream, 0) >= self._thresholds.slice_stream_bytes
-                ):
+                short_bytes = self._short_step_bytes(stream)
+                bytes_max = short_bytes or self._thresholds.slice_stream_bytes
+                if total >= self._thresholds.slice_bytes or sent.get(stream, 0) >= bytes_max:
                     self._defer(watcher)
                     continue
                 start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
+                stop = _cut(changes, hits, start, short_bytes) if short_bytes else len(hits)
+                if stop < len(hits):
+                    reached = changes[hits[stop]][0] - 1
                 form = watcher.bits & wire.FORM
-                responses = encoded.get((group, start, form, watcher.id))
+                responses = encoded.get((group, start, stop, form, watcher.id))
                 if responses is None:
-                    responses = encoded[group, start, form, watcher.id] = []
-                    bodies = batch.bodies(hits[start:] if start else hits, form)
+                    responses = encoded[group, start, stop, form, watcher.id] = []
+                    bodies = batch.bodies(hits[start:stop], form)
                     self._deliver([watcher], batch.head, bodies, responses)
                 if responses:
                     out += [(stream.id, response) for _, response in responses]
                     size = sum(len(response) for _, response in responses)
                     sent[stream] = sent.get(stream, 0) + size
+                    stream.taken_bytes = stream.taken_bytes + size if short_bytes else 0
                     total += size
                     watcher.quiet = False
-                    self.events_total += len(hits) - start
-            if watcher.state != SWEPT:
-                self._advance(watcher, high, out)
+                    self.events_total += stop - start
+            if watcher.state == SWEPT:
+                if reached == high:
+                    continue
+                self._sweeps.remove(watcher)
+            self._advance(watcher, reached, out)
+
+    def _short_step_bytes(self, stream: Stream) -> int:
+        """Return the size of the stream's catch-up step, or 0 for a full one.
+
+        Only sending shows whether a stream is read, and an unread one holds its last step. So steps
+        start short if the client has many unread streams, and grow as the stream takes them.
+        """
+        if self._unread.get(stream.client, 0) <= UNREAD_STREAMS_MAX:
+            return 0
+        full_bytes = self._thresholds.slice_stream_bytes
+        return min(full_bytes, max(1 + full_bytes // 64, stream.taken_bytes // 16))
 
     def _advance(self, watcher: Watcher, revision: int, out: Output) -> None:
         """Record that a lagging watcher has received all events up to `revision`."""

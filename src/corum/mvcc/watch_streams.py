@@ -70,6 +70,7 @@ class Stream:
         "parked",
         "progress_due_ns",
         "progress_wanted",
+        "taken_bytes",
         "watchers",
     )
 
@@ -82,6 +83,7 @@ class Stream:
         self.blocked = False  # it is unread, or its client is paused
         self.behind = 0  # watchers that are UNSYNCED, PARKED, GATHERING or SWEPT
         self.parked: dict[Watcher, None] = {}
+        self.taken_bytes = 0  # sent in consecutive short catch-up steps
         self.progress_wanted = False
         self.interval_ns = interval_ns
         self.progress_due_ns = now_ns + interval_ns

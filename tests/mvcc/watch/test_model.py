@@ -61,8 +61,9 @@ class Expected:
 
 
 class Watching(RuleBasedStateMachine):
-    def __init__(self, thresholds: Thresholds) -> None:
+    def __init__(self, thresholds: Thresholds, unread: int) -> None:
         super().__init__()
+        self.unread = unread
         self.thresholds = thresholds
 
     @initialize()
@@ -76,6 +77,9 @@ class Watching(RuleBasedStateMachine):
         """Watchers that were notified of lost history and are not cancelled yet."""
         for stream in STREAMS:
             self.hub.open(stream, 0, 1_000)
+        for stream in range(100, 100 + self.unread):
+            self.hub.open(stream, 0, 1_000)
+            self.hub.blocked(stream)
 
     def take(self, output: list[tuple[int, bytes]]) -> list:
         responses = []
@@ -234,7 +238,7 @@ class Watching(RuleBasedStateMachine):
     def counts_agree(self) -> None:
         if hasattr(self, "hub"):
             assert self.hub.watcher_count == len(self.watchers) + len(self.lost)
-            assert self.hub.stream_count == len(STREAMS)
+            assert self.hub.stream_count == len(STREAMS) + self.unread
 
     def teardown(self) -> None:
         if not hasattr(self, "hub"):
@@ -252,10 +256,12 @@ class Watching(RuleBasedStateMachine):
             assert not watcher.fragmenting
 
 
-@pytest.mark.parametrize("limits", [SMALL, DEFAULT], ids=["small", "real"])
-def test_watches_are_ordered_unique_atomic_and_reliable(limits: Thresholds) -> None:
-    """The test runs with tiny limits and with the real ones."""
+@pytest.mark.parametrize(
+    ("limits", "unread"), [(SMALL, 0), (SMALL, 10), (DEFAULT, 0)], ids=["small", "unread", "real"]
+)
+def test_watches_are_ordered_unique_atomic_and_reliable(limits: Thresholds, unread: int) -> None:
+    """The test runs with tiny limits, also beside unread streams, and with the real ones."""
     run_state_machine_as_test(
-        lambda: Watching(limits),
+        lambda: Watching(limits, unread),
         settings=settings(max_examples=60, stateful_step_count=50, deadline=None, derandomize=True),
     )
