@@ -103,14 +103,14 @@ def test_unread_answers_over_the_cap_block_only_their_own_client(keys: int, meth
 
 
 @pytest.mark.parametrize("keys", [ALL, MEDIUM])
-def test_a_client_with_abandoned_streams_gets_further_answers(keys: int) -> None:
+def test_a_client_with_abandoned_answers_gets_further_answers(keys: int) -> None:
     """If it reads nothing at all, they come ever more slowly."""
     member = Member(client_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
-    member.ask("forgetful", FLOOD[:2], keys, "stream")
+    member.ask("forgetful", FLOOD[:2], keys)
     member.turn()
     member.ask("forgetful", [OTHER, OTHER + 1], keys)
-    member.ask("forgetful", FLOOD[2:], keys, "stream")
+    member.ask("forgetful", FLOOD[2:], keys)
     member.turn(100)
     member.turn(STALL_NS // NS_PER_MS)
     assert sorted(member.answered) == [*FLOOD[:3], OTHER, OTHER + 1]
@@ -121,6 +121,64 @@ def test_a_client_with_abandoned_streams_gets_further_answers(keys: int) -> None
     member.turn()
     assert len(member.answered) == len(FLOOD) + 2
     assert member.ranges.large.held_bytes == member.ranges.medium.held_bytes == 0
+
+
+def streamed(member: Member, call: int) -> Any:
+    merged = rpc.RangeStreamResponse()
+    for receiver, chunk in member.transport.sent:
+        if receiver == call:
+            merged.MergeFrom(rpc.RangeStreamResponse.FromString(chunk))
+    return merged.range_response
+
+
+def with_unread_streams(**request: Any) -> Member:
+    """Return a member at which one client has opened 30 streams, and reads none."""
+    member = Member(client_answers_bytes=8 * MIB, chunk_keys=400)
+    for key in b"ab":
+        member.propose(op.PUT, rpc.PutRequest(key=b"k0500%c" % key, value=bytes(MIB)))
+    member.transport.unread.update(FLOOD)
+    asked = rpc.RangeRequest(key=b"k", range_end=b"l", **request)
+    for call in FLOOD:
+        member.ranges.stream(call, asked, http_meta("", "reader"))
+    member.turn()
+    return member
+
+
+@pytest.mark.parametrize("options", [{}, {"keys_only": True}, {"revision": 3}])
+def test_unread_streams_hold_one_chunk_each_and_delay_nothing(options: dict[str, Any]) -> None:
+    member = with_unread_streams(**options)
+    assert all(0 < len(streamed(member, call).kvs) <= 400 for call in FLOOD[1:])
+    member.ask("reader", [OTHER], ALL)
+    member.turn()
+    assert OTHER in member.answered
+    member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"k0600", range_end=b"l"))
+    member.propose(op.PUT, rpc.PutRequest(key=b"k0700a"))
+    member.transport.unread.remove(FLOOD[-1])
+    member.turn(0, member.node.context.streams.of(FLOOD[-1]).writable)
+    assert FLOOD[-1] in member.answered
+    assert streamed(member, FLOOD[-1]) == streamed(member, FLOOD[0])
+    for call in FLOOD[:-1]:
+        member.turn(0, member.node.context.streams.of(call).writable)
+        member.transport.end(call)
+    member.turn()
+    assert member.ranges.large.held_bytes == member.ranges.medium.held_bytes == 0
+    assert not member.node.context.streams.owners
+
+
+def test_a_stream_in_parts_fails_if_its_revision_is_compacted() -> None:
+    member = with_unread_streams()
+    member.propose(op.PUT, rpc.PutRequest(key=b"k0999"))
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=5))
+    member.turn(0, member.node.context.streams.of(FLOOD[1]).writable)
+    assert member.transport.failures[FLOOD[1]][1] == errors.COMPACTED().text
+
+
+def test_unread_streams_with_a_limit_delay_no_other_read() -> None:
+    member = with_unread_streams(limit=ALL)
+    assert member.ranges.large.waiting
+    member.ask("reader", [OTHER], ALL)
+    member.turn()
+    assert OTHER in member.answered
 
 
 def test_range_streams_can_be_read_in_the_order_of_their_requests() -> None:
@@ -210,7 +268,7 @@ def test_transactions_and_failed_ranges_have_durations_of_their_own(keys: int) -
 
 
 def ticket(client: object) -> Ticket:
-    return Ticket(0, 0, None, http_meta("", client))
+    return Ticket(0, 0, None, http_meta("", client), client)
 
 
 def test_an_expensive_read_is_not_starved_by_cheap_ones() -> None:

@@ -36,8 +36,8 @@ def test_concurrent_first_pages_share_one_count(lone: Lone) -> None:
     page = rpc.RangeRequest(key=b"k", range_end=b"l", limit=3)
     for call in range(1_000, 1_010):
         ranges.serve(call, page, CALLER)
-    ranges.stream(1_010, page, CALLER)
     ranges.step()
+    ranges.stream(1_010, page, CALLER)
     assert len(lone.jobs.queue) == 1
     lone.turn()
     for call in range(1_000, 1_010):

@@ -93,7 +93,7 @@ class Wire:
 
     def send(self, batch: Any) -> list[int]:
         self.sent += batch
-        return []
+        return [call for call, _ in batch if call in self.unread]
 
 
 def as_applied(request: Any) -> Any:

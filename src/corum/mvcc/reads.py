@@ -282,6 +282,16 @@ class ReadView:
             yield piece
         return result.count, key_of(piece[-1]) + b"\0" if result.more else None
 
+    def part(
+        self, start: bytes, end: bytes | None, revision: int, size_bytes: int, *, keys_only: bool
+    ) -> tuple[list[bytes], bytes | None]:
+        """Return about `size_bytes` of KeyValues, or fewer, and the key to continue at."""
+        rows, rest = self._alive(start, end, self._checked(revision), self.thresholds.chunk_keys)
+        if keys_only:
+            return [_header_only(key, record) for key, record in rows], rest
+        kvs = self.key.get_some([record[STORED] for _, record in rows], size_bytes)
+        return kvs, rows[len(kvs)][0] if len(kvs) < len(rows) else rest
+
     def estimate(self, key: bytes, end: bytes, options: RangeOptions) -> int:
         """Roughly estimate a range's cost in bytes, from a bounded count and its first values."""
         start, stop = bounds(key, end)

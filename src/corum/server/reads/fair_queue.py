@@ -14,11 +14,10 @@ from typing import Any, Final
 
 from corum import errors
 from corum.common.values import NS_PER_S
-from corum.server.core.callers import PEER, Meta
+from corum.server.core.callers import Meta
 
 ANSWERS_MIN: Final = 2
-"""A client may always hold this many answers, so that it can issue a read while it consumes a range
-stream."""
+"""A client may always hold this many answers, so that it can consume one while the next is read."""
 STALL_NS: Final = 2 * NS_PER_S
 """A client at its cap that finishes no answer for this long may hold one more, since it may have
 abandoned the others. The time doubles with each one."""
@@ -29,12 +28,12 @@ _DUE: Final = attrgetter("due")
 class Ticket:
     """One read, from its arrival until its answer is sent."""
 
-    def __init__(self, kind: int, call: int, request: Any, meta: Meta) -> None:
+    def __init__(self, kind: int, call: int, request: Any, meta: Meta, client: object) -> None:
         self.kind = kind
         self.call = call
         self.request = request
         self.meta = meta
-        self.client: object = meta[PEER]  # one object per connection
+        self.client = client
         self.queue: FairQueue | None = None
         self.cost_bytes = 0
         self.held_bytes = 0

@@ -5,9 +5,15 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from corum import errors
 from corum.common.values import MIB
+from corum.mvcc.reads import RangeResult, bounds
 from corum.server.core.context import NodeContext
+from corum.server.core.stores import Stores
 from corum.server.core.streams import Stream
+from corum.server.reads.fair_queue import Ticket
+from corum.server.reads.large_answers import CHUNK_BYTES
+from corum.server.writes.apply import kv_fields, range_tail
 
 STREAM_BATCH_BYTES: Final = 32 * MIB
 """A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
@@ -29,3 +35,54 @@ class RangeStream(Stream):
         if not chunks:
             del self._context.streams.owners[self._call]
             out.finish(self._call)
+
+
+class RangeInParts(Stream):
+    """Reads each chunk only when the client has taken the earlier ones, all at one revision.
+
+    As in etcd, the call fails if that revision is compacted meanwhile.
+    """
+
+    def __init__(
+        self, context: NodeContext, stores: Stores, ticket: Ticket, due: dict[RangeInParts, None]
+    ) -> None:
+        """The stream is in `due` whenever it wants a call of `send_next`."""
+        self.ticket = ticket
+        self._out = context.out
+        self._store = store = stores.kv
+        self._due = due
+        self._header = stores.headers.at(store.revision)
+        request = ticket.request
+        self._revision: int = request.revision if request.revision > 0 else store.revision
+        self._start, self._end = bounds(request.key, request.range_end)
+        self._count = 0
+
+    def blocked(self) -> None:
+        self._due.pop(self, None)
+
+    def writable(self) -> None:
+        self._due[self] = None
+
+    def send_next(self) -> None:
+        ticket, out = self.ticket, self._out
+        if ticket.has_ended:
+            return
+        keys_only = ticket.request.keys_only
+        try:
+            kvs, rest = self._store.reads.part(
+                self._start, self._end, self._revision, CHUNK_BYTES, keys_only=keys_only
+            )
+        except errors.EtcdError as error:
+            out.error(ticket.call, error)
+            return
+        self._count += len(kvs)
+        if rest is None:
+            tail = range_tail(RangeResult([], self._count, False, self._revision))
+            out.messages.append((ticket.call, kv_fields(kvs, self._header, tail, nested=1)))
+            out.finish(ticket.call)
+            ticket.has_ended = True
+            return
+        if kvs:
+            out.messages.append((ticket.call, kv_fields(kvs, nested=1)))
+        self._start = rest
+        self.writable()

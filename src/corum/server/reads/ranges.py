@@ -7,6 +7,9 @@
 
 A read is classified by trying it with a budget. Medium and large reads each have a `FairQueue`. A
 queued read sees the store and the permissions as they are when it starts to run.
+
+A client may leave range streams unread, so they queue apart from its other reads. While it has one,
+further ones are read in parts, and hold one chunk each instead of the whole range.
 """
 
 from __future__ import annotations
@@ -33,13 +36,14 @@ from corum.server.core.outbox import Converter, Message, size_of, whole
 from corum.server.core.stores import Stores
 from corum.server.reads.fair_queue import FairQueue, Ticket
 from corum.server.reads.large_answers import (
+    CHUNK_BYTES,
     big_body,
     big_stream,
     big_txn_body,
     range_chunks,
     with_pauses,
 )
-from corum.server.reads.range_stream import RangeStream
+from corum.server.reads.range_stream import RangeInParts, RangeStream
 from corum.server.writes.apply import range_body, range_tail, txn_body
 
 SMALL_KEYS: Final = 16
@@ -55,12 +59,15 @@ KEY: Final = 0
 RANGE: Final = 1
 STREAM: Final = 2
 TXN: Final = 3
+PARTS: Final = 4  # a stream that is read in parts
+NEXT_PART: Final = 5
 
 
 class Ranges:
     """Serves reads whose read index has been applied, and serializable ones."""
 
     def __init__(self, context: NodeContext, stores: Stores, auth: Auth, reads: Reads) -> None:
+        self._stores = stores
         self._store = stores.kv
         self._context = context
         self._state = context.state
@@ -79,6 +86,8 @@ class Ranges:
         self._running = 0
         self._copying = 0
         self._reading = Lock()
+        self._whole_streams: dict[object, Ticket] = {}  # the first of each client
+        self._parts_due: dict[RangeInParts, None] = {}
         self.ranges_total = 0
         self._apart_total = 0  # ranges that `timed` leaves out: queued and failed ones
         self._clock = context.ports.clock_ns
@@ -132,9 +141,10 @@ class Ranges:
 
     def _arrive(self, kind: int, call: int, request: Any, meta: Meta) -> None:
         start_ns = self._clock()
-        has_turn = (
-            self._spent_ns < SLICE_NS and not self._running and self.medium.is_open(meta[PEER])
-        )
+        client = _client(kind, meta)
+        in_parts = kind == STREAM and client in self._whole_streams and _has_parts(request)
+        is_idle = self._spent_ns < SLICE_NS and not self._running
+        has_turn = is_idle and not in_parts and self.medium.is_open(client)
         budget = self._limits.inline_keys_max
         try:
             answer = self._try(kind, call, request, budget if has_turn else min(budget, SMALL_KEYS))
@@ -149,7 +159,8 @@ class Ranges:
             self._tried(self._ticket(kind, call, request, meta), answer, self.medium)
         else:
             answer = None
-            self._enqueue(self._ticket(kind, call, request, meta), self.medium)
+            ticket = self._ticket(PARTS if in_parts else kind, call, request, meta)
+            self._enqueue(ticket, self.medium)
         if kind == TXN and answer is not None:
             self._measured(kind, start_ns)
         self._spent_ns += self._clock() - start_ns
@@ -211,7 +222,9 @@ class Ranges:
     # ---- waiting reads
 
     def _ticket(self, kind: int, call: int, request: Any, meta: Meta) -> Ticket:
-        ticket = Ticket(kind, call, request, meta)
+        ticket = Ticket(kind, call, request, meta, _client(kind, meta))
+        if kind == STREAM:
+            self._whole_streams.setdefault(ticket.client, ticket)
         self._transport.track(call, (self._ended, ticket))
         return ticket
 
@@ -221,8 +234,10 @@ class Ranges:
         A running worker stops at its next piece.
         """
         ticket.has_ended = True
-        if ticket.kind == STREAM:
+        if ticket.kind in (STREAM, PARTS):
             self._context.streams.owners.pop(ticket.call, None)
+            if self._whole_streams.get(ticket.client) is ticket:
+                del self._whole_streams[ticket.client]
         if ticket.queue is not None and not ticket.is_running:
             ticket.queue.remove(ticket)
 
@@ -231,7 +246,7 @@ class Ranges:
             self._apart_total += 1
         try:
             cost_bytes = self._estimate(ticket) if queue is self.large else 1
-            queue.add(ticket, cost_bytes, in_order=ticket.kind == STREAM)
+            queue.add(ticket, cost_bytes, in_order=ticket.kind in (STREAM, PARTS))
         except errors.EtcdError as error:
             self._out.error(ticket.call, error)
 
@@ -251,6 +266,10 @@ class Ranges:
         if confirmed:
             self.timed(self._auth.authorizer.serve, confirmed)
         self._spent_ns, self.wants_turn = 0, False
+        for stream in self._parts_due:
+            call, meta = stream.ticket.call, stream.ticket.meta
+            self.medium.add(Ticket(NEXT_PART, call, stream, meta, _client(NEXT_PART, meta)), 1)
+        self._parts_due.clear()
         if self.medium.waiting and self.medium.peek() is not None:
             # Pause the workers meanwhile. LMDB releases the GIL for each row, and the loop would
             # have to wait for a busy worker to return it every time.
@@ -260,6 +279,7 @@ class Ranges:
                 self._reading.release()
         if self.large.waiting:
             self._serve_slice(self.large)
+        self.wants_turn |= bool(self._parts_due)
 
     def _serve_slice(self, queue: FairQueue) -> None:
         until_ns = self._clock() + SLICE_NS
@@ -267,14 +287,24 @@ class Ranges:
             ticket = queue.take()
             if ticket is None:
                 return
-            start = partial(self._start, ticket, queue)
-            self._auth.authorizer.serve([(start, ticket.call, ticket.request, ticket.meta)])
+            if ticket.kind == NEXT_PART:  # as in etcd, permissions count at the start only
+                ticket.request.send_next()
+            else:
+                start = partial(self._start, ticket, queue)
+                self._auth.authorizer.serve([(start, ticket.call, ticket.request, ticket.meta)])
             if self._clock() >= until_ns:
                 self.wants_turn = True
                 return
 
     def _start(self, ticket: Ticket, queue: FairQueue, call: int, request: Any, _: Meta) -> None:
         start_ns = self._clock()
+        if ticket.kind == PARTS:
+            queue.hold(ticket, CHUNK_BYTES)
+            stream = RangeInParts(self._context, self._stores, ticket, self._parts_due)
+            self._context.streams.owners[call] = stream
+            stream.send_next()
+            self._measured(PARTS, start_ns)
+            return
         try:
             # Retry a large read on the loop: a page is cheap once a worker has counted its range.
             budget = self._limits.inline_keys_max
@@ -357,6 +387,17 @@ class Ranges:
         job = store.range_job(request.key, request.range_end, range_options(request))
         build = big_stream if ticket.kind == STREAM else big_body
         return partial(build, job, header, self._reading, ticket), partial(store.finish, job)
+
+
+def _client(kind: int, meta: Meta) -> object:
+    """Return the account of a read in the queues. `meta[PEER]` is one object per connection."""
+    return (meta[PEER], kind) if kind in (STREAM, PARTS, NEXT_PART) else meta[PEER]
+
+
+def _has_parts(request: Any) -> bool:
+    """Whether a range can be read in parts. With a limit, a worker may have to count the rest."""
+    options = range_options(request)
+    return options.plain and options.limit <= 0 and not options.count_only
 
 
 def _converted(answer: Message, converter: Converter | None) -> tuple[Message, int]:
