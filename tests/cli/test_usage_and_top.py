@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import termios
@@ -106,6 +107,10 @@ def test_top_quits_and_restores_the_terminal(endpoint: str, end: str) -> None:
     environment = servers.plain_environment({"TERM": "xterm"})
     with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=environment) as top:
         try:
+            until(lambda: termios.tcgetattr(terminal) != before)
+            # After Ctrl-Z and `fg`, the terminal has the shell's settings.
+            termios.tcsetattr(terminal, termios.TCSANOW, before)
+            top.send_signal(signal.SIGCONT)
             until(lambda: termios.tcgetattr(terminal) != before)
             if end == "q":
                 os.write(screen, b"xq")

@@ -107,11 +107,17 @@ def _keyboard() -> Generator[list[int]]:
     if not os.isatty(0):
         yield []
         return
-    before = termios.tcgetattr(0)
-    try:
+
+    def take_keys(*_: object) -> None:
         tty.setcbreak(0, termios.TCSANOW)
+
+    before = termios.tcgetattr(0)
+    signal.signal(signal.SIGCONT, take_keys)  # at Ctrl-Z, the shell resets the terminal
+    try:
+        take_keys()
         yield [0]
     finally:
+        signal.signal(signal.SIGCONT, signal.SIG_DFL)
         termios.tcsetattr(0, termios.TCSAFLUSH, before)
 
 
