@@ -82,3 +82,10 @@ def test_a_stream_that_is_cut_off_raises(echo: str) -> None:
         assert response.read(4) == b"only"
         with pytest.raises(ConnectionError, match="cut off"):
             response.read(50)
+
+
+def test_a_handshake_that_hangs_is_reported_in_plain_words() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        url = f"https://127.0.0.1:{frozen.getsockname()[1]}"
+        with pytest.raises(Unavailable, match=f"^{url}: no answer in time$"):
+            Http(Options([url], dial_timeout_s=0.05)).request("GET", "/version")

@@ -8,7 +8,6 @@ from typing import TypeVar
 from urllib.parse import urlencode
 
 from corum.client import forks, sockets
-from corum.client.causes import NO_ANSWER
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.http_pool import (
     FAILURES,
@@ -33,7 +32,7 @@ class NoAnswer(Exception):
         self.failures = failures
 
     def __str__(self) -> str:
-        return "; ".join(f"{endpoint}: {_reason(error)}" for endpoint, error in self.failures)
+        return "; ".join(f"{url}: {sockets.reason(error)}" for url, error in self.failures)
 
 
 class Failover:
@@ -176,10 +175,6 @@ class Http:
 
     def url(self, endpoint: str) -> str:
         return target(endpoint, tls=self._options.tls is not None)
-
-
-def _reason(error: Exception) -> str:
-    return NO_ANSWER if isinstance(error, TimeoutError) else sockets.reason(error)
 
 
 def _client_error(failure: NoAnswer) -> ClientError:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 import ssl
 
+from corum.client.causes import NO_ANSWER
 from corum.client.options import DIAL_TIMEOUT_S, Tls, target
 from corum.common.addresses import parse
 
@@ -62,6 +63,8 @@ def connect_error(endpoint: str) -> str:
 
 def reason(error: BaseException) -> str:
     """Describe a failed connection without error numbers and source locations."""
+    if isinstance(error, TimeoutError):
+        return NO_ANSWER
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate not trusted: {error.verify_message}"
     if isinstance(error, ssl.SSLError) and getattr(error, "reason", None):
