@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -25,7 +26,7 @@ def first_steps(
     rows += (more or {}).items()
     addresses = ",".join(url.removeprefix("http://") for url in members.values())
     endpoints = "" if addresses == "127.0.0.1:2379" else f" --endpoints {addresses}"
-    rows.append(("next", f"{_etcdctl()}{endpoints} put greeting hello"))
+    rows.append(("next", f"{shlex.quote(_etcdctl())}{endpoints} put greeting hello"))
     width = max(len(name) for name, _ in rows) + 2
     return "\n".join(["", title, *(f"  {name:{width}}{text}" for name, text in rows), ""])
 
