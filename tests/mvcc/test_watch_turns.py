@@ -153,3 +153,18 @@ def test_steps_beside_unread_streams_start_short_and_grow() -> None:
     for stream in range(10):
         hub.close(stream)
     assert steps(11, "greedy") == [1_000] * 6
+
+
+def test_filtered_events_do_not_count_towards_a_short_step() -> None:
+    """Nothing is sent, so the steps would never grow, and writes could outpace the watcher."""
+    store = FakeStore()
+    for _ in range(500):
+        store.transact((b"k", bytes(1_000)))
+    hub = WatchHub(store, header)
+    for stream in range(10):
+        hub.open(stream, 0, 1, "greedy")
+        hub.blocked(stream)
+    hub.unblocked(0)
+    hub.create(0, b"k", start_revision=1, no_put=True)
+    assert not hub.sync_slice()
+    assert not hub.slow_count
