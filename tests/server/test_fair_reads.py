@@ -2,17 +2,20 @@
 
 from collections.abc import Iterable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from corum import errors
 from corum.backend.thresholds import Thresholds
 from corum.common.values import MIB, NS_PER_MS
+from corum.mvcc import reads
 from corum.mvcc.requests import plan_of
 from corum.pb import rpc
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket
+from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.reads.range_stream import STREAM_BATCH_BYTES
 from corum.server.reads.ranges import SLICE_NS
 from support.lone_node import Lone
@@ -165,6 +168,39 @@ def test_unread_streams_hold_one_chunk_each_and_delay_nothing(options: dict[str,
     assert not member.node.context.streams.owners
 
 
+def second_stream(member: Member, **request: Any) -> list[bytes]:
+    """Return the chunks of a stream whose client has left another one unread."""
+    member.transport.unread.add(FLOOD[0])
+    member.ask("reader", FLOOD[:1], ALL, "stream")
+    asked = rpc.RangeRequest(key=b"m", range_end=b"n", **request)
+    member.ranges.stream(OTHER, asked, http_meta("", "reader"))
+    member.turn()
+    assert OTHER in member.answered
+    return [chunk for call, chunk in member.transport.sent if call == OTHER]
+
+
+def test_long_keys_without_values_come_in_chunks_of_the_usual_size() -> None:
+    """Clients often refuse messages above 4 MiB."""
+    member = Member()
+    keys = [b"m%03d" % n + bytes(10_000) for n in range(300)]
+    for key in keys:
+        member.propose(op.PUT, rpc.PutRequest(key=key))
+    assert max(map(len, second_stream(member, keys_only=True))) < CHUNK_BYTES + 20_000
+    assert [kv.key for kv in streamed(member, OTHER).kvs] == keys
+
+
+def test_a_stream_in_parts_decodes_few_old_values_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    member = Member()
+    for n in range(100):
+        member.propose(op.PUT, rpc.PutRequest(key=b"m%03d" % n, value=bytes(100_000)))
+    member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"m", range_end=b"n"))
+    decode = Mock(wraps=reads.decode_kv)
+    monkeypatch.setattr(reads, "decode_kv", decode)
+    second_stream(member, revision=102)
+    assert len(streamed(member, OTHER).kvs) == 100
+    assert decode.call_count < 200
+
+
 def test_a_stream_in_parts_fails_if_its_revision_is_compacted() -> None:
     member = with_unread_streams()
     member.propose(op.PUT, rpc.PutRequest(key=b"k0999"))
@@ -181,15 +217,19 @@ def test_unread_streams_with_a_limit_delay_no_other_read() -> None:
     assert OTHER in member.answered
 
 
-def test_range_streams_can_be_read_in_the_order_of_their_requests() -> None:
+@pytest.mark.parametrize("limit", [0, ALL], ids=["parts", "whole"])
+def test_range_streams_can_be_read_in_the_order_of_their_requests(limit: int) -> None:
     member = Member(client_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
-    member.ask("reader", FLOOD[:1], ALL, "stream")
-    member.ask("reader", FLOOD[1:], LARGE, "stream")
     for call in FLOOD:
-        member.turn()
+        end = b"k%04d" % (ALL if call == FLOOD[0] else LARGE)
+        request = rpc.RangeRequest(key=b"k", range_end=end, limit=limit)
+        member.ranges.stream(call, request, http_meta("", "reader"))
+    member.turn()
+    for call in FLOOD:
+        member.transport.unread.remove(call)
+        member.turn(0, member.node.context.streams.of(call).writable)
         assert call in member.answered
-        member.transport.end(call)
 
 
 @pytest.mark.parametrize("keys", [ALL, MEDIUM])

@@ -283,13 +283,15 @@ class ReadView:
         return result.count, key_of(piece[-1]) + b"\0" if result.more else None
 
     def part(
-        self, start: bytes, end: bytes | None, revision: int, size_bytes: int, *, keys_only: bool
+        self, start: bytes, end: bytes | None, options: RangeOptions, step: int, size_bytes: int
     ) -> tuple[list[bytes], bytes | None]:
-        """Return about `size_bytes` of KeyValues, or fewer, and the key to continue at."""
-        rows, rest = self._alive(start, end, self._checked(revision), self.thresholds.chunk_keys)
-        if keys_only:
-            return [_header_only(key, record) for key, record in rows], rest
-        kvs = self.key.get_some([record[STORED] for _, record in rows], size_bytes)
+        """Scan `step` keys. Return up to about `size_bytes` of KeyValues, and the next key."""
+        rows, rest = self._alive(start, end, self._checked(options.revision), step)
+        if options.keys_only:
+            headers = [_header_only(key, record) for key, record in rows]
+            kvs = next(in_pieces(headers, size_bytes)) if headers else headers
+        else:
+            kvs = self.key.get_some([record[STORED] for _, record in rows], size_bytes)
         return kvs, rows[len(kvs)][0] if len(kvs) < len(rows) else rest
 
     def estimate(self, key: bytes, end: bytes, options: RangeOptions) -> int:
@@ -554,16 +556,16 @@ class ReadView:
                 yield kvs
 
 
-def in_pieces(kvs: list[bytes]) -> Iterator[list[bytes]]:
-    """Split KeyValues into lists that end after `PIECE_BYTES`."""
+def in_pieces(kvs: list[bytes], size_bytes: int = PIECE_BYTES) -> Iterator[list[bytes]]:
+    """Split KeyValues into lists that end after `size_bytes`."""
     piece: list[bytes] = []
-    bytes_left = PIECE_BYTES
+    bytes_left = size_bytes
     for kv in kvs:
         piece.append(kv)
         bytes_left -= len(kv)
         if bytes_left <= 0:
             yield piece
-            piece, bytes_left = [], PIECE_BYTES
+            piece, bytes_left = [], size_bytes
     if piece:
         yield piece
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from corum import errors
 from corum.common.values import MIB
-from corum.mvcc.reads import RangeResult, bounds
+from corum.mvcc.reads import RangeOptions, RangeResult, bounds
 from corum.server.core.context import NodeContext
 from corum.server.core.stores import Stores
 from corum.server.core.streams import Stream
@@ -17,6 +17,7 @@ from corum.server.writes.apply import kv_fields, range_tail
 
 STREAM_BATCH_BYTES: Final = 32 * MIB
 """A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
+FIRST_STEP_KEYS: Final = 16
 
 
 class RangeStream(Stream):
@@ -53,8 +54,10 @@ class RangeInParts(Stream):
         self._due = due
         self._header = stores.headers.at(store.revision)
         request = ticket.request
-        self._revision: int = request.revision if request.revision > 0 else store.revision
+        revision: int = request.revision if request.revision > 0 else store.revision
+        self._options = RangeOptions(revision, keys_only=request.keys_only)
         self._start, self._end = bounds(request.key, request.range_end)
+        self._step = FIRST_STEP_KEYS
         self._count = 0
 
     def blocked(self) -> None:
@@ -64,25 +67,25 @@ class RangeInParts(Stream):
         self._due[self] = None
 
     def send_next(self) -> None:
-        ticket, out = self.ticket, self._out
+        ticket, out, reads = self.ticket, self._out, self._store.reads
         if ticket.has_ended:
             return
-        keys_only = ticket.request.keys_only
         try:
-            kvs, rest = self._store.reads.part(
-                self._start, self._end, self._revision, CHUNK_BYTES, keys_only=keys_only
-            )
+            kvs, rest = reads.part(self._start, self._end, self._options, self._step, CHUNK_BYTES)
         except errors.EtcdError as error:
             out.error(ticket.call, error)
             return
         self._count += len(kvs)
         if rest is None:
-            tail = range_tail(RangeResult([], self._count, False, self._revision))
+            tail = range_tail(RangeResult([], self._count, False, self._options.revision))
             out.messages.append((ticket.call, kv_fields(kvs, self._header, tail, nested=1)))
             out.finish(ticket.call)
             ticket.has_ended = True
             return
         if kvs:
             out.messages.append((ticket.call, kv_fields(kvs, nested=1)))
+        # Keys beyond a full chunk are scanned again for the next, so the step follows their size.
+        is_full = sum(map(len, kvs)) >= CHUNK_BYTES
+        self._step = len(kvs) if is_full else min(2 * self._step, reads.thresholds.chunk_keys)
         self._start = rest
         self.writable()
