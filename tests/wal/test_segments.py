@@ -237,6 +237,14 @@ def test_a_restart_reads_only_the_needed_segments(
     assert len(decoded) == 11
 
 
+def test_without_a_snapshot_file_no_segment_is_searched_for_one(
+    directory: Path, tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    create(directory).close()
+    patch_io.setattr(replay, "read_file", lambda path: pytest.fail(f"read {path}"))
+    assert newest_snapshot(directory, SnapshotFiles(tmp_path)) is None
+
+
 def test_a_read_error_names_the_file_and_offset(
     directory: Path, patch_io: pytest.MonkeyPatch
 ) -> None:

@@ -247,22 +247,25 @@ def snapshots_in(segments: Iterable[records.Segment]) -> Iterator[list[WalSnapsh
     yield [snapshot for snapshot in found if snapshot.index == 0]
 
 
-def _newest_first(directory: Path) -> Iterator[records.Segment]:
-    for segment in reversed(segment_names(directory)):
+def _newest_first(segments: Sequence[SegmentName]) -> Iterator[records.Segment]:
+    for segment in reversed(segments):
         yield records.decode(read_file(segment.path), 0, is_last=True)
 
 
 def valid_snapshots(directory: Path) -> list[WalSnapshot]:
     """Return the log's committed snapshot records, oldest first."""
-    found = [one for group in snapshots_in(_newest_first(directory)) for one in group]
-    return found[::-1]
+    groups = snapshots_in(_newest_first(segment_names(directory)))
+    return [one for group in groups for one in group][::-1]
 
 
 def newest_snapshot(
     directory: Path, files: SnapshotFiles, *, rename: bool = True
 ) -> Snapshot | None:
     """Load the newest intact, committed snapshot, reading no segment older than its record."""
-    for known in snapshots_in(_newest_first(directory)):
+    segments = segment_names(directory)
+    if not files.names():  # reading a segment would add a fifth to a young member's restart
+        return None
+    for known in snapshots_in(_newest_first(segments)):
         snapshot = files.newest(known, rename=rename)
         if snapshot is not None:
             return snapshot

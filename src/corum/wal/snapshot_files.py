@@ -102,7 +102,7 @@ class SnapshotFiles:
         Broken files are skipped, and renamed to `<name>.broken` unless `rename` is False.
         """
         wanted = {(snapshot.term, snapshot.index) for snapshot in known}
-        for path, term, index in self._names():
+        for path, term, index in self.names():
             if (term, index) not in wanted:
                 continue
             try:
@@ -125,7 +125,7 @@ class SnapshotFiles:
                 removed.append(self.directory / name)
         return removed
 
-    def _names(self) -> list[tuple[Path, int, int]]:
+    def names(self) -> list[tuple[Path, int, int]]:
         """Return (path, term, index) for each snapshot file, newest first."""
         names = sorted(os.listdir(self.directory), reverse=True)
         matches = [match for match in map(_NAME.fullmatch, names) if match is not None]
