@@ -16,12 +16,13 @@ import pytest
 from cryptography import x509
 
 import corum
+from corum.cli import command
 from corum.cli.command import Command
 from corum.cli.corum import program
 from corum.cli.etcdctl.commands import PROGRAM
 from corum.client.errors import ClientError
 from corum.client.http import Http
-from corum.client.options import Options
+from corum.client.options import LOGIN_ADVICE, Options
 from support import chains, servers
 from support.servers import free_port
 from support.waiting import WAIT_S, beside, until
@@ -329,3 +330,19 @@ def test_a_missing_login_names_the_flags(
     reach = Reach(tmp_path, our_server, our_server.endpoint)
     fill(reach, has_users=True)
     assert reach.says("--user NAME:PASSWORD", *words, *reach.words("")) == ""
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_etcdctl_ends_with_that_advice_only_on_a_terminal(
+    our_server: servers.Server,
+    tmp_path: Path,
+    is_terminal: bool,
+    capfd: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Scripts compare the last line with etcd's."""
+    fill(Reach(tmp_path, our_server, our_server.endpoint), has_users=True)
+    monkeypatch.setattr("sys.stderr.isatty", lambda: is_terminal)
+    assert command.run(PROGRAM, ["get", "k", "--endpoints", our_server.endpoint]) == 1
+    last = LOGIN_ADVICE if is_terminal else "Error: etcdserver: user name is empty"
+    assert capfd.readouterr().err.splitlines()[-1] == last

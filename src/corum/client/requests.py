@@ -15,6 +15,8 @@ from __future__ import annotations
 from operator import index
 from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypedDict, Unpack
 
+from corum.client.prefixes import NO_END as NO_END  # noqa: PLC0414 (public)
+from corum.client.prefixes import prefix_end as prefix_end  # noqa: PLC0414 (public)
 from corum.pb import rpc
 from corum.pb.wire import int_field, varint
 
@@ -26,7 +28,6 @@ Order = Literal["none", "ascend", "descend"]
 SortBy = Literal["key", "version", "create", "mod", "value"]
 _ORDERS = {"none": 0, "ascend": 1, "descend": 2}
 _TARGETS = {"key": 0, "version": 1, "create": 2, "mod": 3, "value": 4}
-NO_END = b"\0"  # a range_end that means no upper bound
 
 
 def to_bytes(data: Bytes) -> bytes:
@@ -47,14 +48,6 @@ def _binary(data: Any) -> bytes:
         f"keys and values must be str or bytes, not {type(data).__name__}: "
         "convert it first, with str() or json.dumps()"
     )
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of all keys that begin with `prefix`."""
-    for at in range(len(prefix) - 1, -1, -1):
-        if prefix[at] < 0xFF:
-            return prefix[:at] + bytes((prefix[at] + 1,))
-    return NO_END
 
 
 def key_range(

@@ -149,7 +149,9 @@ class Context:
         )
         # Scripts expect etcd's exact error text, so the cause appears only in the log line.
         is_bare = error.text == DEADLINE_TEXT and not sys.stderr.isatty()
-        return ExitError(code, wrap.format(error.text if is_bare else error.go_text()))
+        text = wrap.format(error.text if is_bare else error.go_text())
+        is_advised = error.text == USER_EMPTY.text and sys.stderr.isatty()
+        return ExitError(code, f"{text}\n{LOGIN_ADVICE}" if is_advised else text)
 
     def report_outage(self) -> None:
         """Report why a waiting command is not served, once for each outage."""

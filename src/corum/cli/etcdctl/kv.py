@@ -14,13 +14,13 @@ from corum.cli.etcdctl.printers import Printer
 from corum.cli.flags import Values
 from corum.client import methods
 from corum.client.options import DEFAULT
+from corum.client.prefixes import NO_END, prefix_end
 from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
 
 ORDERS = {"": 0, "ASCEND": 1, "DESCEND": 2}
 TARGETS = {"": 0, "KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VALUE": 4}
 DELETE_DELAY_S = 2.0
-FROM_KEY = b"\0"  # a range_end that means no upper bound
 PUT_USAGE = "put command needs 1 argument and input from stdin or 2 arguments"
 TOO_MANY = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
 BOTH = "`--prefix` and `--from-key` cannot be set at the same time, choose one"
@@ -148,11 +148,9 @@ def _range(values: Values, arguments: Sequence[str]) -> tuple[bytes, bytes]:
             raise bad_arguments(TOO_MANY)
         return key, to_bytes(arguments[1])
     if prefix:
-        from corum.client.requests import prefix_end
-
-        return (key, prefix_end(key)) if key else (b"\0", FROM_KEY)
+        return (key, prefix_end(key)) if key else (b"\0", NO_END)
     if from_key:
-        return key or b"\0", FROM_KEY
+        return key or b"\0", NO_END
     return key, b""
 
 
