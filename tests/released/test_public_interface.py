@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, get_type_hints
 
 import pytest
 from click.testing import CliRunner
@@ -15,6 +15,7 @@ from click.testing import CliRunner
 from corum.cli import command, corum, etcd
 from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
+from corum.client import results
 
 MODULES = (
     *("corum.client.errors", "corum.client.options", "corum.client.requests"),
@@ -94,6 +95,17 @@ def offers(request: pytest.FixtureRequest) -> dict[str, Any]:
 
 def test_released_names_and_arguments_still_exist(offers: dict[str, Any]) -> None:
     assert list(complaints(offers)) == []
+
+
+@pytest.mark.parametrize(
+    "path", ["corum.Client.compact", "corum.Tls.__init__", "corum.recipes.Queue.get"]
+)
+def test_annotations_that_could_be_evaluated_still_can(path: str) -> None:
+    assert "return" in get_type_hints(found(path))
+
+
+def test_the_fields_of_a_result_can_be_evaluated() -> None:
+    assert get_type_hints(results.DeleteResult.__init__)["header"] is results.Header
 
 
 def test_released_commands_and_flags_still_exist(

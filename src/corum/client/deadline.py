@@ -8,7 +8,7 @@ from corum.client.options import DEFAULT, seconds
 from corum.common.hints import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from corum.client.options import Seconds
+    from corum.common.values import Seconds
 
 GRACE_S = 1.0
 """The time that a call still gets when its caller is short of time or has been cancelled.

@@ -9,11 +9,9 @@ from corum.common.hints import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-    from datetime import timedelta
     from typing import TypedDict, Unpack
 
-    Path = str | os.PathLike[str]
-    Seconds = float | timedelta
+    from corum.common.values import Seconds
 
     class Changes(TypedDict, total=False):
         """The arguments of `Options`."""
@@ -32,6 +30,7 @@ if TYPE_CHECKING:
         namespace: str | bytes
 
 
+Path = str | os.PathLike[str]
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 TIMEOUT_S = 5.0
 DIAL_TIMEOUT_S = 2.0

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any, Final, NewType, TypeAlias, TypeVar, dataclass_transform
 
 T = TypeVar("T")
@@ -13,7 +15,7 @@ def value(cls: type[T]) -> type[T]:
     """Make a slotted dataclass that is frozen for the type checker only, at no run-time cost.
 
     Each method is generated at its first use. `dataclass` would generate them at import, which
-    takes 0.5 ms for a class, and importing `dataclasses` takes 10 ms: a fifth of `etcdctl get`.
+    takes 0.5 ms for a class, and importing `dataclasses` takes 10 ms.
     """
     if not _is_plain(cls):
         from dataclasses import dataclass
@@ -73,8 +75,9 @@ def _method(declared: type, name: str) -> object:
         "__hash__": ("", f"return hash(({own}))"),
         "__repr__": ("", f"return f'{{type(self).__qualname__}}({shown})'"),
     }[name]
-    scope: dict[str, Any] = {"__name__": declared.__module__}
-    exec(f"def {name}(self, {parameters}): {body or 'pass'}", scope)
+    scope: dict[str, Any] = {}
+    module = vars(sys.modules[declared.__module__])  # where `get_type_hints` finds the names
+    exec(f"def {name}(self, {parameters}): {body or 'pass'}", module, scope)
     method = scope[name]
     method.__qualname__ = f"{declared.__qualname__}.{name}"
     if name == "__init__":
@@ -101,6 +104,7 @@ ClusterId = NewType("ClusterId", int)
 LeaseId = NewType("LeaseId", int)
 Index = NewType("Index", int)
 
+Seconds: TypeAlias = float | timedelta
 TransportEvent: TypeAlias = tuple[Any, ...]
 """A tuple whose first item decides the types of the others; `_transport.pyi` lists them."""
 JsonObject: TypeAlias = dict[str, Any]

@@ -25,7 +25,7 @@ from corum.client import requests, results
 from corum.client.errors import ClientError, DeadlineExceeded, from_status
 from corum.client.options import seconds as to_seconds
 from corum.client.watch_state import WatchState
-from corum.common.values import NS_PER_S
+from corum.common.values import NS_PER_S, Seconds
 from corum.pb import rpc
 from corum.server.core.ports import NodeConfig
 from corum.server.leases.lifetimes import GRACE_NS
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from corum.client.options import Seconds
     from corum.client.requests import (
         Bytes,
         Condition,

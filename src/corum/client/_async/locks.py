@@ -11,6 +11,7 @@ from corum.client._async.holds import AsyncHold
 from corum.client._async.runtime import Guard, enterable
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import NotHeld
+from corum.common.values import Seconds
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 
     from corum.client._async.holds import Line
     from corum.client._async.tenure import Tenure
-    from corum.client.options import Seconds
     from corum.client.requests import Condition
 
 # Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.

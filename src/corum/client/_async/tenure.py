@@ -22,6 +22,7 @@ from corum.client._async.runtime import Background, Guard, Notifier, graced, sle
 from corum.client.deadline import GRACE_S, Deadline
 from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
+from corum.common.values import Seconds
 from corum.errors import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from corum.client._async.keys import AsyncKeys
     from corum.client._async.leases import AsyncLease
     from corum.client._async.watch import AsyncWatch
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import Event
 

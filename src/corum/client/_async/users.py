@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Literal
 from corum.client import methods
 from corum.client.options import DEFAULT
 from corum.client.requests import key_range
+from corum.common.values import Seconds
 from corum.pb import authpb, rpc
 
 if TYPE_CHECKING:
     from corum.client._async.session import Session
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 Access = Literal["read", "write", "readwrite"]

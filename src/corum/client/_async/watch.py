@@ -13,11 +13,11 @@ from corum.client._async.watching import Watching
 from corum.client.deadline import Deadline
 from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
 from corum.client.options import TIMEOUT_S, seconds
+from corum.common.values import Seconds
 
 if TYPE_CHECKING:
     from corum.client._async.runtime import Work
     from corum.client._async.session import Session
-    from corum.client.options import Seconds
     from corum.client.results import Event
     from corum.client.watch_state import WatchState
 

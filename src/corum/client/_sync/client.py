@@ -23,9 +23,11 @@ from corum.client.options import (
     RECV_MAX_BYTES,
     TIMEOUT_S,
     Options,
+    Path,
     Tls,
 )
 from corum.client.requests import to_bytes
+from corum.common.values import Seconds
 from corum.errors import NOT_LEADER
 from corum.pb import rpc
 
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from corum.client._sync.locks import NamedLock
-    from corum.client.options import Changes, Path, Seconds
+    from corum.client.options import Changes
     from corum.client.requests import Bytes
     from corum.client.results import Member, Status
 

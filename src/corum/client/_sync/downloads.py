@@ -15,6 +15,7 @@ from corum.client.errors import (
     from_status,
 )
 from corum.client.options import DEFAULT, seconds
+from corum.common.values import Seconds
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from corum.client._sync.runtime import Stream
     from corum.client._sync.session import Session
     from corum.client.methods import Method
-    from corum.client.options import Seconds
     from corum.client.results import RangeResult
     from corum.pb import rpc
 

@@ -29,13 +29,12 @@ from corum.client.errors import (
 )
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
-from corum.common.values import value
+from corum.common.values import Seconds, value
 from corum.errors import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
     from corum.client._sync.tenure import Tenure
     from corum.client._sync.watch import Watch
-    from corum.client.options import Seconds
     from corum.client.requests import Condition
     from corum.client.results import KeyValue, TxnResult
 

@@ -17,13 +17,13 @@ from corum.client._sync.watch import Watch
 from corum.client.errors import ClientError
 from corum.client.options import DEFAULT, seconds
 from corum.client.watch_state import WatchState
+from corum.common.values import Seconds
 from corum.pb import rpc
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from corum.client._sync.session import Session
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition, Operation, RangeOptions
     from corum.client.results import (
         DeleteResult,

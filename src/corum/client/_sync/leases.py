@@ -18,7 +18,7 @@ from corum.client._sync.runtime import Background, Guard, Mailbox, RpcError, gra
 from corum.client.errors import NOT_FOUND, UNAVAILABLE, ClientError, from_status
 from corum.client.lease_clock import LeaseClock, RenewalPlan
 from corum.client.options import DEFAULT
-from corum.common.values import NS_PER_S
+from corum.common.values import NS_PER_S, Seconds
 from corum.errors import LEASE_NOT_FOUND
 from corum.pb import rpc
 
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
     from corum.client._sync.runtime import Stream, Work
     from corum.client._sync.session import Session
-    from corum.client.options import Seconds
 
 RETRY_S = 0.25  # delay after a stream fails to open
 STREAMS_MAX = 8  # open streams: the current one, and earlier ones whose answers may still come

@@ -12,6 +12,7 @@ from corum.client._sync.holds import Hold
 from corum.client._sync.runtime import Guard, enterable
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import NotHeld
+from corum.common.values import Seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
 
     from corum.client._sync.holds import Line
     from corum.client._sync.tenure import Tenure
-    from corum.client.options import Seconds
     from corum.client.requests import Condition
 
 # Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.

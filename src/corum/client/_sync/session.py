@@ -38,7 +38,8 @@ if TYPE_CHECKING:
     from corum.client._sync.runtime import Background, Channel, Sink, Work
     from corum.client.methods import Method
     from corum.client.namespace import Namespace
-    from corum.client.options import Options, Seconds
+    from corum.client.options import Options
+    from corum.common.values import Seconds
 
     P = TypeVar("P")
     T = TypeVar("T", bound=Message)

@@ -23,6 +23,7 @@ from corum.client._sync.runtime import Background, Guard, Notifier, graced, slee
 from corum.client.deadline import GRACE_S, Deadline
 from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
+from corum.common.values import Seconds
 from corum.errors import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from corum.client._sync.keys import Keys
     from corum.client._sync.leases import Lease
     from corum.client._sync.watch import Watch
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import Event
 

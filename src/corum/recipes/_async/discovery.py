@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from corum.client._async.runtime import Guard
 from corum.client.options import seconds
 from corum.client.requests import to_bytes
+from corum.common.values import Seconds
 from corum.recipes._async.mirror import AsyncMirror
 from corum.recipes._async.presence import AsyncPresence
 from corum.recipes.balance import Instance, RoundRobin, instance_of
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corum.client._async.client import AsyncClient
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._async.mirror import AsyncChanges

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from corum.client.requests import to_bytes
-from corum.common.values import value
+from corum.common.values import Seconds, value
 from corum.recipes._async.mirror import AsyncMirror
 from corum.recipes._async.presence import AsyncPresence
 
@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from corum.client._async.client import AsyncClient
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.recipes._async.session import AsyncSession
     from corum.recipes.range_state import Change

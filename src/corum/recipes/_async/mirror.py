@@ -12,6 +12,7 @@ from corum.client._async.runtime import Background, Guard, Notifier, sleep
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError, DeadlineExceeded, OutOfRange, Unavailable, compacted
 from corum.client.requests import range_request, to_bytes
+from corum.common.values import Seconds
 from corum.recipes._async.waiting import require_real_time
 from corum.recipes.errors import RecipeError
 from corum.recipes.range_state import Change, RangeState, Unseen
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
 
     from corum.client._async.client import AsyncClient
     from corum.client._async.watch import AsyncWatch
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 

@@ -18,6 +18,7 @@ from corum.client._async.runtime import Guard
 from corum.client._async.tenure import TTL_S, Tenure, events_of
 from corum.client.deadline import Deadline
 from corum.client.errors import DeadlineExceeded, Unavailable
+from corum.common.values import Seconds
 from corum.recipes._async.waiting import require_real_time
 from corum.recipes.errors import SessionExpired
 
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
     from corum.client._async.client import AsyncClient
     from corum.client._async.watch import AsyncWatch
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import Event
 

@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import Canceled, Compacted
 from corum.client.requests import to_bytes
-from corum.common.values import value
+from corum.common.values import Seconds, value
 from corum.recipes._async.waiting import require_real_time
 
 if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 

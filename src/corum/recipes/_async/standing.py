@@ -10,6 +10,7 @@ from corum.client._async.tenure import TTL_S
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError
 from corum.client.requests import to_bytes
+from corum.common.values import Seconds
 from corum.recipes._async.discovery import AsyncRegistration
 from corum.recipes._async.election import AsyncElection
 from corum.recipes._async.session import AsyncSession
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from corum.client._async.client import AsyncClient
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 T = TypeVar("T")

@@ -13,12 +13,12 @@ from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
+from corum.common.values import Seconds
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.errors import AlreadyThere, NotHeld, TooMany
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._sync.session import Session

@@ -10,13 +10,13 @@ from corum.client.codec import from_text
 from corum.client.deadline import shown
 from corum.client.requests import delete, put, to_bytes
 from corum.client.results import DeleteResult
+from corum.common.values import Seconds
 from corum.recipes._sync.mirror import Mirror
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from corum.client._sync.runtime import Guard
 from corum.client.options import seconds
 from corum.client.requests import to_bytes
+from corum.common.values import Seconds
 from corum.recipes._sync.mirror import Mirror
 from corum.recipes._sync.presence import Presence
 from corum.recipes.balance import Instance, RoundRobin, instance_of
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._sync.mirror import Changes

@@ -12,13 +12,13 @@ from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.options import DEFAULT
 from corum.client.requests import put, to_bytes
+from corum.common.values import Seconds
 from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
     from corum.client._sync.watch import Watch
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
     from corum.client.results import KeyValue, RangeResult
     from corum.recipes._sync.session import Session

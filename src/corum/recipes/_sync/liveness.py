@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from corum.client.requests import to_bytes
-from corum.common.values import value
+from corum.common.values import Seconds, value
 from corum.recipes._sync.mirror import Mirror
 from corum.recipes._sync.presence import Presence
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.recipes._sync.session import Session
     from corum.recipes.range_state import Change

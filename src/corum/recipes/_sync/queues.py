@@ -20,13 +20,13 @@ from corum.client.deadline import Deadline, shown
 from corum.client.options import DEFAULT
 from corum.client.requests import delete, get, mod_revision, put, to_bytes, version
 from corum.client.results import RangeResult
+from corum.common.values import Seconds
 from corum.recipes._sync.waiting import wait_change
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 

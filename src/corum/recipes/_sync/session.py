@@ -19,6 +19,7 @@ from corum.client._sync.runtime import Guard
 from corum.client._sync.tenure import TTL_S, Tenure, events_of
 from corum.client.deadline import Deadline
 from corum.client.errors import DeadlineExceeded, Unavailable
+from corum.common.values import Seconds
 from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.errors import SessionExpired
 
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
     from corum.client._sync.client import Client
     from corum.client._sync.watch import Watch
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import Event
 

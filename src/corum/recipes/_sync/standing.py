@@ -11,6 +11,7 @@ from corum.client._sync.tenure import TTL_S
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError
 from corum.client.requests import to_bytes
+from corum.common.values import Seconds
 from corum.recipes._sync.discovery import Registration
 from corum.recipes._sync.election import Election
 from corum.recipes._sync.session import Session
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 T = TypeVar("T")

@@ -9,13 +9,13 @@ from corum.client.deadline import Deadline
 from corum.client.errors import Compacted
 from corum.client.requests import get, to_bytes
 from corum.client.results import RangeResult
+from corum.common.values import Seconds
 from corum.recipes.stm_sets import Isolation, Sets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue, TxnResult
 

@@ -21,12 +21,12 @@ from corum.client.requests import (
     version,
 )
 from corum.client.results import RangeResult
+from corum.common.values import Seconds
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
-    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
     from corum.client.results import Event, KeyValue
     from corum.recipes._sync.session import Session
