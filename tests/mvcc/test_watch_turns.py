@@ -155,16 +155,34 @@ def test_steps_beside_unread_streams_start_short_and_grow() -> None:
     assert steps(11, "greedy") == [1_000] * 6
 
 
-def test_filtered_events_do_not_count_towards_a_short_step() -> None:
-    """Nothing is sent, so the steps would never grow, and writes could outpace the watcher."""
-    store = FakeStore()
-    for _ in range(500):
-        store.transact((b"k", bytes(1_000)))
+def beside_unread_streams(store: FakeStore) -> WatchHub:
+    """Return a hub in which a client reads stream 0 and leaves nine others unread."""
     hub = WatchHub(store, header)
     for stream in range(10):
         hub.open(stream, 0, 1, "greedy")
         hub.blocked(stream)
     hub.unblocked(0)
+    return hub
+
+
+def test_previous_values_count_towards_a_short_step() -> None:
+    store = FakeStore()
+    keys = [b"k%03d" % n for n in range(500)]
+    store.transact(*[(key, bytes(1_000)) for key in keys])
+    for key in keys:
+        store.transact((key, None))
+    hub = beside_unread_streams(store)
+    hub.create(0, b"k", b"l", start_revision=3, prev_kv=True)
+    [(_, response)] = hub.sync_slice()
+    assert 16_000 < len(response) < 20_000
+
+
+def test_filtered_events_do_not_count_towards_a_short_step() -> None:
+    """Nothing is sent, so the steps would never grow, and writes could outpace the watcher."""
+    store = FakeStore()
+    for _ in range(500):
+        store.transact((b"k", bytes(1_000)))
+    hub = beside_unread_streams(store)
     hub.create(0, b"k", start_revision=1, no_put=True)
     assert not hub.sync_slice()
     assert not hub.slow_count

@@ -110,17 +110,6 @@ def _nothing() -> None:
     """Do nothing; this is the default `between` callback."""
 
 
-def _cut(changes: Sequence[Change], hits: list[int], start: int, form: int, size_bytes: int) -> int:
-    """Return the end of the whole revisions from `hits[start]` on that send `size_bytes`."""
-    for at in range(start, len(hits)):
-        revision, key, kv = changes[hits[at]]
-        if size_bytes <= 0 and revision != changes[hits[at - 1]][0]:
-            return at
-        if not form & (wire.NO_DELETE if kv is None else wire.NO_PUT):
-            size_bytes -= len(kv or key)
-    return len(hits)
-
-
 class WatchHub:
     """All watch streams of one member."""
 
@@ -693,7 +682,7 @@ class WatchHub:
                     continue
                 start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
                 form = watcher.bits & wire.FORM
-                stop = _cut(changes, hits, start, form, short_bytes) if short_bytes else len(hits)
+                stop = batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
                 if stop < len(hits):
                     reached = changes[hits[stop]][0] - 1
                 responses = encoded.get((group, start, stop, form, watcher.id))

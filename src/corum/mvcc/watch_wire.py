@@ -155,6 +155,17 @@ class EventBatch:
             bodies += self.bodies_of(run, form)
         return bodies
 
+    def cut(self, hits: Sequence[int], start: int, form: int, size_bytes: int) -> int:
+        """Return the end of the whole revisions from `hits[start]` on that send `size_bytes`."""
+        encode = self._encode_with_previous if form & PREV_KV else self._encode
+        for at in range(start, len(hits)):
+            if size_bytes > 0:
+                if self._wanted([hits[at]], form):
+                    size_bytes -= len(encode(hits[at]))
+            elif self._changes[hits[at]][0] != self._changes[hits[at - 1]][0]:
+                return at
+        return len(hits)
+
     def encode_fragments(self, hits: Sequence[int], form: int) -> list[bytes]:
         """Encode a part of one revision for `bodies_of`. Each piece fits into a fragment."""
         encode = self._encode_with_previous if form & PREV_KV else self._encode

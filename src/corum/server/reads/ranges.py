@@ -287,7 +287,7 @@ class Ranges:
             ticket = queue.take()
             if ticket is None:
                 return
-            if ticket.kind == NEXT_PART:  # as in etcd, permissions count at the start only
+            if ticket.kind == NEXT_PART:  # etcd also sends the rest after a loss of permission
                 ticket.request.send_next()
             else:
                 start = partial(self._start, ticket, queue)
