@@ -11,7 +11,7 @@ import pytest
 
 from support.clusters import Cluster, call
 from support.moving import encoded, get, id_of, members, put, same_hash
-from support.servers import Program, Server
+from support.servers import Program, Server, ServerFailed
 from support.waiting import until
 from support.writers import Writers
 
@@ -162,13 +162,18 @@ def test_go_etcd_takes_over_a_corum_directory(
 def test_the_newer_of_two_backends_is_used(
     cluster: Cluster, our_program: Program, newest: Program
 ) -> None:
-    """Go etcd can start on corum's directory if the log is complete. corum then continues from
-    where Go etcd stopped.
+    """Go etcd refuses corum's directory. Without the link `db`, it starts if the log is complete.
+
+    corum then continues from where Go etcd stopped.
     """
     start(cluster, our_program, 1)
     (member,) = cluster.members.values()
     assert put(member, "key", "ours")
-    change_hands(cluster, newest, signal.SIGTERM)
+    with pytest.raises(ServerFailed, match="failed to open database"):
+        change_hands(cluster, newest, signal.SIGTERM)
+    (member.data_dir / "member/snap/db").unlink()
+    member.spawn()
+    member.wait_ready()
     assert get(member, "key") == "ours"
     assert put(member, "key", "theirs")
     change_hands(cluster, our_program, signal.SIGTERM)
