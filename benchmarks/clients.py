@@ -40,7 +40,7 @@ NOTES = (
 PAIRS = (("corum", "etcd3"), ("corum-async", "aetcd"))
 TITLES = {"corum": "corum.Client", "corum-async": "corum.AsyncClient"}
 RUN_TIMEOUT_S = 120
-COMMAND_RUNS = 10
+COMMAND_RUNS = 100
 
 
 @dataclass(frozen=True)
