@@ -30,7 +30,7 @@ def test_a_member_and_etcdctl_import_no_expensive_module(our_program, tmp_path):
         modules = imported(member.log_path.read_text())
         assert "corum.daemon.runtime" in modules
         assert modules & NEVER == set()
-        for words in (("put", "k", "v"), ("get", "k", "--prefix"), ("del", "k")):
+        for words in (("put", "k", "v"), ("get", "k"), ("get", "k", "--prefix"), ("del", "k")):
             done = subprocess.run(
                 [sys.executable, "-c", ETCDCTL, "--endpoints", member.endpoint, *words],
                 env=servers.plain_environment(IMPORT_TIMES),
