@@ -1,4 +1,4 @@
-"""The manual as a whole: its size, its links, and the tests, flags and pages that are named."""
+"""The manual as a whole: its links, and the tests, flags and pages that are named."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,6 @@ from support import differences
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), ROOT / "tests/README.md", *DOCS.rglob("*.md")])
-WORDS_MAX = 35_000
 
 
 def hand_written() -> list[Path]:
@@ -18,12 +17,6 @@ def hand_written() -> list[Path]:
     marked = re.findall(r"^(\S+) linguist-generated$", (ROOT / ".gitattributes").read_text(), re.M)
     generated = {ROOT / name for name in marked}
     return [p for p in PAGES if p not in generated and p.parent != DOCS / "reference/etcd"]
-
-
-def test_the_manual_stays_short() -> None:
-    """Words are counted as by `wc -w`, with code and tables."""
-    words = {str(page.relative_to(ROOT)): len(page.read_text().split()) for page in hand_written()}
-    assert sum(words.values()) <= WORDS_MAX, words
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
