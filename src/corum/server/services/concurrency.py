@@ -1,10 +1,10 @@
 """The Lock and Election services (rpc §10): etcd's client recipes, run on the server.
 
-A waiter owns a key `<name>/<lease id in hex>`. The owner of the oldest key holds the lock, or
-leads.
-Each waiter waits for the next older key to vanish, so that one release wakes one waiter. A waiter
-reads older keys from this member's applied state. That state contains the waiter's own key, and
-therefore all older ones.
+A waiter owns a key `<name>/<lease id in hex>`. The owner of the oldest key holds the lock, or leads.
+Each waiter waits for the next older key to vanish, so that one release wakes one waiter.
+
+A waiter reads older keys from this member's applied state, which contains its own key and therefore
+all older ones. But that state may be old, so the own key is then checked by a linearizable read.
 
 All errors have the code Unknown, as in etcd.
 """
@@ -73,6 +73,17 @@ class _Recipes:
             return key, answer.header.revision, answer
         return key, answer.responses[0].response_range.kvs[0].create_revision, answer
 
+    def _take_turn(
+        self, call: MultiStepCall, name: bytes, key: bytes, created: int
+    ) -> Generator[Step, Any, bool]:
+        """Wait until no key is older than the caller's, and return whether that one still exists.
+
+        A key that was deleted and created again stands at the end of the queue, and does not count.
+        """
+        if (yield from call.older_gone(folder_of(name), created)):
+            yield from call.catch_up(folder_of(name))
+        return self.context.stores.kv.reads.describe(key).create_revision == created
+
     def _leave(self, call: MultiStepCall, key: bytes, revision: int) -> Generator[Step, Any, Any]:
         """Delete the caller's key if its create revision still matches."""
         request = rpc.TxnRequest(compare=[created_at(key, revision)], success=[_delete(key)])
@@ -89,18 +100,15 @@ class LockService(_Recipes):
     def _lock(self, call: MultiStepCall, request: Any) -> Recipe:
         context = self.context
         lease = request.lease or (yield from call.grant())
-        key, created, answer = yield from self._enter(call, request.name, lease, b"")
-        revision = answer.header.revision
+        key, created, _ = yield from self._enter(call, request.name, lease, b"")
         try:
-            if (yield from call.older_gone(folder_of(request.name), created)):
-                if context.stores.kv.get(key) is None:
-                    raise errors.EtcdError(errors.UNKNOWN, "mutex: session is expired")
-                revision = context.stores.kv.revision
+            if not (yield from self._take_turn(call, request.name, key, created)):
+                raise errors.EtcdError(errors.UNKNOWN, "mutex: session is expired")
             call.check_present()
         except errors.EtcdError:
             yield from self._leave(call, key, created)
             raise
-        return context.stores.headers.at(revision) + bytes_field(2, key)
+        return context.stores.headers.at(context.stores.kv.revision) + bytes_field(2, key)
 
     def unlock(self, call: Rpc) -> None:
         """Delete the key that `Lock` returned."""
@@ -126,8 +134,7 @@ class ElectionService(_Recipes):
                 answer.responses[0].response_range.kvs[0].value != request.value
             ):
                 yield from self._set_value(call, key, created, lease, request.value)
-            waited = yield from call.older_gone(folder_of(request.name), created)
-            if waited and self.context.stores.kv.get(key) is None:
+            if not (yield from self._take_turn(call, request.name, key, created)):
                 raise errors.ELECTION_NOT_LEADER()
             call.check_present()
         except errors.EtcdError:
@@ -201,6 +208,7 @@ class ElectionService(_Recipes):
             while stored is not None:
                 call.send(self._leader_answer(revision, stored))
                 revision, _, stored = yield from call.change(key, revision)
+            yield from call.catch_up(folder)
             found = call.oldest(folder)
 
     def _leader_answer(self, revision: int, stored: bytes) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
@@ -201,14 +202,18 @@ class MultiStepCall(Stream):
 
     def first(self, folder: bytes) -> Generator[Step, Any, Any]:
         """Return the folder's oldest key by a linearizable read, or None."""
-
-        def read(call: MultiStepCall) -> None:
-            asked = rpc.RangeRequest(key=folder, range_end=end_of(folder))
-            reads = call.context.reads
-            reads.add(lambda *_: call.resume(None), call, asked, call.meta)
-
-        yield read
+        yield _read_of(folder)
         return self.oldest(folder)
+
+    def catch_up(self, folder: bytes) -> Generator[Step, Any, None]:
+        """Wait until local state is as new as a linearizable read of the folder.
+
+        This lasts as long as the client stays, so that an election does not cost a waiter its turn.
+        """
+        while True:
+            with suppress(errors.TIMEOUT):
+                yield _read_of(folder)
+                return
 
     def oldest(self, folder: bytes) -> Any:
         """Return the folder's oldest key from local state, or None."""
@@ -237,10 +242,7 @@ class MultiStepCall(Stream):
             if older is None:
                 return waited
             waited = True
-            while (yield from self.change(older.key, self.context.stores.kv.revision))[
-                2
-            ] is not None:
-                pass
+            yield from self.change(older.key, self.context.stores.kv.revision)
 
     def _proposed(self, operation: int, message: Any, request: Any, cost_bytes: int = 0) -> Step:
         """Authorize a request. Return a step that proposes it and resumes with its answer."""
@@ -264,6 +266,16 @@ class MultiStepCall(Stream):
         )
         found = self.context.stores.kv.range(folder, asked.range_end, range_options(asked)).kvs
         return kv.KeyValue.FromString(found[0]) if found else None
+
+
+def _read_of(folder: bytes) -> Step:
+    """Return a step that resumes when a linearizable read of the folder may be served."""
+
+    def read(call: MultiStepCall) -> None:
+        asked = rpc.RangeRequest(key=folder, range_end=end_of(folder))
+        call.context.reads.add(lambda *_: call.resume(None), call, asked, call.meta)
+
+    return read
 
 
 def end_of(folder: bytes) -> bytes:
