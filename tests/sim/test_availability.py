@@ -241,3 +241,16 @@ def test_the_check_notices_an_outage_only_while_a_majority_is_healthy() -> None:
         machine.network.is_draining = True  # refuses all calls
     with pytest.raises(Violation, match="no write for 3"):
         scene.wait(4)
+
+
+@pytest.mark.parametrize("sync_ms", [20, 500])
+def test_a_follower_whose_log_is_never_idle_forwards_its_writes(sync_ms: int) -> None:
+    scene = ClusterScene(segment_bytes=MIB)
+    slow = scene.followers[0]
+    for machine in scene.cluster.machines:
+        machine.sync_ns = (sync_ms if machine is slow else 1) * NS_PER_MS
+    scene.puts([scene.leader], every_ms=sync_ms // 4, for_ms=12 * sync_ms)
+    scene.wait(sync_ms / 1_000)
+    put = scene.ask(slow, "KV/Put", rpc.PutRequest(key=b"mine"))
+    assert put.succeeded
+    assert put.returned_ns - put.invoked_ns < 4 * sync_ms * NS_PER_MS

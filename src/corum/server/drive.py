@@ -184,8 +184,8 @@ class Driver:
         """Submit proposals during a log write, so that this disk does not delay other members."""
         raft = self.raft.raft
         if not self.raft.is_leader:
-            # Forward the proposals that this member queued as leader.
-            self._propose(proposals, with_own=False)
+            # Under steady load the log is never idle, so forward one batch per sync, as etcd does.
+            self._propose(proposals, with_own=self._has_synced)
         elif (
             raft.peers
             and raft.log.committed == raft.log.last_index
