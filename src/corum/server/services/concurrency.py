@@ -1,6 +1,6 @@
 """The Lock and Election services (rpc §10): etcd's client recipes, run on the server.
 
-A waiter owns a key `<name>/<lease id in hex>`. The owner of the oldest key holds the lock, or leads.
+A waiter owns a key `<name>/<lease id in hex>`. The oldest key's owner holds the lock, or leads.
 Each waiter waits for the next older key to vanish, so that one release wakes one waiter.
 
 A waiter reads older keys from this member's applied state, which contains its own key and therefore
