@@ -30,14 +30,15 @@ def ask_all(
     *,
     body: bytes = b"",
     headers: Sequence[tuple[str, str]] = (),
+    verb: str = "GET",
 ) -> Iterator[tuple[str, Answer]]:
-    """GET `target` from all URLs in parallel. Yield (URL, answer) as each arrives in time."""
+    """Request `target` at all URLs at once. Yield (URL, answer) as each arrives in time."""
     settings = _transport.ChannelSettings(tls=tls, local_address=local_address)
     with _transport.Transport() as transport:
         # A channel closes with its last reference, so all are kept until the answers are in.
         channels = [transport.connect(url, settings) for url in urls]
         calls = {
-            channel.http_request("GET", target, headers, body, timeout_ms): url
+            channel.http_request(verb, target, headers, body, timeout_ms): url
             for url, channel in zip(urls, channels, strict=True)
         }
         heads: dict[int, tuple[int, dict[str, str]]] = {}

@@ -8,6 +8,7 @@ from typing import Final
 from corum.backend import BackendCorrupt, BackendError, BackendFull
 from corum.backend.bbolt_format import BboltError
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
+from corum.membership.lineage import Replaced
 from corum.raft import LogLost
 from corum.wal import SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMissing
 
@@ -33,6 +34,10 @@ RESTORE_DATABASE: Final = (
     "DATA_DIR/member/snap/db.lmdb, with this member's --name and --initial-* flags), and start "
     "this member on it; that keeps all v3 keys, but no v2 keys"
 )
+RETURN: Final = (
+    "start this member with `corum member run`, which sets its old data aside and joins the "
+    "recovered cluster"
+)
 DATA_LOST: Final = (AlreadyBootstrapped, LogLost)
 DAMAGE: Final = (WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError)
 _BY_ERRNO: Final = {
@@ -54,7 +59,7 @@ class NoOtherCopy(BootstrapError):
 
 def may_be_damage(error: BaseException | None) -> bool:
     """Whether damaged files could explain the failure of a running member."""
-    return isinstance(error, Exception) and not isinstance(error, OSError | BackendFull)
+    return isinstance(error, Exception) and not isinstance(error, OSError | BackendFull | Replaced)
 
 
 def fields(error: BaseException) -> dict[str, str]:
@@ -73,6 +78,8 @@ def _in_words(error: BaseException) -> str:
 def _remedy(error: BaseException) -> str | None:
     if isinstance(error, DATA_LOST):
         return REJOIN
+    if isinstance(error, Replaced):
+        return RETURN
     if isinstance(error, WalBehindBackend):
         return RESTORE_DATABASE
     if isinstance(error, BackendFull):

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import os
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from corum import errors, v2store
+from corum.daemon import faults, standing
+from corum.membership.lineage import Replaced, Successor
 from corum.mvcc.index import LAYOUT
 from corum.peer.local import CapturedState, LocalMember
 from corum.peer.rules import Identity
@@ -25,6 +28,7 @@ def local_member(node: Node) -> LocalMember:
     copies_as = (
         node.context.backend.copies_as and f"{node.context.backend.copies_as}-{LAYOUT.decode()}"
     )
+    observer = _Observer(node)
     return LocalMember(
         identity=Identity(
             members.local, members.cluster, node.context.config.server_version, copies_as
@@ -34,11 +38,11 @@ def local_member(node: Node) -> LocalMember:
         members=members,
         raft=node.raft,
         receive=node.inbox.receive,
-        observer=_Observer(node),
+        observer=observer,
         snapshot_source=_SnapshotSource(node),
         snapshot_sink=node.loop.upkeep.installation,
         leases=node.leases,
-        requests=_Requests(node),
+        requests=_Requests(node, observer),
         durations=PeerDurations(ports.metrics.network, ports.metrics.disk),
         logger=ports.logger,
         clock=ports,
@@ -53,6 +57,8 @@ class _Observer:
         self._versions = node.cluster.versions
         self._handover = node.cluster.handover
         self._on_removed = node.context.ports.removed
+        self._fatal = node.context.ports.fatal
+        self._is_replaced = False
 
     def members_changed(self) -> None:
         self._v2_guard.members_changed()
@@ -72,6 +78,11 @@ class _Observer:
     def removed(self) -> None:
         self._handover.removal_heard()
         self._on_removed()
+
+    def replaced(self, successor: Successor) -> None:
+        if not self._is_replaced:
+            self._is_replaced = True
+            self._fatal("stopped for a recovered cluster", Replaced(successor))
 
 
 class _SnapshotSource:
@@ -103,8 +114,23 @@ class _SnapshotSource:
 
 
 class _Requests:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, observer: _Observer) -> None:
         self._node = node
+        self._observer = observer
+
+    def standing(self) -> str:
+        return standing.of_node(self._node, returns=faults.COMMAND_FD in os.environ).encode()
+
+    def replaces(self) -> Sequence[int]:
+        return standing.replaced_by(self._node)
+
+    def give_way(self, successor: Successor, index: int) -> bool:
+        node = self._node
+        is_unchanged = not node.state.leader and node.raft.raft.log.last_index == index
+        gives_way = is_unchanged and node.members.cluster in successor.replaces
+        if gives_way:
+            self._observer.replaced(successor)
+        return gives_way
 
     def position(self) -> object:
         node = self._node

@@ -11,6 +11,7 @@ import signal
 import socket
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from traceback import format_exc
@@ -21,11 +22,12 @@ from corum.backend import schema
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
-from corum.daemon import descriptors, failures, faults, other_cluster, tls
+from corum.daemon import descriptors, failures, faults, other_cluster, successor_file, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
+from corum.membership.lineage import Replaced
 from corum.telemetry import logs
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
@@ -102,6 +104,7 @@ class Daemon:
 
             most = descriptors.connections_max()
             settings = replace(self._secured(settings), connections_max=most)
+            successor_file.check_start(_data_dir(settings))
             is_new = not has_run(settings)
             if is_new:
                 settings = of_flags(settings, self.config, self._logger)
@@ -126,15 +129,18 @@ class Daemon:
             return 0
         except Exception as error:
             self._advise(error)
-            _log.fatal(
-                "discovery failed" if isinstance(error, BootstrapError) else "failed to start etcd",
-                **failures.fields(error),
-            )
+            is_discovery = isinstance(error, BootstrapError) and not isinstance(error, Replaced)
+            message = "discovery failed" if is_discovery else "failed to start etcd"
+            _log.fatal(message, **failures.fields(error))
             if isinstance(error, failures.DAMAGE + failures.DATA_LOST):
                 faults.restart()
             return 1
         status = self._serve(settings)
-        if failures.may_be_damage(self.runtime.failure) and not self.signal:
+        failure = self.runtime.failure
+        if isinstance(failure, Replaced):
+            with suppress(OSError):  # the next start hears of the successor again
+                successor_file.write(_data_dir(settings), failure.successor)
+        if (failures.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
             faults.restart()
         return status
 
@@ -184,7 +190,8 @@ class Daemon:
         """Warn if the data directory belongs to a different member or cluster than the flags
         describe."""
         stored = self.runtime.node.members
-        is_restored = self.runtime.backend.get(schema.META, schema.RESTORED_FROM) is not None
+        marks = (schema.RESTORED_FROM, schema.REPLACES)
+        is_restored = any(self.runtime.backend.get(schema.META, mark) for mark in marks)
         difference = other_cluster.conflict(stored, self.config, is_restored=is_restored)
         if difference:
             _log.warn(

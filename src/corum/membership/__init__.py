@@ -2,5 +2,5 @@
 
 `members.py` is the replicated list that configuration changes and attribute updates act on;
 `bootstrap.py` derives the ids and the initial list from flags. Both are pure: they return the rows
-to store.
+to store. `lineage.py` links a recovered cluster to those that it replaces.
 """

@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from corum import errors
 from corum.common.values import LeaseId
 from corum.common.versions import CORUM_VERSION
+from corum.membership.lineage import STANDING_PATH, Successor
 from corum.membership.members import Members
 from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
@@ -30,6 +31,7 @@ ONLY_READ: Final = frozenset(
 ID_DIGITS_MAX: Final = len(str(2**64))
 QUESTION_MAX: Final = 1_024
 """Size limit for the JSON body of a hash request."""
+SUCCESSOR_MAX: Final = 16_384
 
 
 class Endpoints:
@@ -62,6 +64,8 @@ class Endpoints:
             answer(call, 200, self._version(), JSON)
         elif path == POSITION_PATH:
             answer(call, 200, _dumps(self._requests.position()), JSON)
+        elif path == STANDING_PATH:
+            self._standing(call, verb, body)
         elif path == "/members":
             answer(call, 200, members_json(self._members), JSON)
         elif path.startswith(PROMOTE):
@@ -86,6 +90,22 @@ class Endpoints:
         versions = {"etcdserver": self._peers.identity.server_version, "etcdcluster": cluster}
         # The extra field shows other members that this one can apply v2 entries.
         return _dumps({**versions, "corum": CORUM_VERSION})
+
+    def _standing(self, call: int, verb: str, body: bytes) -> None:
+        """Answer `corum recover`. A member that has a leader never gives way."""
+        answer = self._peers.answer
+        if verb == "GET":
+            answer(call, 200, self._requests.standing(), JSON)
+        elif verb != "POST":
+            answer(call, 405, "Method Not Allowed\n")
+        else:
+            try:
+                asked = json.loads(body[:SUCCESSOR_MAX])
+                successor, index = Successor.from_json(asked), int(asked["index"])
+            except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+                answer(call, 400, "error unmarshalling request\n")
+            else:
+                answer(call, 204 if self._requests.give_way(successor, index) else 409)
 
     def _promote(self, call: int, verb: str, who: str, headers: dict[str, str]) -> None:
         """Handle a forwarded promotion.

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 from corum import errors
 from corum.backend.backend import View
 from corum.common.values import LeaseId, value
+from corum.membership.lineage import Successor
 from corum.membership.members import Members
 from corum.peer.rules import Identity
 from corum.raft import Message, RaftError, RawNode, Snapshot
@@ -32,6 +33,10 @@ class MemberObserver(Protocol):
 
     def removed(self) -> None:
         """Handle another member's report that this one was removed."""
+        ...
+
+    def replaced(self, successor: Successor) -> None:
+        """Stop this member for good, because its cluster has a successor."""
         ...
 
 
@@ -81,6 +86,18 @@ class ClusterRequests(Protocol):
 
     def position(self) -> object:
         """Return the applied index and skipped entries as a JSON value; see `SkippedEntries`."""
+        ...
+
+    def standing(self) -> str:
+        """Describe this member's data for `corum recover`, as JSON."""
+        ...
+
+    def replaces(self) -> Sequence[int]:
+        """Return the ids of the clusters that this one replaces."""
+        ...
+
+    def give_way(self, successor: Successor, index: int) -> bool:
+        """Stop for a successor, unless there is a leader or the log does not end at `index`."""
         ...
 
     def check_admin(

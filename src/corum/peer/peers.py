@@ -14,6 +14,7 @@ from mypy_extensions import mypyc_attr
 
 from corum import _transport
 from corum.common.values import TransportEvent
+from corum.membership import lineage
 from corum.peer import rules
 from corum.peer.codec import CodecError, decode
 from corum.peer.endpoints import Endpoints
@@ -63,6 +64,7 @@ class Peers:
         self._raft = local.raft
         self._deliver = local.receive
         self._observer = local.observer
+        self._requests = local.requests
         self.wire = wire
         self._channels = channels
         self._logger = logger
@@ -344,7 +346,16 @@ class Peers:
         """Handle the response headers of an outgoing request."""
         call = self.calls.get(event[1])
         if call is not None:
+            if event[2] == 412:
+                self._look_for_successor({name.lower(): text for name, text in event[3]})
             call.head(event[2], event[3], self.now_ns)
+
+    def _look_for_successor(self, headers: Mapping[str, str]) -> None:
+        """Stop this member if a refusal comes from a cluster that replaces its own."""
+        cluster = rules.member_id(headers.get("x-etcd-cluster-id", ""))
+        replaces = lineage.parse_ids(headers.get(lineage.HEADER, ""))
+        if cluster != self.identity.cluster and self.identity.cluster in replaces:
+            self._observer.replaced(lineage.Successor(cluster, replaces))
 
     def chunk(self, event: TransportEvent) -> None:
         """Handle a response chunk of an outgoing request."""
@@ -400,6 +411,8 @@ class Peers:
         headers = [("X-Etcd-Cluster-Id", f"{self.identity.cluster:x}")]
         if text:
             headers.append(("Content-Type", kind))
+            if replaces := self._requests.replaces():
+                headers.append((lineage.HEADER, lineage.format_ids(replaces)))
         self.wire.http_reply(call, status, headers, text.encode())
 
     def _stream(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:

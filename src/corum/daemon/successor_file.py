@@ -1,0 +1,58 @@
+"""The file `successor`, which says that `corum recover` has replaced a data directory's cluster.
+
+It lies beside the folder `member`, so it outlasts the old data. While it is there, the directory
+serves only the successor: the old data does not start, and an empty directory founds nothing.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final
+
+from corum.common.files import remove_file, write_file
+from corum.membership.bootstrap import BootstrapError
+from corum.membership.lineage import Replaced, Successor
+from corum.wal import DataDir
+from corum.wal.codec import decode_metadata
+
+NAME: Final = "successor"
+
+
+def path(data: DataDir) -> Path:
+    return data.path / NAME
+
+
+def read(data: DataDir) -> Successor | None:
+    """Raises OSError, BootstrapError."""
+    try:
+        return Successor.from_json(json.loads(path(data).read_bytes()))
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except ValueError as error:
+        text = f"{path(data)} is damaged ({error}): this member's cluster has been replaced"
+        raise BootstrapError(f"{text}, so move {data.path} aside and let it rejoin") from None
+
+
+def write(data: DataDir, successor: Successor) -> None:
+    """Raises OSError."""
+    write_file(path(data), [json.dumps(successor.to_json()).encode()])
+
+
+def remove(data: DataDir) -> None:
+    """Raises OSError."""
+    remove_file(path(data))
+
+
+def check_start(data: DataDir) -> None:
+    """Raise Replaced unless the member may start. The file has then done its job, and is deleted.
+
+    Raises OSError, WalError, BootstrapError.
+    """
+    if successor := read(data):
+        from corum.datadir.stopped import read_log  # few starts need it
+
+        cluster = data.has_wal() and decode_metadata(read_log(data).replay.metadata)[1]
+        if not cluster or cluster in successor.replaces:
+            raise Replaced(successor)
+        remove(data)
