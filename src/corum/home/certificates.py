@@ -1,0 +1,185 @@
+"""Authorities, and the certificates and revocation lists that they sign.
+
+A *chain* is a PEM text that begins with a certificate and goes on with its issuers.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from ipaddress import ip_address
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric import ed25519
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from corum.common.values import value
+from corum.home import keys
+
+DAY_S: Final = 86_400
+AUTHORITY_LIFE_S: Final = 3_650 * DAY_S
+_USAGES: Final = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
+
+
+@value
+class Authority:
+    chain: str
+    key: str
+
+    @staticmethod
+    def create(title: str, now_s: float) -> Authority:
+        key = keys.new_key()
+        name = _name(f"etcd {title} {secrets.token_hex(4)}")
+        public = keys.signing(key).public_key()
+        made = (
+            _builder(name, name, public, now_s - DAY_S, now_s + AUTHORITY_LIFE_S)
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_key_usage(is_authority=True), critical=True)
+            .sign(keys.signing(key), SHA256())
+        )
+        return Authority(_pem([made]), key)
+
+    @staticmethod
+    def supplied(chain: str, key: str, now_s: float) -> Authority:
+        """Check an organisation's authority. Raises ValueError."""
+        try:
+            found = x509.load_pem_x509_certificates(chain.encode())
+        except ValueError:
+            raise ValueError("expected certificates in PEM format") from None
+        made = Authority(_pem(found), keys.normalized(key))
+        extensions = [extension.value for extension in found[0].extensions]
+        if public_key(made.chain) != keys.public_of(made.key):
+            raise ValueError("the key does not belong to the first certificate")
+        if not any(isinstance(one, x509.BasicConstraints) and one.ca for one in extensions):
+            raise ValueError("the first certificate is not an authority's (CA:TRUE)")
+        for one in extensions:
+            if isinstance(one, x509.KeyUsage) and not one.key_cert_sign:
+                raise ValueError("its key usage lacks keyCertSign")
+            if isinstance(one, x509.ExtendedKeyUsage) and not set(_USAGES) <= set(one):
+                raise ValueError("its extended key usage must allow serverAuth and clientAuth")
+        if not _time_s(found[0], "before") <= now_s < expiry_s(made.chain):
+            raise ValueError("it has expired, or is not valid yet")
+        return made
+
+    def issue(self, name: str, public: str, until_s: float, hosts: Sequence[str] = ()) -> str:
+        """Return the chain of a new certificate. Without `hosts` it is only a client's.
+
+        It is valid from the authority's own start, so that a signer whose clock is ahead does no
+        harm.
+        """
+        chain = x509.load_pem_x509_certificates(self.chain.encode())
+        own, key = chain[0], keys.signing(self.key)
+        times_s = _time_s(own, "before"), min(until_s, _time_s(own, "after"))
+        builder = (
+            _builder(_name(name), own.subject, keys.verifying(public), times_s[0], max(times_s))
+            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_key_usage(is_authority=False), critical=True)
+            .add_extension(x509.ExtendedKeyUsage(_USAGES[: 2 if hosts else 1]), critical=False)
+        )
+        with suppress(x509.ExtensionNotFound):
+            own_id = own.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+            issuer = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own_id)
+            builder = builder.add_extension(issuer, critical=False)
+        if hosts:
+            names = x509.SubjectAlternativeName([_host(host) for host in hosts])
+            builder = builder.add_extension(names, critical=False)
+        made = builder.sign(key, _hash(key))
+        return _pem([made, *(one for one in chain if one.issuer != one.subject)])
+
+    def revoke(self, serials: Iterable[int]) -> bytes:
+        """Return a revocation list in DER, which lasts as long as the authority."""
+        own, key = first_of(self.chain), keys.signing(self.key)
+        since, until = _moment(_time_s(own, "before")), _moment(_time_s(own, "after"))
+        builder = x509.CertificateRevocationListBuilder().issuer_name(own.subject)
+        builder = builder.last_update(since).next_update(until)
+        for serial in serials:
+            entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(since)
+            builder = builder.add_revoked_certificate(entry.build())
+        return builder.sign(key, _hash(key)).public_bytes(Encoding.DER)
+
+
+def first_of(chain: str) -> x509.Certificate:
+    """Raises ValueError."""
+    return x509.load_pem_x509_certificate(chain.encode())
+
+
+def anchors(chains: Iterable[str]) -> str:
+    """Return a CA file that trusts these authorities, but not the ones above them."""
+    return _pem(map(first_of, chains))
+
+
+def public_key(chain: str) -> str:
+    return keys.public_text(first_of(chain).public_key())
+
+
+def fingerprint(chain: str) -> str:
+    return first_of(chain).fingerprint(SHA256()).hex()[:16]
+
+
+def expiry_s(chain: str) -> float:
+    return _time_s(first_of(chain), "after")
+
+
+def is_issued_by(chain: str, authority: str) -> bool:
+    try:
+        first_of(chain).verify_directly_issued_by(first_of(authority))
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
+def is_for(chain: str, common_name: str, public: str) -> bool:
+    return first_of(chain).subject == _name(common_name) and public_key(chain) == public
+
+
+def _builder(
+    subject: x509.Name, issuer: x509.Name, public: keys.Verifying, from_s: float, until_s: float
+) -> x509.CertificateBuilder:
+    serial = x509.random_serial_number()
+    builder = x509.CertificateBuilder().subject_name(subject).issuer_name(issuer)
+    builder = builder.public_key(public).serial_number(serial)
+    builder = builder.not_valid_before(_moment(from_s)).not_valid_after(_moment(until_s))
+    return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
+
+
+def _name(common_name: str) -> x509.Name:
+    kind = x509.NameOID.COMMON_NAME if common_name else x509.NameOID.ORGANIZATION_NAME
+    return x509.Name([x509.NameAttribute(kind, common_name or "etcd")])
+
+
+def _host(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
+
+
+def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=True, key_cert_sign=is_authority, crl_sign=is_authority,
+        key_encipherment=False, content_commitment=False, data_encipherment=False,
+        key_agreement=False, encipher_only=False, decipher_only=False,
+    )  # fmt: skip
+
+
+def _hash(key: keys.Signing) -> SHA256 | None:
+    return None if isinstance(key, ed25519.Ed25519PrivateKey) else SHA256()
+
+
+def _pem(certificates: Iterable[x509.Certificate]) -> str:
+    return "".join(one.public_bytes(Encoding.PEM).decode() for one in certificates)
+
+
+def _moment(time_s: float) -> datetime:
+    return datetime.fromtimestamp(int(time_s), UTC)
+
+
+def _time_s(certificate: x509.Certificate, end: str) -> float:
+    found = getattr(certificate, f"not_valid_{end}_utc", None)  # missing before cryptography 42
+    return (found or getattr(certificate, f"not_valid_{end}").replace(tzinfo=UTC)).timestamp()

@@ -1,0 +1,187 @@
+"""Derives a home's files from the roster, and renews its certificates.
+
+A machine's keys never change, so a renewal replaces one file and is atomic.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from typing import Final
+
+from corum.common.values import GIB
+from corum.home import certificates, keys, layout
+from corum.home.certificates import AUTHORITY_LIFE_S, DAY_S
+from corum.home.layout import Home, Refused, lines_of
+from corum.home.roster import SIDES, Machine, Place, Roster, Secrets, Side
+
+LIFE_S: Final = 90 * DAY_S
+RENEW_AFTER_S: Final = 30 * DAY_S
+LEARNERS_MAX: Final = 16
+SIGNERS: Final[dict[str, Side]] = {"peer": "members", "client-port": "clients", "login": "clients"}
+"""A machine's certificates, and the authority of each."""
+
+
+def make_keys(home: Home) -> dict[str, str]:
+    """Create the machine's keys if they are missing, and return their public halves."""
+    for name in (*SIGNERS, "sealing"):
+        if not home.has(f"tls/{name}.key"):
+            key = keys.sealing_key() if name == "sealing" else keys.new_key()
+            home.write(f"tls/{name}.key", key.encode())
+    return {name: keys.public_of(own_key(home, name)) for name in (*SIGNERS, "sealing")}
+
+
+def own_key(home: Home, name: str) -> str:
+    """Raises Refused."""
+    key = (home.read(f"tls/{name}.key") or b"").decode(errors="replace")
+    try:
+        keys.public_of(key)
+    except ValueError:
+        raise Refused(
+            f"{home.file(f'tls/{name}.key')} is missing or damaged: delete it, and invite this "
+            "machine again"
+        ) from None
+    return key
+
+
+def own_roster(home: Home) -> Roster:
+    """Raises Refused."""
+    content = home.read(layout.ROSTER)
+    if content is None:
+        raise home.unused()
+    try:
+        roster = Roster.decode(content)
+        return Roster.decode(content, roster.authority_keys())
+    except (ValueError, KeyError, TypeError) as error:
+        raise Refused(
+            f"{home.file(layout.ROSTER)}: {error}. Copy the file from another member's home"
+        ) from None
+
+
+def own_machine(home: Home, roster: Roster) -> Machine:
+    """Raises Refused."""
+    public = keys.public_of(own_key(home, "sealing"))
+    for machine in roster.machines:
+        if machine.keys["sealing"] == public:
+            return machine
+    raise Refused("this machine was removed from its cluster: to bring it back, invite it again")
+
+
+def own_secrets(home: Home, roster: Roster) -> Secrets | None:
+    """Return the secrets if this machine is a keeper. Raises Refused."""
+    return roster.secrets(own_machine(home, roster).user, own_key(home, "sealing"))
+
+
+def is_fresh(chain: str, name: str, machine: Machine, roster: Roster, now_s: float) -> bool:
+    """Whether a new certificate would be no better than this one."""
+    authority = roster.trust[SIGNERS[name]].current
+    if not certificates.is_issued_by(chain, authority):
+        return False
+    if not certificates.is_for(chain, _common_name(name, machine), machine.keys[name]):
+        return False
+    end_s, wanted_s = certificates.expiry_s(chain), now_s + _life_s(name) - RENEW_AFTER_S
+    return end_s >= min(wanted_s, certificates.expiry_s(authority))
+
+
+def issue(name: str, machine: Machine, roster: Roster, secrets: Secrets, now_s: float) -> str:
+    authority = secrets.authority(roster.trust[SIGNERS[name]].current)
+    hosts = () if name == "login" else machine.place.hosts
+    common_name = _common_name(name, machine)
+    return authority.issue(common_name, machine.keys[name], now_s + _life_s(name), hosts)
+
+
+def _life_s(name: str) -> float:
+    """A login outlasts any downtime, because a replica fetches its other certificates with it."""
+    return AUTHORITY_LIFE_S if name == "login" else LIFE_S
+
+
+def _common_name(name: str, machine: Machine) -> str:
+    """The client port's certificate could log in too, so it names a user who never exists."""
+    return machine.user if name == "login" else f"corum-{name}-{machine.place.name}"
+
+
+def install(home: Home, roster: Roster, now_s: float) -> list[str]:
+    """Write all files but the member's settings, and return the certificates that were renewed.
+
+    Raises Refused, OSError.
+    """
+    machine, secrets = own_machine(home, roster), own_secrets(home, roster)
+    for side in SIDES:
+        trust = roster.trust[side]
+        home.write(f"tls/{side}-ca.crt", certificates.anchors(trust.trusted).encode())
+        if secrets:
+            home.write(f"tls/{side}-ca.key", secrets.authority(trust.current).key.encode())
+    home.write(layout.REVOKED, b64decode(roster.revocation_list))
+    renewed: list[str] = []
+    for name in SIGNERS:
+        old = (home.read(f"tls/{name}.crt") or b"").decode(errors="replace")
+        if not is_fresh(old, name, machine, roster, now_s):
+            given = machine.certificates.get(name, old)
+            new = issue(name, machine, roster, secrets, now_s) if secrets else given
+            home.write(f"tls/{name}.crt", new.encode())
+            renewed += [name] * (new != old)
+    home.write(layout.LOGIN, lines_of(login(home, roster)))
+    if secrets and roster.store:
+        _install_backup(home, roster, secrets)
+    return renewed
+
+
+def _install_backup(home: Home, roster: Roster, secrets: Secrets) -> None:
+    key, old = f"{secrets.backup_key}\n".encode(), home.read(layout.BACKUP_KEY)
+    if old not in (None, key):  # it may be the only key of the previous store
+        home.write(f"{layout.BACKUP_KEY}.until-{roster.generation}", old or b"")
+    home.write(layout.BACKUP_KEY, key)
+    key_file = home.file(layout.BACKUP_KEY)
+    variables = {"CORUM_BACKUP_STORE": roster.store, "CORUM_BACKUP_KEY_FILE": key_file}
+    home.write(layout.BACKUP_SETTINGS, lines_of(variables | secrets.backup_variables))
+
+
+def endpoints(roster: Roster) -> list[str]:
+    """Return the client URLs of the voters."""
+    return [machine.place.client_url for machine in roster.machines if machine.is_keeper]
+
+
+def login(home: Home, roster: Roster) -> dict[str, str]:
+    return {
+        "ETCDCTL_ENDPOINTS": ",".join(endpoints(roster)),
+        "ETCDCTL_CACERT": home.file("tls/clients-ca.crt"),
+        "ETCDCTL_CERT": home.file("tls/login.crt"),
+        "ETCDCTL_KEY": home.file("tls/login.key"),
+    }
+
+
+def initial_cluster(roster: Roster, own: Place) -> str:
+    places = [one.place for one in roster.machines if one.is_keeper or one.place == own]
+    return ",".join(f"{place.name}={place.peer_url}" for place in places)
+
+
+def settings(home: Home, roster: Roster, place: Place) -> dict[str, str]:
+    """Return the member's settings. They never found a cluster."""
+    listen = place.listen_host
+    found = {
+        "NAME": place.name,
+        "DATA_DIR": home.file(layout.DATA),
+        "INITIAL_CLUSTER": initial_cluster(roster, place),
+        "INITIAL_CLUSTER_STATE": "existing",
+        "LISTEN_CLIENT_URLS": place.url("https", 0, listen),
+        "ADVERTISE_CLIENT_URLS": place.client_url,
+        "CERT_FILE": home.file("tls/client-port.crt"),
+        "KEY_FILE": home.file("tls/client-port.key"),
+        "TRUSTED_CA_FILE": home.file("tls/clients-ca.crt"),
+        "CLIENT_CRL_FILE": home.file(layout.REVOKED),
+        "CLIENT_CERT_AUTH": "true",
+        "LISTEN_PEER_URLS": place.url("https", 1, listen),
+        "INITIAL_ADVERTISE_PEER_URLS": place.peer_url,
+        "PEER_CERT_FILE": home.file("tls/peer.crt"),
+        "PEER_KEY_FILE": home.file("tls/peer.key"),
+        "PEER_TRUSTED_CA_FILE": home.file("tls/members-ca.crt"),
+        "PEER_CLIENT_CERT_AUTH": "true",
+        "FEATURE_GATES": "SetMemberLocalAddr=true",  # connect from the certificate's address
+        "LISTEN_METRICS_URLS": place.url("http", 2, listen),
+        "QUOTA_BACKEND_BYTES": str(8 * GIB),
+        "AUTO_COMPACTION_RETENTION": "1h",
+        "MAX_LEARNERS": str(LEARNERS_MAX),
+        "AUDIT_LOG": home.file("audit.log"),
+    }
+    if place.is_replica:
+        found["READ_REPLICA"] = "true"
+    return {f"ETCD_{name}": text for name, text in found.items()}

@@ -1,0 +1,105 @@
+"""The files of one machine."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Generator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from corum.client.options import FLAGS, Options
+from corum.common.files import make_directories, remove_file, write_file
+
+DEFAULT: Final = Path("/var/lib/etcd")
+SETTINGS: Final = "etcd.env"
+"""The member's settings. They are written last, so a home that has them is complete."""
+LOGIN: Final = "client.env"
+ROSTER: Final = "roster.json"
+FOUNDING: Final = "founding"
+"""Exists from the first step of `init` until its end, or until the member first starts."""
+DATA: Final = "data"
+BACKUP_KEY: Final = "backup.key"
+BACKUP_SETTINGS: Final = "backup.env"
+REVOKED: Final = "tls/revoked.crl"
+
+
+class Refused(Exception):
+    """The command cannot be done as asked. The text says what to do instead."""
+
+
+class Home:
+    """A directory that only its owner may enter. Methods raise OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = Path(os.path.abspath(path))
+
+    def file(self, name: str) -> str:
+        return str(self.path / name)
+
+    def has(self, name: str) -> bool:
+        return (self.path / name).exists()
+
+    def read(self, name: str) -> bytes | None:
+        try:
+            return (self.path / name).read_bytes()
+        except FileNotFoundError:
+            return None
+
+    def write(self, name: str, content: bytes) -> None:
+        """Replace a file atomically and durably, unless it already has this content."""
+        if self.read(name) != content:
+            make_directories(self.path)
+            with self.as_owner():
+                make_directories((self.path / name).parent)
+                write_file(self.path / name, [content])
+
+    def remove(self, name: str) -> None:
+        remove_file(self.path / name)
+
+    @contextmanager
+    def as_owner(self) -> Generator[None]:
+        """Let root act as the home's owner, so that the service can use the new files."""
+        found, group = self.path.stat(), os.getegid()
+        if os.geteuid() != 0 or found.st_uid == 0:
+            yield
+            return
+        os.setegid(found.st_gid)
+        os.seteuid(found.st_uid)
+        try:
+            yield
+        finally:
+            os.seteuid(0)
+            os.setegid(group)
+
+    def variables(self, name: str) -> dict[str, str]:
+        """Return the `NAME=value` lines of a file. Raises Refused if it is missing or invalid."""
+        content = self.read(name)
+        if content is None:
+            raise self.unused()
+        found: dict[str, str] = {}
+        for number, line in enumerate(os.fsdecode(content).splitlines(), 1):
+            if line.strip() and not line.lstrip().startswith("#"):
+                try:
+                    variable, text = line.split("=", 1)
+                    found[variable.strip()] = " ".join(shlex.split(text))
+                except ValueError:
+                    raise Refused(f"{self.file(name)}:{number}: expected NAME=value") from None
+        return found
+
+    def unused(self) -> Refused:
+        return Refused(
+            f"{self.path} is not a member's home: give --home, or set it up with `corum join`, "
+            "or for a new cluster with `corum init`"
+        )
+
+    def connection(self) -> Options:
+        """Return how this machine logs in to its cluster. Raises Refused."""
+        found = self.variables(LOGIN)
+        return Options.from_flags({name: found.get(f"ETCDCTL_{name.upper()}") for name in FLAGS})
+
+
+def lines_of(variables: Mapping[str, str]) -> bytes:
+    """Format variables so that both a shell and systemd can read them."""
+    return os.fsencode("".join(f"{name}={shlex.quote(text)}\n" for name, text in variables.items()))

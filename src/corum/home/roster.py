@@ -1,0 +1,259 @@
+"""The signed record of a cluster's authorities, machines, invitations, programs and backup."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64encode
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from ipaddress import ip_address
+from typing import Any, Final, Literal
+
+from corum.common.values import value
+from corum.home import certificates, keys
+from corum.home.certificates import Authority
+from corum.home.layout import Refused
+
+FORMAT: Final = 1
+PREFIX: Final = "_corum/"
+KEY: Final = f"{PREFIX}roster"
+PORT: Final = 2379
+MACHINE_USER: Final = "corum-machine-"
+INVITED_USER: Final = "corum-invited-"
+BACKUP: Final = "backup"
+"""The recipient of the secrets that stands for the backup's key."""
+NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
+_HOST: Final = re.compile(r"(?=.{1,253}$)([a-z0-9][a-z0-9-]{0,62}\.)*[a-z][a-z0-9-]{0,62}")
+
+Side = Literal["members", "clients"]
+SIDES: Final[tuple[Side, ...]] = ("members", "clients")
+
+
+@value
+class Place:
+    """Where a member runs. Its peer port and its metrics port follow its client port."""
+
+    name: str
+    host: str
+    port: int = PORT
+    is_replica: bool = False
+
+    @staticmethod
+    def checked(name: str | None, host: str, port: int, *, is_replica: bool = False) -> Place:
+        """Validate what the user typed, and name the member by its address. Raises Refused."""
+        try:
+            address = ip_address(host)
+            is_valid, host = not (address.is_unspecified or "%" in host), str(address)
+        except ValueError:
+            is_valid = _HOST.fullmatch(host) is not None
+        if not is_valid or not 0 < port < 65_534:
+            raise Refused(f"other machines cannot reach {host}, port {port}: give their way to it")
+        if name is None:
+            name = host.replace(":", "-").strip("-")[:34] + f"-{port}" * (port != PORT)
+        if not NAME.fullmatch(name):
+            raise Refused(f"{name!r} is not a name: use up to 40 letters, digits and . _ -")
+        return Place(name, host, port, is_replica)
+
+    def url(self, scheme: str, offset: int, host: str = "") -> str:
+        host = host or self.host
+        return f"{scheme}://{f'[{host}]' if ':' in host else host}:{self.port + offset}"
+
+    @property
+    def client_url(self) -> str:
+        return self.url("https", 0)
+
+    @property
+    def peer_url(self) -> str:
+        return self.url("https", 1)
+
+    @property
+    def listen_host(self) -> str:
+        """etcd listens only on IP addresses and on localhost."""
+        with suppress(ValueError):
+            return str(ip_address(self.host))
+        return self.host if self.host == "localhost" else "0.0.0.0"
+
+    @property
+    def hosts(self) -> list[str]:
+        """The certificates' addresses. Connections within one machine come from 127.0.0.1."""
+        is_local = self.host == "localhost" or self.listen_host.startswith("127.")
+        return list(dict.fromkeys([self.host, *["127.0.0.1"] * is_local]))
+
+
+@dataclass
+class Machine:
+    place: Place
+    user: str
+    """The login of this machine. No user name is ever given out twice."""
+    keys: dict[str, str]
+    """Its public keys, by the names of their files."""
+    is_keeper: bool = False
+    """Whether it gets the secrets and the role root: a voter, once it has voted."""
+    certificates: dict[str, str] = field(default_factory=dict[str, str])
+    """Chains for a machine that cannot sign its own."""
+    invitation: str = ""
+    earlier_member: int = 0
+    """The member that another machine had at this address. Its vote proves nothing about this."""
+
+
+@dataclass
+class Invited:
+    place: Place
+    user: str
+    key: str
+    expires_s: float
+    is_used: bool = False
+
+
+@value
+class Issued:
+    """A program's certificate."""
+
+    serial: int
+    expires_s: float
+    authority: str
+
+
+@dataclass
+class Program:
+    user: str
+    """Empty once the access is removed."""
+    lives: int
+    """How often the name was added. Each time it gets another user, so old logins stay dead."""
+    issued: list[Issued]
+
+
+@dataclass
+class Trust:
+    """The authority of one side. During a rotation there are two."""
+
+    current: str
+    """The chain of the authority that signs the machines' certificates."""
+    other: str = ""
+    """In step 1 the next authority, later the previous one."""
+    step: int = 0
+    """1: both are trusted. 2: the new one signs. 3: only the new one is trusted."""
+
+    @property
+    def trusted(self) -> list[str]:
+        return [self.current, self.other] if self.step in (1, 2) else [self.current]
+
+    @property
+    def newest(self) -> str:
+        return self.other if self.step == 1 else self.current
+
+
+@dataclass
+class Secrets:
+    authorities: dict[str, str] = field(default_factory=dict[str, str], repr=False)
+    """Private keys by the fingerprints of their authorities."""
+    backup_key: str = field(default="", repr=False)
+    backup_variables: dict[str, str] = field(default_factory=dict[str, str], repr=False)
+
+    def keep(self, authority: Authority) -> str:
+        """Add an authority's key, and return its chain."""
+        self.authorities[certificates.fingerprint(authority.chain)] = authority.key
+        return authority.chain
+
+    def authority(self, chain: str) -> Authority:
+        return Authority(chain, self.authorities[certificates.fingerprint(chain)])
+
+
+@dataclass
+class Roster:
+    cluster: str
+    """A random name, which outlasts the ids that recoveries give to the cluster."""
+    trust: dict[Side, Trust]
+    machines: list[Machine]
+    invited: list[Invited] = field(default_factory=list[Invited])
+    programs: dict[str, Program] = field(default_factory=dict[str, Program])
+    revoked: list[Issued] = field(default_factory=list[Issued])
+    store: str = ""
+    generation: int = 0
+    revocation_list: str = ""
+    sealed: dict[str, str] = field(default_factory=dict[str, str])
+    """The secrets, encrypted for each keeper's user and for `BACKUP`."""
+
+    def at(self, place: Place) -> Machine | None:
+        return next((one for one in self.machines if one.place.peer_url == place.peer_url), None)
+
+    def authority_keys(self) -> list[str]:
+        """Return the public keys that may sign the next roster."""
+        return [certificates.public_key(chain) for chain in self.trust["members"].trusted]
+
+    def secrets(self, recipient: str, key: str) -> Secrets | None:
+        """Decrypt the secrets, unless they are not meant for that recipient's sealing key."""
+        plain = keys.unseal(key, self.sealed[recipient]) if recipient in self.sealed else None
+        return None if plain is None else Secrets(**json.loads(plain))
+
+    def sign_next(self, secrets: Secrets) -> bytes:
+        """Become the next generation, and return its signed form."""
+        self.generation += 1
+        chains = [chain for one in self.trust.values() for chain in (one.current, one.other)]
+        used = {certificates.fingerprint(chain) for chain in chains if chain}
+        secrets.authorities = {name: secrets.authorities[name] for name in sorted(used)}
+        recipients = {one.user: one.keys["sealing"] for one in self.machines if one.is_keeper}
+        if secrets.backup_key:
+            recipients[BACKUP] = keys.public_of(keys.sealing_key(secrets.backup_key))
+        plain = json.dumps(asdict(secrets)).encode()
+        self.sealed = {name: keys.seal(key, plain) for name, key in recipients.items()}
+        clients = secrets.authority(self.trust["clients"].current)
+        revoked = clients.revoke(one.serial for one in self.revoked)
+        self.revocation_list = b64encode(revoked).decode()
+        signer = secrets.authority(self.trust["members"].current)
+        return signed("roster", {"format": FORMAT, **asdict(self)}, signer.key)
+
+    @staticmethod
+    def decode(content: bytes, signers: Iterable[str] | None = None) -> Roster:
+        """Read a roster. Give `signers` unless its source is trusted. Raises ValueError."""
+        found = opened("roster", content, signers)
+        if found.pop("format") != FORMAT:
+            raise ValueError("a newer release has written the roster: upgrade corum")
+        found["trust"] = {side: Trust(**one) for side, one in found["trust"].items()}
+        found["machines"] = [Machine(**_with_place(one)) for one in found["machines"]]
+        found["invited"] = [Invited(**_with_place(one)) for one in found["invited"]]
+        found["revoked"] = [Issued(**one) for one in found["revoked"]]
+        found["programs"] = {
+            name: Program(one["user"], one["lives"], [Issued(**each) for each in one["issued"]])
+            for name, one in found["programs"].items()
+        }
+        return Roster(**found)
+
+
+def _with_place(fields: dict[str, Any]) -> dict[str, Any]:
+    return fields | {"place": Place(**fields["place"])}
+
+
+def request_key(user: str) -> str:
+    """Return the key in which a machine or an invitation leaves its signed request."""
+    return f"{PREFIX}requests/{user}"
+
+
+def applied_key(user: str) -> str:
+    """Return the key that holds the generation whose files a machine has written."""
+    return f"{PREFIX}applied/{user}"
+
+
+def signed(kind: str, content: dict[str, Any], key: str) -> bytes:
+    """Return a JSON document with a signature that is valid for this `kind` only."""
+    signature = keys.sign(key, _canonical(kind, content))
+    return json.dumps({kind: content, "signature": signature}, indent=1).encode() + b"\n"
+
+
+def opened(kind: str, document: bytes, signers: Iterable[str] | None) -> dict[str, Any]:
+    """Return the content of a `signed` document. Raises ValueError."""
+    try:
+        found = json.loads(document)
+        content, signature = dict(found[kind]), str(found["signature"])
+        message = _canonical(kind, content)
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise ValueError(f"the {kind} is damaged") from None
+    if signers is not None and not any(keys.has_signed(k, message, signature) for k in signers):
+        raise ValueError(f"the {kind} has no valid signature")
+    return content
+
+
+def _canonical(kind: str, content: dict[str, Any]) -> bytes:
+    return f"corum {kind}\n{json.dumps(content, sort_keys=True)}".encode()

@@ -1,0 +1,281 @@
+"""The steps of `corum init` and `corum join`.
+
+They reach the world only through a `Home`, a `Host` and a `Mailbox`. Each step works from what the
+earlier ones have left, so a command can be killed anywhere and repeated. No member starts before
+the settings exist, and they are written last.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, replace
+from secrets import token_hex
+from typing import Final, Protocol
+
+from corum.daemon.rejoin.admin import Blocked
+from corum.home import contents, layout
+from corum.home.certificates import Authority
+from corum.home.keys import sealing_key
+from corum.home.layout import Home, Refused, lines_of
+from corum.home.roster import (
+    BACKUP,
+    KEY,
+    MACHINE_USER,
+    SIDES,
+    Machine,
+    Place,
+    Roster,
+    Secrets,
+    Side,
+    Trust,
+    request_key,
+    signed,
+)
+from corum.membership import bootstrap
+
+INVITATION: Final = "corum-invitation-1:"
+INVITATION_BYTES_MAX: Final = 100_000
+REFUSAL: Final = b"refused: "
+"""Begins the answer with which a steward replaces a request."""
+SPENT: Final = "this invitation was used, has expired or was replaced: run `corum invite` again"
+REBUILT_AHEAD: Final = 1_000
+"""Generations to skip after a restore, because a surviving home may be ahead of the backup."""
+
+
+class Host(Protocol):
+    """The machine around a home."""
+
+    def now_s(self) -> float: ...
+
+    def claim(self, place: Place) -> None:
+        """Check that a new member can run at this place. Raises Refused."""
+        ...
+
+    def create_data(self, first: bootstrap.FirstList, user: str) -> None:
+        """Write a founder's data, with authentication on, in place of any unfinished data."""
+        ...
+
+    def set_data_aside(self) -> None: ...
+
+    def start_service(self) -> None: ...
+
+
+class Mailbox(Protocol):
+    """The keys of a cluster. Methods raise ClientError."""
+
+    def get(self, key: str) -> bytes | None: ...
+
+    def swap(self, key: str, old: bytes | None, new: bytes) -> bool:
+        """Store `new` if the key still holds `old`, and return whether it did."""
+        ...
+
+
+@dataclass
+class Backup:
+    store: str
+    variables: dict[str, str] = field(repr=False)
+    """The settings and credentials of S3."""
+
+    def record(self, roster: Roster, secrets: Secrets) -> None:
+        """Make this the cluster's backup. Each store gets a key of its own."""
+        if roster.store != self.store:
+            roster.store, secrets.backup_key = self.store, token_hex(32)
+        secrets.backup_variables = self.variables
+
+
+def new_machine(place: Place, public_keys: dict[str, str], *, is_keeper: bool = False) -> Machine:
+    return Machine(place, f"{MACHINE_USER}{place.name}-{token_hex(4)}", public_keys, is_keeper)
+
+
+def init(
+    home: Home,
+    host: Host,
+    place: Place,
+    supplied: Mapping[Side, Authority],
+    backup: Backup | None = None,
+) -> None:
+    """Found a cluster in an unused home. Raises Refused, OSError."""
+    require_unused(home)
+    if not home.has(layout.SETTINGS):
+        host.claim(place)
+        home.write(layout.FOUNDING, b"corum init has not finished here\n")
+        machine = new_machine(place, contents.make_keys(home), is_keeper=True)
+        roster, secrets = Roster(token_hex(8), {}, [machine]), Secrets()
+        for side in SIDES:
+            authority = supplied.get(side) or Authority.create(side, host.now_s())
+            roster.trust[side] = Trust(secrets.keep(authority))
+        if backup:
+            backup.record(roster, secrets)
+        members = {place.name: [place.peer_url]}
+        first = bootstrap.static(members, roster.cluster, place.name, [place.peer_url])
+        host.create_data(first, machine.user)
+        _complete(home, roster.sign_next(secrets), host.now_s())
+    roster = contents.own_roster(home)
+    if (roster.machines[0].place, roster.store) != (place, backup.store if backup else ""):
+        raise Refused(f"`corum init` began in {home.path} with other options: repeat those")
+    host.start_service()
+    home.remove(layout.FOUNDING)
+
+
+def require_unused(home: Home) -> None:
+    """Raises Refused."""
+    is_used = any(map(home.has, (layout.SETTINGS, layout.ROSTER, layout.DATA)))
+    if is_used and not home.has(layout.FOUNDING):
+        raise Refused(
+            f"{home.path} has been used, and a new cluster needs an unused home. To start its "
+            "member, run `corum member run`. If its cluster has lost the quorum, run "
+            "`corum recover`"
+        )
+
+
+def _complete(home: Home, document: bytes, now_s: float) -> None:
+    home.write(layout.ROSTER, document)
+    roster = contents.own_roster(home)
+    contents.install(home, roster, now_s)
+    if not home.has(layout.SETTINGS):
+        place = contents.own_machine(home, roster).place
+        home.write(layout.SETTINGS, lines_of(contents.settings(home, roster, place)))
+
+
+def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: float) -> None:
+    """Make a voter's home from the roster in a backup, without data. It founds nothing.
+
+    The machine takes the place, and the name, of the one that had its address.
+    Raises Refused, OSError.
+    """
+    try:
+        roster = Roster.decode(saved)
+        Roster.decode(saved, roster.authority_keys())
+    except (ValueError, KeyError, TypeError) as error:
+        raise Refused(f"the backup cannot be used to set up a home: {error}") from None
+    secrets = roster.secrets(BACKUP, sealing_key(backup_key.decode(errors="replace").strip()))
+    if secrets is None:
+        raise Refused("the authorities in this backup are encrypted with another key")
+    _require_same_cluster(home, roster.cluster)
+    if old := roster.at(place):
+        place = replace(old.place, is_replica=False)
+    roster.machines = [one for one in roster.machines if one.place.name != place.name]
+    roster.machines.insert(0, new_machine(place, contents.make_keys(home), is_keeper=True))
+    roster.generation += REBUILT_AHEAD
+    roster.invited = []
+    _complete(home, roster.sign_next(secrets), now_s)
+
+
+def _require_same_cluster(home: Home, cluster: str) -> None:
+    if home.has(layout.ROSTER):
+        is_foreign = contents.own_roster(home).cluster != cluster
+    else:
+        is_foreign = any(map(home.has, (layout.SETTINGS, layout.DATA, layout.FOUNDING)))
+    if is_foreign:
+        raise Refused(f"{home.path} belongs to another cluster: move it aside, or give --home")
+
+
+@dataclass
+class Invitation:
+    """What `corum invite` hands to `corum join`."""
+
+    cluster: str
+    place: Place
+    user: str
+    expires_s: float
+    endpoints: list[str]
+    signers: list[str]
+    ca: str
+    certificate: str
+    key: str = field(repr=False)
+
+    def encode(self) -> str:
+        packed = zlib.compress(json.dumps(asdict(self)).encode())
+        return INVITATION + urlsafe_b64encode(packed).decode()
+
+    @staticmethod
+    def decode(text: str) -> Invitation:
+        """Raises Refused."""
+        if not text.strip().startswith(INVITATION):
+            raise Refused("this is not an invitation: give the output of `corum invite`")
+        try:
+            packed = urlsafe_b64decode(text.strip().removeprefix(INVITATION))
+            found = json.loads(zlib.decompress(packed))
+            return Invitation(**found | {"place": Place(**found["place"])})
+        except (ValueError, KeyError, TypeError, zlib.error):
+            raise Refused("the invitation is incomplete or damaged: copy all of it") from None
+
+
+class Join:
+    """Makes a home for an invited machine. Its member then joins as any member without data does.
+
+    Call `attempt` until it returns.
+    """
+
+    def __init__(self, home: Home, host: Host, invitation: Invitation, mailbox: Mailbox) -> None:
+        """Raises Refused, OSError."""
+        self._home = home
+        self._host = host
+        self._invitation = invitation
+        self._mailbox = mailbox
+        _require_same_cluster(home, invitation.cluster)
+        self._before = contents.own_roster(home).at(invitation.place) if self._is_used() else None
+        if not self._is_used():
+            host.claim(invitation.place)
+        self._keys = contents.make_keys(home)
+        self._asked = False
+
+    def _is_used(self) -> bool:
+        if not self._home.has(layout.SETTINGS):
+            return False
+        own, place = self._home.variables(layout.SETTINGS), self._invitation.place
+        found = (own.get("ETCD_NAME"), own.get("ETCD_INITIAL_ADVERTISE_PEER_URLS"))
+        is_replica = own.get("ETCD_READ_REPLICA") == "true"
+        if found != (place.name, place.peer_url) or is_replica != place.is_replica:
+            raise Refused(
+                f"{self._home.path} is the home of the {'replica' if is_replica else 'voter'} "
+                f"{found[0]} at {found[1]}: move it aside, or give --home"
+            )
+        return True
+
+    def attempt(self) -> None:
+        """Finish the home if the cluster has admitted it. Raises Blocked, Refused, ClientError."""
+        home = self._home
+        document = home.read(layout.ROSTER)
+        if document is None or not self._admitted(contents.own_roster(home)):
+            document = self._fetch()
+        machine = self._admitted(Roster.decode(document))
+        assert machine is not None
+        # Under another user the machine was removed, and its member with it.
+        if home.has(layout.DATA) and (self._before is None or self._before.user != machine.user):
+            self._host.claim(machine.place)
+            self._host.set_data_aside()
+        _complete(home, document, self._host.now_s())
+        self._host.start_service()
+
+    def _admitted(self, roster: Roster) -> Machine | None:
+        machine = roster.at(self._invitation.place)
+        is_own = machine and (machine.invitation, machine.keys) == (
+            self._invitation.user,
+            self._keys,
+        )
+        return machine if is_own else None
+
+    def _fetch(self) -> bytes:
+        invitation, mailbox = self._invitation, self._mailbox
+        if self._host.now_s() > invitation.expires_s:
+            raise Refused(SPENT)
+        document = mailbox.get(KEY) or b""
+        try:
+            roster = Roster.decode(document, invitation.signers)
+        except ValueError as error:
+            raise Blocked(str(error)) from None
+        if self._admitted(roster):
+            return document
+        if not any(one.user == invitation.user and not one.is_used for one in roster.invited):
+            raise Refused(SPENT)
+        key = request_key(invitation.user)
+        found = mailbox.get(key)
+        if self._asked and found and found.startswith(REFUSAL):
+            raise Refused(found.removeprefix(REFUSAL).decode(errors="replace"))
+        if not self._asked or found is None:
+            self._asked = mailbox.swap(key, found, signed("keys", self._keys, invitation.key))
+        raise Blocked("no voter has answered: they must run with `corum member run --home`")
