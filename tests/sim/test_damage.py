@@ -54,7 +54,7 @@ def test_two_damaged_members_of_three_wait_and_leave_the_third_alone() -> None:
         break_log(victim)
     for victim in victims:
         run = MemberRun(scene.cluster, victim)
-        assert "start a survivor with --force-new-cluster" in run.run(attempts=3)
+        assert "run `corum recover`" in run.run(attempts=3)
         assert not run.was_damaged(), "its files were set aside"
     assert len(survivor.node.members) == 3
     assert survivor.node.stores.kv.get(b"key") is not None

@@ -84,9 +84,7 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
 
 def _restore_request(options: dict[str, Any]) -> Request | None:
     store, time, ids = options["restore_from"], options["time"], options["discard_cluster"]
-    if not store:
-        if time or ids:
-            raise click.UsageError("--time and --discard-cluster need --restore-from")
+    if not (store or time or ids):  # options without a store must not keep a good member down
         return None
     from corum.daemon.rejoin.restoring import Request
 
@@ -95,7 +93,7 @@ def _restore_request(options: dict[str, Any]) -> Request | None:
     except ValueError:
         raise click.UsageError("--discard-cluster takes a cluster's id in hex") from None
     time_ns = moment(time) if time else None
-    return Request(store, options["key_file"], time or "", time_ns, discarded)
+    return Request(store or "", options["key_file"], time or "", time_ns, discarded)
 
 
 def _become_etcd(

@@ -14,7 +14,7 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.common.files import PART
 from corum.common.values import ClusterId, MemberId, value
-from corum.daemon import notes, received_databases
+from corum.daemon import forcing, notes, received_databases
 from corum.datadir.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
@@ -130,7 +130,11 @@ def restart(
             rebuild_index(backend)
         if force_new_cluster:
             applied = received_databases.consistent_index(backend)
-            make_sole_member(wal, snapshot, applied, _members(backend))
+            assert wal.replay is not None
+            local, stored = decode_metadata(wal.replay.metadata)[0], _members(backend)
+            former = [url for one in stored if one.id != local for url in one.peer_urls]
+            forcing.note_former_peers(data, former)
+            make_sole_member(wal, snapshot, applied, stored)
             notes.LOST.remove(data)
         return resumed(wal, snapshot, backend)
     except BaseException:

@@ -22,7 +22,7 @@ from corum.backend import schema
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
-from corum.daemon import descriptors, failures, faults, other_cluster, successor_file, tls
+from corum.daemon import descriptors, failures, faults, forcing, other_cluster, successor_file, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
@@ -108,7 +108,10 @@ class Daemon:
             is_new = not has_run(settings)
             if is_new:
                 settings = of_flags(settings, self.config, self._logger)
+            if settings.force_new_cluster and not forcing.is_due(_data_dir(settings), self._logger):
+                settings = replace(settings, force_new_cluster=False)
             self.runtime = Runtime(settings, self._logger, self._ready)
+            self._settle_forcing(settings)
             if not is_new:
                 self._compare_with_flags()
         except ClusterFull as full:
@@ -185,6 +188,13 @@ class Daemon:
             if port is not None:
                 _log.info(f"starting with {what} TLS", tls_info=str(port))
         return replace(settings, client_tls=client, peer_tls=peer)
+
+    def _settle_forcing(self, settings: Settings) -> None:
+        data, node = _data_dir(settings), self.runtime.node
+        forcing.note_start(data, has_flag=self.config.force_new_cluster)
+        forcing.call_former_peers(
+            data, settings, node.members.cluster, lambda: len(node.state.conf_state.voters)
+        )
 
     def _compare_with_flags(self) -> None:
         """Warn if the data directory belongs to a different member or cluster than the flags

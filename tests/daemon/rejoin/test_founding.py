@@ -17,6 +17,7 @@ import pytest
 import corum
 from corum import config
 from corum.apps.backup.log import Log
+from corum.apps.backup.points import BUMP
 from corum.apps.backup.stores import open_store
 from corum.backend import schema
 from corum.common import system
@@ -27,7 +28,7 @@ from corum.daemon.rejoin.admin import Blocked
 from corum.daemon.rejoin.beacon import Waiting
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import LocalData
-from corum.daemon.rejoin.restoring import BUMP, Request, Restoring
+from corum.daemon.rejoin.restoring import Request, Restoring
 from corum.daemon.rejoin.start import Start
 from corum.datadir.stopped import open_backend
 from corum.membership.bootstrap import BootstrapError
@@ -132,6 +133,13 @@ def run(every: Sequence[Machine]) -> set[int]:
             machine.stop()
 
 
+def restored_revisions(every: Sequence[Machine]) -> tuple[int, int]:
+    """Return the restored revision and the new cluster's first, which all must have alike."""
+    ((restored, first),) = {tuple(machine.last_revisions()) for machine in every}
+    assert first >= 4 + BUMP
+    return restored, first
+
+
 @pytest.fixture(autouse=True)
 def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(system, "sync", lambda _: None)
@@ -169,8 +177,8 @@ def test_a_kill_at_any_sync_still_gives_one_cluster(
         (cluster,) = run(every)
         assert cluster, [machine.said for machine in every]
         for machine in every if restores else ():
-            assert machine.last_revisions() == [4, 4 + BUMP]
             assert repairs.read(machine.data.dir)["restore"].total == 1
+        assert not restores or restored_revisions(every)[0] == 4
         shutil.rmtree(tmp_path / "all")
         if next(syncs) <= step:
             break
@@ -183,7 +191,7 @@ def test_all_restore_the_earliest_of_their_times(tmp_path: Path, backup: Any) ->
         machine.request = replace(backup[0], time="10 minutes ago", time_ns=time_ns)
     (cluster,) = run(every)
     assert cluster
-    assert [machine.last_revisions() for machine in every] == [[2, 4 + BUMP]] * 3
+    assert restored_revisions(every)[0] == 2
 
 
 @pytest.mark.parametrize("other", [None, "yesterday"])

@@ -16,6 +16,8 @@ from corum.common.values import NS_PER_S, value
 NO_LIMIT: Final = 2**63 - 1
 QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
 POLLED_NS: Final = 3 * NS_PER_S  # a working agent learns the cluster's revision within this time
+BUMP: Final = 1_000_000_000
+REVISIONS_PER_S: Final = 100_000  # more than any cluster sustains
 
 
 @value
@@ -174,6 +176,58 @@ def _not_saved(what: str, chosen: list[Span]) -> BackupError:
         for span in chosen
     ]
     return BackupError("\n".join([f"{what} is not in the backup, which holds:", *lines]))
+
+
+def unused_revision(every: list[Span], now_ns: int) -> int:
+    """Return a revision for a restored cluster that no earlier one has reached.
+
+    The store knows nothing of a restore whose cluster was never saved. So the result grows with
+    the clock, faster than that cluster's revision can have grown.
+    """
+    return BUMP + max(
+        span.last.revision + max(0, now_ns - span.last.time_ns) * REVISIONS_PER_S // NS_PER_S
+        for span in every
+    )
+
+
+def replaced(every: list[Span]) -> list[Span]:
+    """Return the timelines whose data the newest history has replaced, oldest first.
+
+    That is none once the cluster has been restored from the store, or they are forgotten.
+    """
+    kept = {one.timeline for one in every[-1].last.kept}
+    timelines = {span.last.timeline.number: span.last.timeline for span in every}
+    number, found = max(timelines), set[int]()
+    while number > 1:
+        timeline = timelines.get(number)  # None if it has expired
+        if number - 1 in kept:
+            found.add(number - 1)
+        elif timeline and not timeline.follows_gap:
+            break
+        number -= 1
+    return [span for span in every if span.last.timeline.number in found]
+
+
+def replacement(every: list[Span]) -> str:
+    """Return a sentence on the timelines that are `replaced`, or ""."""
+    if not (lost := replaced(every)):
+        return ""
+    ends = (
+        f"timeline {span.last.timeline.number} ends with revision {span.last.revision}"
+        for span in (*lost, every[-1])
+    )
+    return (
+        f"the cluster's data was replaced after {format_time(lost[-1].last.time_ns)}, "
+        f"as when all members start empty: {', '.join(ends)}"
+    )
+
+
+def choice_of_times(every: list[Span]) -> str:
+    """Return the options that restore the ends of the `replaced` timelines and the newest."""
+    return ", ".join(
+        f"--time={format_time(span.last.time_ns)} for timeline {span.last.timeline.number}"
+        for span in (*replaced(every), every[-1])
+    )
 
 
 def replaced_history(log: Log) -> Iterator[str]:

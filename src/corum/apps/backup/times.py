@@ -57,6 +57,14 @@ def parse_time(text: str) -> int:
     return round(found.timestamp() * 1_000_000) * 1000
 
 
+def is_relative(text: str) -> bool:
+    """Whether a valid time means another moment on another day, because it names no year."""
+    text = text.upper().strip()
+    return bool(text) and (
+        text.endswith("AGO") or not re.search(r"(?<![\d+-])\d{4,}(?![\dSMHDW])", text)
+    )
+
+
 def _parse_words(text: str) -> datetime:
     """Parse a time of day, with a date as `date` prints it, with "yesterday", or alone."""
     clock = _CLOCK.search(text)

@@ -41,6 +41,11 @@ def read_file(path: str | None) -> list[x509.Certificate]:
     return []
 
 
+def has_expired(path: str | None) -> bool:
+    """Whether the first certificate in a PEM file has expired."""
+    return any(_days_left(one) <= 0 for one in read_file(path)[:1])
+
+
 def presented(url: str, tls: Tls | None) -> list[x509.Certificate]:
     """Return the chain that a port presents, valid or not.
 

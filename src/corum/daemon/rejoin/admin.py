@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 from corum import Client
+from corum.apps.doctor import certificates
 from corum.apps.doctor.pages import read_page
 from corum.client import with_token
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
@@ -31,6 +32,10 @@ NO_PLACE: Final = (
 
 class Blocked(Exception):
     """The next step is not safe or not possible at present. The text says why."""
+
+
+class NoLogin(Blocked):
+    """This client's own certificate is at fault, which says nothing about the cluster."""
 
 
 def label(member: Member) -> str:
@@ -87,6 +92,8 @@ class Admin:
                 except (Unavailable, DeadlineExceeded, NOT_SUPPORTED_FOR_LEARNER) as error:
                     reason = str(error)
             reasons.append(f"{endpoint}: {reason}")
+        if (tls := self._options.tls) and certificates.has_expired(tls.cert_file):
+            raise NoLogin(f"the certificate {tls.cert_file} has expired: renew it")
         raise Blocked(f"no quorum can be reached ({'; '.join(reasons) or 'no member serves yet'})")
 
     def _view_from(self, endpoint: str) -> View:

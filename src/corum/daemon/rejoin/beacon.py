@@ -26,6 +26,8 @@ POLL_MS: Final = 50
 LISTEN_S: Final = 3.0
 """How long to listen, before a founding, for surviving members that the flags do not list."""
 CALLERS_MAX: Final = 16
+SILENT_S: Final = 10.0
+"""A caller that has been silent for this long has stopped."""
 
 State = Literal["new", "agreed", "joining"]
 """A member is "new" if it has no data, "agreed" once it has seen that no member has data, and
@@ -57,8 +59,7 @@ class Beacon:
     ) -> None:
         """Start listening. `announcement` returns state, cluster id and offer. Raises OSError."""
         self.process = secrets.token_hex(8)
-        self.callers: tuple[str, ...] = ()
-        """The peer URLs of the members that have sent Raft requests."""
+        self._called_s: dict[str, float] = {}
         self._started_s = time.monotonic()
         self._announcement = announcement
         self._closed = threading.Event()
@@ -72,6 +73,14 @@ class Beacon:
         ]
         self._thread = threading.Thread(target=self._serve, name="beacon", daemon=True)
         self._thread.start()
+
+    @property
+    def callers(self) -> tuple[str, ...]:
+        """The peer URLs of the members that have sent Raft requests."""
+        return tuple(self._called_s)
+
+    def still_calls(self, caller: str) -> bool:
+        return time.monotonic() < self._called_s.get(caller, 0) + SILENT_S
 
     def has_listened(self) -> bool:
         """Whether a running member would have called by now."""
@@ -92,7 +101,8 @@ class Beacon:
     def _answer(self, call: int, target: str, headers: dict[str, str]) -> None:
         if target.startswith("/raft") and CLUSTER_ID in headers:
             caller = headers.get("x-peerurls") or "an unknown address"
-            self.callers = tuple(dict.fromkeys((caller, *self.callers)))[:CALLERS_MAX]
+            others = [pair for pair in self._called_s.items() if pair[0] != caller]
+            self._called_s = dict([(caller, time.monotonic()), *others][:CALLERS_MAX])
         state, cluster, offer = self._announcement()
         fields = [(HEADER, f"{state} {cluster:x} {self.process} {offer}".rstrip())]
         status = 200 if target.startswith("/livez") else 503

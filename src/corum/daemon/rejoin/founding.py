@@ -44,11 +44,11 @@ class Founding:
         """Whether the operator has given up that cluster's data."""
         return False
 
-    def declined(self, reason: str, cluster: int) -> None:
-        """Hear that nothing is founded, because that cluster still exists."""
+    def declined(self, cluster: int, *, has_quorum: bool) -> None:
+        """Hear that nothing is founded: that cluster has a quorum, or else data on this machine."""
 
     def prepare(self, offers: Mapping[str, str]) -> None:
-        """Settle what to found, given the waiting members' offers by name. Raises Blocked."""
+        """Settle what to found, given the offers of all other members by name. Raises Blocked."""
         for name, offer in offers.items():
             if offer:
                 raise Blocked(f"{name} waits to restore a backup: give all the same --restore-from")

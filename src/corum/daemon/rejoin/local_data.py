@@ -12,9 +12,16 @@ from corum.backend import BackendError, schema
 from corum.backend.bbolt_format import BboltError
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import MIB, value
-from corum.daemon import boot, failures, notes, repairs
+from corum.daemon import boot, failures, forcing, notes, repairs
 from corum.daemon.received_databases import index_in, is_bbolt, whole_of
-from corum.datadir.stopped import open_backend, read_log, request_of
+from corum.datadir.force_new_cluster import members_after
+from corum.datadir.stopped import (
+    current_v2_store,
+    has_v2_content,
+    open_backend,
+    read_log,
+    request_of,
+)
 from corum.membership.bootstrap import FIRST_TERM, FirstList
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
@@ -28,6 +35,9 @@ from corum.wal.errors import UNREADABLE
 ALWAYS_CHECKED_BYTES: Final = 64 * MIB
 """A larger database is read completely only after a sign of damage, to keep starts quick."""
 AGREEMENTS: Final = ("member/bootstrap-*", "restoring.*")
+_CONTENT: Final = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
+_KEY_WRITES: Final = ("put", "delete_range", "txn")
+_WRITES: Final = (*_KEY_WRITES, "lease_grant", "auth_user_add", "auth_role_add")
 
 
 @value
@@ -39,6 +49,8 @@ class Examined:
     cluster_id: int = 0
     is_blank: bool = False
     """Whether the log holds nothing from a leader yet."""
+    is_alone: bool = False
+    """Whether the cluster has no other member."""
 
 
 class LocalData:
@@ -91,7 +103,27 @@ class LocalData:
         if self._sync and not is_bbolt(data.bbolt) and boot.has_lost_entries(data, last, applied):
             reason = f"the log in {data.wal} ends at entry {last}, but the database has {applied}"
             return Examined("doubtful", reason, member, cluster)
-        return Examined("good", "", member, cluster, is_blank)
+        is_alone = members_after(log.snapshot, entries) == {member}
+        return Examined("good", "", member, cluster, is_blank, is_alone)
+
+    def holds_nothing(self) -> bool:
+        """Whether good data has no keys, leases, users or roles, in the database or the log."""
+        log = read_log(self.dir)
+        if any(_is_any_of(entry, _WRITES) for entry in log.replay.entries):
+            return False
+        if has_v2_content(current_v2_store(log, 0)):
+            return False
+        if not _applied_index(self.dir):
+            return True
+        with open_backend(self.dir) as saved:
+            found = (one for one in saved.buckets() if one.name.decode("latin-1") in _CONTENT)
+            return not any(batch for bucket in found for batch in bucket.scan())
+
+    def cluster_id(self) -> int:
+        """Return the cluster that the log names, or 0 if it cannot be read."""
+        with suppress(*failures.DAMAGE, OSError, ValueError):
+            return decode_metadata(read_log(self.dir).replay.metadata)[1]
+        return 0
 
     def known_members(self) -> list[Member]:
         """Return the member list of the data, or of the data last set aside, if it is readable.
@@ -129,7 +161,8 @@ class LocalData:
         with suppress(*failures.DAMAGE, OSError, ValueError):
             log = read_log(self.dir).replay
             if decode_metadata(log.metadata)[1] == cluster:
-                return next((one.index for one in reversed(log.entries) if _writes_keys(one)), 0)
+                writes = (one for one in reversed(log.entries) if _is_any_of(one, _KEY_WRITES))
+                return next((one.index for one in writes), 0)
         return 0
 
     def has_files(self) -> bool:
@@ -152,6 +185,13 @@ class LocalData:
     def was_damaged(self) -> bool:
         """Whether damaged files were set aside here, which proves that a cluster has existed."""
         return any(self.dir.path.glob("member.damaged-*"))
+
+    def is_force_spent(self) -> bool:
+        return forcing.is_spent(self.dir)
+
+    def spend_force(self) -> None:
+        """Keep the --force-new-cluster in this member's settings from ever acting."""
+        forcing.note_start(self.dir, has_flag=True)
 
     def rejoins_too_often(self) -> bool:
         return repairs.is_too_often(repairs.read(self.dir)["rejoin"].times_s)
@@ -189,10 +229,10 @@ def _applied_index(data: DataDir) -> int:
     return own
 
 
-def _writes_keys(entry: Entry) -> bool:
+def _is_any_of(entry: Entry, kinds: tuple[str, ...]) -> bool:
     request = request_of(entry)
     is_v3 = isinstance(request, raft_internal.InternalRaftRequest)
-    return is_v3 and any(map(request.HasField, ("put", "delete_range", "txn")))
+    return is_v3 and any(map(request.HasField, kinds))
 
 
 def _members(data: DataDir) -> list[Member]:

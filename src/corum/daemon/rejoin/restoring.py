@@ -10,17 +10,20 @@ from __future__ import annotations
 import hashlib
 import json
 import secrets
+import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from corum.apps.backup import points
 from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.frames import read_key
-from corum.apps.backup.log import Log
+from corum.apps.backup.log import Header, Log
 from corum.apps.backup.restore import restored
 from corum.apps.backup.stores import open_store
-from corum.apps.backup.times import format_time
+from corum.apps.backup.times import format_time, is_relative
+from corum.apps.backup.upkeep import in_thread
 from corum.common.files import write_file
 from corum.common.values import value
 from corum.config import Config
@@ -32,12 +35,12 @@ from corum.datadir.restore import Refused, check_snapshot, write_member
 from corum.membership.bootstrap import BootstrapError
 from corum.telemetry.logger import Logger
 
-BUMP: Final = 1_000_000_000
-"""Revisions continue this far above the newest saved one, so that every watcher finds its revision
-compacted, and reads again."""
+COMPARE_S: Final = 5.0
+"""How long a member with good data delays its start to compare that with the backup."""
 AGREEMENT: Final = "restoring.json"
 SNAPSHOT: Final = "restoring.db"
 V2_KEYS: Final = "restored.v2.json"
+KEEP_DAMAGED: Final = "To keep it, use etcdutl snapshot restore --skip-hash-check on the database"
 
 
 @value
@@ -45,6 +48,7 @@ class Request:
     """What the operator asks for."""
 
     store: str
+    """Empty if only the other options are left."""
     key_file: Path | None = None
     time: str = ""
     """As it was typed; empty for the newest point."""
@@ -54,10 +58,11 @@ class Request:
 
 
 class Plan(NamedTuple):
-    """One restore. Plans compare by their time."""
+    """One restore."""
 
     time_ns: int
-    newest_revision: int
+    revision: int
+    """The new cluster's first revision. No client has seen it, so every watcher reads again."""
     nonce: int
 
 
@@ -81,15 +86,48 @@ class Restoring(Founding):
             self._token, self._bump, self.is_agreed = agreed["token"], agreed["bump"], True
 
     def discards(self, cluster: int) -> bool:
-        return cluster in self._request.discarded
+        return bool(self._request.store) and cluster in self._request.discarded
 
-    def declined(self, reason: str, cluster: int) -> None:
-        if not (self.is_agreed and cluster == self.cluster_id):
-            remedy = f"to replace its data, give every member --discard-cluster={cluster:x}"
-            self._logger("warn", "not restoring the backup", reason=reason, remedy=remedy)
+    def declined(self, cluster: int, *, has_quorum: bool) -> None:
+        if self.is_agreed and cluster == self.cluster_id:
+            return
+        remedy = "remove the options of the restore"
+        if has_quorum:
+            reason = "a cluster has a quorum"
+        elif repairs.read(self._data.dir)["restore"].detail == f"{cluster:x}":
+            reason = "this member has been restored, and has good data"
+        else:
+            comparison = "this member has data that may be newer than the backup"
+            with suppress(BackupError, OSError):  # which includes the timeout
+                comparison = in_thread(self._compare).result(COMPARE_S)
+            reason = comparison
+            remedy += (
+                ". If the quorum is lost, run `corum recover`. To give this data up, restart all "
+                f"members with --discard-cluster={cluster:x}"
+            )
+        self._logger("warn", "not restoring the backup", reason=reason, remedy=remedy)
+
+    def _compare(self) -> str:
+        saved, own = points.spans(self._open())[-1].last, self._data.newest_revision()
+        newer = self._newer_data(saved, own)
+        return newer or f"this member has data up to revision {own}, the backup {saved.revision}"
+
+    def _newer_data(self, saved: Header, own_revision: int) -> str:
+        """Return how this member's data is newer than the backup's end, or ""."""
+        if own_revision > saved.revision:
+            return (
+                f"this member's data is newer than the backup: the backup ends with revision "
+                f"{saved.revision}, but {self._data.dir.snap} has {own_revision}"
+            )
+        cluster = int(saved.timeline.cluster_id, 16)
+        if self._data.newest_write(cluster) > saved.revision + saved.index_lead:
+            return f"the log in {self._data.dir.wal} has newer writes that the backup may lack"
+        return ""
 
     def prepare(self, offers: Mapping[str, str]) -> None:
         """Take the common plan, and write its snapshot. Raises Blocked, BootstrapError."""
+        if not self._request.store:
+            raise BootstrapError("--time and --discard-cluster need --restore-from")
         try:
             plans = [self._plan or self._own_plan()]
             for name, offer in offers.items():
@@ -99,7 +137,9 @@ class Restoring(Founding):
                     raise Blocked(f"{name} has no --restore-from, or another --time")
                 plans += [Plan(*map(int, plan))] if plan else []
             # The earliest time is surely before the mistake; the latest end of the store is newest.
-            self._take(min(plans) if self._request.time else max(plans))
+            times_ns, revisions, nonces = zip(*plans, strict=True)
+            time_ns = min(times_ns) if self._request.time else max(times_ns)
+            self._take(Plan(time_ns, max(revisions), max(nonces)))
             if len(plans) == len(self._config.members) and not self._bump:
                 self._write_snapshot()
         except StoreUnavailable as error:
@@ -114,33 +154,34 @@ class Restoring(Founding):
     def _own_plan(self) -> Plan:
         """Find the point, and refuse what a forgotten flag would do without being told."""
         log, time_ns = self._open(), self._request.time_ns
-        last = points.find(log, time_ns=time_ns).span.last
         spans = points.spans(log)
-        newest = spans[-1].last.timeline.cluster_id
+        if (replaced := points.replacement(spans)) and time_ns is None:
+            raise BackupError(f"{replaced}. Choose: {points.choice_of_times(spans)}")
+        last = points.find(log, time_ns=time_ns).span.last
+        saved, own_revision = spans[-1].last, self._data.newest_revision()
+        newest = saved.timeline.cluster_id
         if newest != last.timeline.cluster_id:
             self._require_discarded(newest, "the backup has later data than --time, of the cluster")
+        if is_relative(self._request.time) and saved.revision > points.BUMP:
+            reason = "a relative --time may be left from the restore that founded the cluster"
+            self._require_discarded(newest, reason, "Write a date, or remove it")
         if earlier := repairs.read(self._data.dir)["restore"].detail:
             self._require_discarded(earlier, "this member has been restored before, as the cluster")
-        saved = spans[-1].last.revision
-        # Any id will do, because a damaged log may not tell its cluster.
-        if not self._request.discarded and (own := self._data.newest_revision()) > saved:
-            raise BackupError(
-                f"the backup ends with revision {saved}, but this member's damaged data has {own}. "
-                "To keep it, use etcdutl snapshot restore --skip-hash-check on its database in "
-                f"{self._data.dir.snap}. To give it up, add --discard-cluster={newest}"
-            )
-        saved_index = saved + spans[-1].last.index_lead
-        if not self._request.discarded and self._data.newest_write(int(newest, 16)) > saved_index:
-            reason = f"the log in {self._data.dir.wal} has writes that the backup may lack"
-            self._require_discarded(newest, f"{reason}, of the cluster")
-        for warning in points.replaced_history(log) if time_ns is None else ():
-            self._logger("warn", "the backup may not hold what you expect", reason=warning)
-        revision = max(span.last.revision for span in spans)
+        if newer := self._newer_data(saved, own_revision):
+            own = f"{cluster:x}" if (cluster := self._data.cluster_id()) else earlier or newest
+            self._require_discarded(own, f"{newer}, of the cluster", KEEP_DAMAGED)
+            self._logger("warn", "discarding writes, as --discard-cluster allows", reason=newer)
+        if replaced:
+            self._logger("warn", "the backup may not hold what you expect", reason=replaced)
+        revision = max(points.unused_revision(spans, time.time_ns()), own_revision + points.BUMP)
         return Plan(time_ns or last.time_ns, revision, secrets.randbits(32))
 
-    def _require_discarded(self, cluster: str, reason: str) -> None:
+    def _require_discarded(self, cluster: str, reason: str, other_way: str = "") -> None:
         if not self.discards(int(cluster, 16)):
-            raise BackupError(f"{reason} {cluster}. To give it up, add --discard-cluster={cluster}")
+            way = f"{other_way}. Or, to" if other_way else "To"
+            raise BackupError(
+                f"{reason} {cluster}. {way} give that data up, add --discard-cluster={cluster}"
+            )
 
     def _take(self, plan: Plan) -> None:
         if plan != self._plan:
@@ -162,11 +203,11 @@ class Restoring(Founding):
             write_file(path, log.read(state.snapshot.v2_name))
             remedy = f"when the cluster runs: corum import --v2 {path}"
             self._logger("warn", "the v2 keys need one more command", remedy=remedy)
-        time = format_time(state.time_ns)
-        self._logger("info", "fetched the backup", revision=state.revision, time=time)
+        as_of = format_time(state.time_ns)
+        self._logger("info", "fetched the backup", revision=state.revision, time=as_of)
         with self._snapshot.open("rb") as file:
             self._token = f"{self.offer}:{hashlib.file_digest(file, 'sha256').hexdigest()}"
-        self._bump = BUMP + max(0, self._plan.newest_revision - state.revision)
+        self._bump = self._plan.revision - state.revision
 
     def agree(self) -> None:
         if not self._bump:

@@ -21,7 +21,15 @@ from corum.common.values import ClusterId, MemberId
 from corum.config import Config
 from corum.daemon import failures, repairs
 from corum.daemon.joining import Running
-from corum.daemon.rejoin.admin import NO_PLACE, Blocked, View, label
+from corum.daemon.rejoin.admin import NO_PLACE, Blocked, NoLogin, View, label
+from corum.daemon.rejoin.answers import (
+    Answers,
+    has_run,
+    is_left_out,
+    is_void,
+    majority_runs,
+    running,
+)
 from corum.daemon.rejoin.beacon import Beacon, State, Waiting
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import Examined, LocalData
@@ -31,12 +39,10 @@ from corum.telemetry.logger import Logger
 
 UNSURE: Final = "cannot tell whether a cluster exists"
 LOST: Final = "the data was lost"
+CHECK_PEER_TLS: Final = "check the peer certificates"
 IF_MOST_ARE_LOST: Final = (
-    "If most members have lost their data, start a survivor with --force-new-cluster, or all "
-    "members with --restore-from"
+    "Start the members that are down. Only if most are lost for good, run `corum recover`"
 )
-
-Answers = Mapping[str, Running | Waiting]
 
 
 class Start:
@@ -54,42 +60,48 @@ class Start:
         self._founding = founding
         self._logger = logger
         self._urls = list(config.initial_advertise_peer_urls)
+        self._own_urls = {*self._urls, *config.members.get(config.name, ())}
+        """As --initial-cluster spells them, too."""
         self._others = {name: urls for name, urls in config.members.items() if name != config.name}
         self._other_urls = [url for urls in self._others.values() for url in urls]
         self._known: dict[int, Sequence[str]] = {}
         """The peer URLs of the other members that the old data lists, by id."""
+        self._learners: set[int] = set()
         self._unusable = ""
         """Why the files must be set aside; empty if there are none."""
         self._cause = ""
         """Why this member rejoins; empty for a new member."""
         self._may_found = self._is_sole_voter = False
+        self._is_left_to_etcd = False
+        """Whether etcd gets this empty directory, unless a cluster turns out to exist."""
+        self._has_force_flag = config.force_new_cluster
+        self._is_forced = config.force_new_cluster and not data.is_force_spent()
 
     def is_ready(self, *, repair_only: bool = False) -> bool:
         """Examine the data, and return whether etcd can start on it. Raises BootstrapError.
 
         With `repair_only`, the first start of a member is left to etcd.
         """
-        config, founding, found = self._config, self._founding, self._data.examine()
-        is_forced = config.force_new_cluster
+        config, founding = self._config, self._founding
+        found = self._examine(repair_only)
         has_discovery = config.discovery or config.discovery_srv or config.discovery_endpoints
         is_unused = found.state == "empty" and not self._data.was_damaged()
+        is_new = is_unused and config.initial_cluster_state == "new"
         if is_unused and (repair_only or (has_discovery and not founding.replaces_data)):
-            if not _has_run(self._ask(), self._urls):
-                return True
-        elif found.is_blank or is_forced:
             answers = self._ask()
-            if is_forced and not repair_only:
-                _require_none_runs(answers)
-            if _is_void(answers, found.cluster_id, found.member_id):
-                reason = "the log holds no data, and the cluster does not expect this member"
-                found = Examined("damaged", reason)
+            if has_run(answers, self._urls) or (is_new and is_left_out(answers, self._own_urls)):
+                self._cause = LOST
+            elif is_new and self._others and not running(answers):
+                self._is_left_to_etcd = True
+            else:
+                return True
         if found.state != "good":
             self._recall_members()
         # With a truncated log, this member could vote for a candidate that lacks acknowledged
         # writes. If it votes alone, etcd decides.
         if found.state == "good" or (found.state == "doubtful" and self._votes_alone()):
             if not founding.discards(found.cluster_id):
-                founding.declined("this member has the data of a cluster", found.cluster_id)
+                founding.declined(found.cluster_id, has_quorum=False)
                 member = f"{found.member_id:x}"
                 self._logger("info", "starting with the existing data", member_id=member)
                 return True
@@ -97,18 +109,69 @@ class Start:
         elif found.reason:
             self._logger("warn", "the data is damaged", error=found.reason)
             self._unusable = found.reason
-        if is_forced:
-            raise BootstrapError("--force-new-cluster needs good data: use it on a survivor")
-        is_new = is_unused and config.initial_cluster_state == "new" and not repair_only
         is_listed = config.name in config.members and not has_discovery
-        if founding.replaces_data and config.read_replica:
-            raise BootstrapError("a read replica cannot restore a cluster: remove --restore-from")
-        if founding.replaces_data and not is_listed:
-            raise BootstrapError("--restore-from needs all members in --initial-cluster")
-        self._may_found = (
-            is_listed and not config.read_replica and (is_new or founding.replaces_data)
-        )
+        is_wanted = (is_new and not repair_only) or founding.replaces_data
+        self._may_found = is_wanted and is_listed and not self._objection()
         return False
+
+    def _examine(self, repair_only: bool) -> Examined:
+        """Examine the data, and compare it with the flags and with what the others know."""
+        found = self._data.examine()
+        if found.is_alone and not self._is_forced and self._is_leftover(found, repair_only):
+            path = self._data.set_aside("replaced")
+            self._logger("warn", "set the files of another, empty cluster aside", path=path)
+            return Examined("empty")
+        is_forced = self._is_forced and found.state in ("good", "doubtful")
+        if found.is_blank or is_forced:
+            answers = self._ask()
+            if is_forced and not repair_only and (urls := list(running(answers))):
+                raise BootstrapError(
+                    "--force-new-cluster would start a second cluster beside the member at "
+                    f"{urls[0]}: remove the flag, or stop that member"
+                )
+            if is_void(answers, found.cluster_id, found.member_id):
+                reason = "the log holds no data, and the cluster does not expect this member"
+                return Examined("damaged", reason)
+        return found
+
+    def _is_leftover(self, found: Examined, repair_only: bool) -> bool:
+        """Whether the data is that of an unused lone member, which must not take this one's place.
+
+        Debian's package starts such a member when it is installed. Raises BootstrapError if the
+        lone member of another cluster has been used.
+        """
+        config, restores = self._config, self._founding.replaces_data
+        if not (restores or self._others or config.read_replica or self._foreign_endpoints()):
+            return False
+        stored = self._data.known_members()
+        is_elsewhere = any(self._own_urls.isdisjoint(one.peer_urls) for one in stored)
+        if (restores or is_elsewhere) and self._data.holds_nothing():
+            return True
+        is_renamed = any(one.name not in ("", config.name) for one in stored)
+        # Plain etcd starts on such data, and so does the Debian package that takes its place.
+        is_refused = (is_renamed and not repair_only) or (restores and self._others)
+        if is_elsewhere and is_refused and not self._founding.discards(found.cluster_id):
+            raise BootstrapError(
+                f"{config.data_dir} holds the keys of a cluster ({found.cluster_id:x}) whose only "
+                f"member is {stored[0].name} at {stored[0].peer_urls[0]}, but --initial-cluster "
+                "describes another: correct the flags, or move that directory aside"
+            )
+        return False
+
+    def _objection(self) -> str:
+        """Return which flag keeps this member from founding a cluster, or "".
+
+        It is no error, because the flag may be left over while the member only has to rejoin.
+        """
+        config = self._config
+        if self._has_force_flag:
+            return "it has --force-new-cluster, but no good data"
+        if config.read_replica:
+            return "it is a read replica"
+        has_discovery = config.discovery or config.discovery_srv or config.discovery_endpoints
+        if self._founding.replaces_data and (has_discovery or config.name not in config.members):
+            return "--restore-from needs all members in --initial-cluster"
+        return ""
 
     def _recall_members(self) -> None:
         """Learn the members from the old data, because the flags may be outdated."""
@@ -116,6 +179,7 @@ class Start:
         name, urls = self._config.name, set(self._urls)
         others = [one for one in members if one.name != name and urls.isdisjoint(one.peer_urls)]
         self._known = {member.id: member.peer_urls for member in others}
+        self._learners = {member.id for member in others if member.is_learner}
         if members:
             self._is_sole_voter = all(member.is_learner for member in others)
         else:
@@ -123,7 +187,7 @@ class Start:
             self._is_sole_voter = is_new and not self._others and not self._foreign_endpoints()
 
     def _votes_alone(self) -> bool:
-        return self._is_sole_voter or self._config.force_new_cluster
+        return self._is_sole_voter or self._is_forced
 
     def announcement(self) -> tuple[State, int, str]:
         """Return the state, cluster id and offer for the beacon. Any thread may call this."""
@@ -134,18 +198,33 @@ class Start:
     def attempt(self, beacon: Beacon) -> None:
         """Create the log if that is safe now. Raises Blocked, ClientError, BootstrapError."""
         founding, answers = self._founding, self._ask()
-        running = {answer.cluster for answer in answers.values() if isinstance(answer, Running)}
+        if self._is_left_to_etcd:
+            exists = has_run(answers, self._urls) or is_left_out(answers, self._own_urls)
+            if not exists and not (self._strangers(beacon) and self._reaches_endpoint()):
+                return None if running(answers) else self._require_no_caller(beacon)
+            self._is_left_to_etcd, self._cause = False, LOST
+        clusters = {answer.cluster for answer in running(answers).values()}
         is_agreed = self._may_found and founding.is_agreed
-        is_founded = is_agreed and running == {founding.cluster_id}
-        if is_founded and not _is_void(answers, founding.cluster_id, founding.member_id):
+        is_founded = is_agreed and clusters == {founding.cluster_id}
+        if is_founded and not is_void(answers, founding.cluster_id, founding.member_id):
             return founding.found()
-        if running or (not is_agreed and self._reaches_endpoint()):
+        if clusters or (not is_agreed and self._reaches_endpoint()):
             return self._join(self._view(answers), beacon)
         if self._may_found:
             return self._found(answers, beacon)
         if self._unusable and self._is_sole_voter:
             raise failures.NoOtherCopy(self._unusable)
-        raise Blocked(f"no other member runs, and this one may only join. {IF_MOST_ARE_LOST}")
+        self._require_silent_are_down(answers)
+        why = f", because {objection}" if (objection := self._objection()) else ""
+        raise Blocked(f"no other member runs, and this one may only join{why}. {IF_MOST_ARE_LOST}")
+
+    def _require_silent_are_down(self, answers: Answers) -> None:
+        """Raise Blocked if a member accepts connections but does not answer: it may be healthy."""
+        for urls in (*self._others.values(), *self._known.values()):
+            if answers.keys().isdisjoint(urls) and not self._network.connect_error(urls[0]):
+                raise Blocked(
+                    f"{urls[0]} is open, but gives no answer: {CHECK_PEER_TLS}; corum doctor"
+                )
 
     def _ask(self) -> Answers:
         """Ask the other members. An address from the old data may now be another cluster's."""
@@ -168,6 +247,8 @@ class Start:
             for answer in map(answers.get, urls)
             if isinstance(answer, Waiting)
         }
+        # A member that is silent may have good data, and then no flag for a restore may matter.
+        self._require_no_data(waiting)
         founding.prepare({name: answer.offer for name, answer in waiting.items()})
         if not founding.is_agreed:
             self._require_others(waiting, ("new", "agreed"))
@@ -176,15 +257,18 @@ class Start:
         self._require_others(waiting, ("agreed",))
         founding.found()
 
-    def _require_others(self, waiting: Mapping[str, Waiting], states: Sequence[State]) -> None:
+    def _require_no_data(self, waiting: Mapping[str, Waiting]) -> None:
         for name, urls in self._others.items():
             if name not in waiting:
                 cause = self._network.connect_error(urls[0])
-                cause = cause or "no answer; check the peer certificates"
+                cause = cause or f"no answer; {CHECK_PEER_TLS}"
                 raise Blocked(f"{UNSURE}: {name} may have data ({urls[0]}: {cause})")
         for name, answer in waiting.items():
             if answer.state == "joining":
                 raise Blocked(f"{name} belongs to an existing cluster, of which no member runs")
+
+    def _require_others(self, waiting: Mapping[str, Waiting], states: Sequence[State]) -> None:
+        for name, answer in waiting.items():
             if answer.cluster != f"{self._founding.cluster_id:x}":
                 if answer.offer:
                     raise Blocked(f"{name} is fetching the backup, or has another store or flags")
@@ -201,17 +285,32 @@ class Start:
         foreign = self._foreign_endpoints()
         if foreign and (not self._others or len(foreign) > len(self._config.members)):
             raise Blocked(f"{UNSURE}: --endpoints names further members, and none answers")
-        for urls in self._known.values() if self._unusable else ():
-            if set(urls).isdisjoint(self._other_urls):
+        for member, urls in self._known.items() if self._unusable else ():
+            # Learners cannot keep the old cluster alive.
+            if member not in self._learners and set(urls).isdisjoint(self._other_urls):
                 raise Blocked(
                     f"{UNSURE}: the old data lists a member at {urls[0]}. "
                     "Name it in --initial-cluster, or move the data directory aside"
                 )
-        for caller in beacon.callers:
-            if set(caller.split(",")).isdisjoint(self._other_urls):
+        self._require_no_caller(beacon)
+
+    def _strangers(self, beacon: Beacon) -> list[str]:
+        """Return the callers that --initial-cluster does not name."""
+        return [one for one in beacon.callers if set(one.split(",")).isdisjoint(self._other_urls)]
+
+    def _require_no_caller(self, beacon: Beacon) -> None:
+        """Raise Blocked if a member that the flags do not name has called, or might yet call."""
+        for caller in self._strangers(beacon):
+            called = f"a member at {caller} has called this one, so a cluster exists"
+            if not self._founding.replaces_data:
                 raise Blocked(
-                    f"a member at {caller} has called this one, so a cluster exists: "
-                    "name its members in --initial-cluster or --endpoints"
+                    f"{called}. To join it, name one of its client URLs in --endpoints, or its "
+                    "members in --initial-cluster. If it has no quorum, run `corum recover`"
+                )
+            if beacon.still_calls(caller):
+                raise Blocked(
+                    f"{called}, whose data may be newer than the backup: `corum recover` compares "
+                    "them. To restore the backup all the same, stop that member"
                 )
         if not beacon.has_listened():
             raise Blocked("listening for members of an earlier cluster")
@@ -222,16 +321,20 @@ class Start:
         return any(not self._network.connect_error(one) for one in self._network.given)
 
     def _view(self, answers: Answers) -> View:
-        running = [answer for answer in answers.values() if isinstance(answer, Running)]
-        voters = [m for answer in running for m in answer.members if not m.is_learner]
+        found = running(answers).values()
+        voters = [m for answer in found for m in answer.members if not m.is_learner]
         try:
             view = self._network.view([url for m in voters for url in m.client_urls])
+        except NoLogin:
+            raise
         except Blocked as error:
-            clusters = " ".join(sorted({f"--discard-cluster={one.cluster:x}" for one in running}))
-            raise Blocked(f"{error}. {IF_MOST_ARE_LOST} {clusters}".rstrip()) from None
+            raise Blocked(f"{error}. {self._without_view(answers)}") from None
         if self._founding.discards(view.cluster_id):
-            raise Blocked(f"the cluster {view.cluster_id:x} has a quorum: stop all its members")
-        if any(answer.cluster != view.cluster_id for answer in running):
+            raise Blocked(
+                f"the cluster {view.cluster_id:x} has a quorum: "
+                "stop all its members, or remove --discard-cluster"
+            )
+        if any(answer.cluster != view.cluster_id for answer in found):
             raise Blocked("the other members belong to different clusters: run corum doctor")
         is_known = view.at([*self._urls, *self._other_urls]) or any(map(view.by_id, self._known))
         if not is_known and not self._reaches_endpoint():
@@ -240,6 +343,21 @@ class Start:
                 "to join it, give --endpoints"
             )
         return view
+
+    def _without_view(self, answers: Answers) -> str:
+        """Return the advice for a cluster that gives no member list to this client."""
+        if majority_runs(answers):
+            return "Most members run: check this one's --cacert, --cert and --key; corum doctor"
+        self._require_silent_are_down(answers)
+        clusters = sorted(
+            {f"--discard-cluster={one.cluster:x}" for one in running(answers).values()}
+        )
+        if not (clusters and self._founding.replaces_data):
+            return IF_MOST_ARE_LOST
+        return (
+            f"{IF_MOST_ARE_LOST}: those that still run may be newer than the backup, and it "
+            f"compares them. To give up their data, restart all members with {' '.join(clusters)}"
+        )
 
     def _join(self, view: View, beacon: Beacon) -> None:
         """Join under a new id. Even an old id that looks unused may have acknowledged entries."""
@@ -256,7 +374,7 @@ class Start:
                 f"disk, or delete the file `{repairs.RECORD}` in its data directory"
             )
         if self._may_found:
-            self._founding.declined("a cluster has a quorum", view.cluster_id)
+            self._founding.declined(view.cluster_id, has_quorum=True)
         self._may_found = False
         if self._unusable:
             self._logger("warn", "set the damaged files aside", path=data.set_aside("damaged"))
@@ -270,6 +388,8 @@ class Start:
         self._logger("info", "joining as a learner", member_id=f"{new_id:x}")
         if self._cause or data.was_damaged():
             data.count_rejoin(self._cause or LOST)
+        if self._has_force_flag:
+            data.spend_force()
         data.create(FirstList(ClusterId(view.cluster_id), new_id, ()))
 
     def _old_identity(self, view: View) -> Member | None:
@@ -300,30 +420,6 @@ class Start:
                 raise Blocked(f"{label(old)} still runs at {url}: stop it, or use another --name")
         if self._network.is_connected(view, old):
             raise Blocked(f"{label(old)} still runs: the cluster is connected to it")
-
-
-def _require_none_runs(answers: Answers) -> None:
-    """Keep a forgotten --force-new-cluster from splitting a cluster that has recovered."""
-    for url, answer in answers.items():
-        if isinstance(answer, Running):
-            raise BootstrapError(
-                f"--force-new-cluster would start a second cluster beside the member at {url}: "
-                "remove the flag, or stop that member"
-            )
-
-
-def _is_void(answers: Answers, cluster: int, member: int) -> bool:
-    """Whether running members show that this id was removed, or has already run with data."""
-    running = [answer for answer in answers.values() if isinstance(answer, Running)]
-    known = [one for answer in running if answer.cluster == cluster for one in answer.members]
-    listed = [one for one in known if one.id == member]
-    return any(one.client_urls for one in listed) if listed else bool(known)
-
-
-def _has_run(answers: Answers, urls: Sequence[str]) -> bool:
-    """Whether running members show that a member has served at one of these peer URLs."""
-    listed = [m for one in answers.values() if isinstance(one, Running) for m in one.members]
-    return any(member.client_urls and set(member.peer_urls) & set(urls) for member in listed)
 
 
 def _host_port(url: str) -> tuple[str, int]:

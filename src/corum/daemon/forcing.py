@@ -1,0 +1,94 @@
+"""Makes `--force-new-cluster` act once, and tells the removed members that the cluster lives on.
+
+The flag is easily left in a unit file. At the next restart it would remove the members that have
+rejoined, and with them the writes that only they have. So a start with the flag leaves a file, and
+the flag is ignored until a start without it has deleted that file.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corum.common.files import remove_file, write_file
+from corum.common.values import ClusterId
+from corum.telemetry.logger import Logger
+from corum.wal import DataDir
+
+if TYPE_CHECKING:
+    from corum.daemon.settings import Settings
+
+SPENT: Final = "forced"
+"""Lies beside the folder `member`, because the flag also outlasts a repair."""
+FORMER_PEERS: Final = "former-peers"
+CALL_MS: Final = 500
+CALLS_MAX_S: Final = 7 * 86_400
+
+
+def is_spent(data: DataDir) -> bool:
+    """Whether this member has had the flag at every start since it last acted or joined."""
+    return (data.path / SPENT).exists()
+
+
+def is_due(data: DataDir, logger: Logger) -> bool:
+    """Return whether the flag may act, and log why not."""
+    if not is_spent(data):
+        return True
+    logger(
+        "warn",
+        "ignoring --force-new-cluster, which this member already had at its last start",
+        remedy="remove the flag. If the quorum is lost again, run `corum recover`, "
+        f"or delete {data.path / SPENT} and restart this member",
+    )
+    return False
+
+
+def note_start(data: DataDir, *, has_flag: bool) -> None:
+    """Record, before the member serves, whether it has the flag. Raises OSError."""
+    if has_flag and not is_spent(data):
+        write_file(data.path / SPENT, [b"--force-new-cluster is ignored while this file exists\n"])
+    elif not has_flag and is_spent(data):
+        remove_file(data.path / SPENT)
+
+
+def note_former_peers(data: DataDir, urls: Sequence[str]) -> None:
+    """Record the peer URLs of the members that are about to be removed. Raises OSError."""
+    if urls:
+        write_file(data.member / FORMER_PEERS, ["\n".join(urls).encode()])
+
+
+def call_former_peers(
+    data: DataDir, settings: Settings, cluster: ClusterId, voters: Callable[[], int]
+) -> None:
+    """Call the removed members' peer URLs from a thread, until another member votes.
+
+    Their flags may not name this member. Without its calls, `corum member run` on their empty
+    disks would find no trace of the cluster, and found a second one.
+    """
+    path = data.member / FORMER_PEERS
+    if not path.exists():
+        return
+    from corum.daemon.blocking_http import ask_all
+    from corum.daemon.joining import CLUSTER_ID
+
+    tls = settings.peer_tls and settings.peer_tls.client()
+    own = ",".join(settings.initial_advertise_peer_urls)
+    headers = [(CLUSTER_ID, f"{cluster:x}"), ("x-peerurls", own)]
+
+    def call() -> None:
+        was_alone = False
+        with suppress(OSError, ValueError):  # an operator may delete the file
+            while time.time() < path.stat().st_mtime + CALLS_MAX_S:
+                count = voters()  # it begins with the old members, until their removal is applied
+                if was_alone and count > 1:
+                    break
+                was_alone |= count == 1
+                urls, address = path.read_text().split(), settings.local_address
+                list(ask_all(urls, "/raft/probing", CALL_MS, tls, address, headers=headers))
+                time.sleep(CALL_MS / 1_000)
+            remove_file(path)
+
+    threading.Thread(target=call, name="former-peers", daemon=True).start()
