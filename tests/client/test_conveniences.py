@@ -4,12 +4,15 @@ import asyncio
 import pickle
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from enum import Enum
 from io import BytesIO
 from pathlib import Path
 from typing import Literal, NewType, TypedDict
+from uuid import UUID
 
+import pydantic
 import pytest
 
 import corum
@@ -100,6 +103,77 @@ def test_whatever_is_stored_as_json_can_be_read_as_its_type() -> None:
     for wrong, kind in ((b'["a"]', tuple[str, int]), (b"[1]", tuple[str, ...]), (b"1", Size)):
         with pytest.raises(ValueError, match="not"):
             codec.from_json(wrong, kind)
+
+
+@dataclass(frozen=True)
+class Paid:
+    id: int
+
+
+@dataclass(frozen=True)
+class Refunded:
+    id: int
+    amount: int = 0
+
+
+class Booking(pydantic.BaseModel, strict=True):
+    at: datetime
+
+
+@dataclass
+class Ledger:
+    days: dict[date, list[Paid | Refunded]]
+    owners: dict[UUID, Path]
+    seen: set[Paid | Refunded]
+    booking: Booking | None
+
+
+NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("content", "kind"),
+    [
+        (NOON, datetime),
+        (NOON, date | datetime),
+        (timedelta(seconds=90), timedelta),
+        (UUID(int=7), UUID | None),
+        (Decimal("1.10"), Decimal),
+        (5, Decimal | float | int),
+        (Path("/a"), Path | None),
+        (b"\xff", bytes),
+        (frozenset("ab"), frozenset[str]),
+        (Refunded(1, 50), Paid | Refunded),
+        (Refunded(1), Paid | Refunded),
+        (Paid(1), Refunded | Paid),
+        ([Refunded(1, 50)], list[Paid] | list[Refunded]),
+        (Booking(at=NOON), Paid | Booking),
+        (
+            Ledger(
+                {NOON.date(): [Refunded(1, 5), Paid(2)]},
+                {UUID(int=1): Path("a")},
+                {Paid(3), Refunded(3, 1)},
+                Booking(at=NOON),
+            ),
+            Ledger,
+        ),
+    ],
+)
+def test_a_value_comes_back_equal_and_of_its_class(content: object, kind: type) -> None:
+    found = codec.from_json(codec.to_json(content).encode(), kind)
+    assert (found, type(found)) == (content, type(content))
+
+
+def test_a_union_does_not_guess_between_records_with_the_same_fields() -> None:
+    @dataclass
+    class Cancelled:
+        id: int
+
+    with pytest.raises(ValueError, match="fits both Paid and Cancelled"):
+        codec.from_json(b'{"id": 1}', Paid | Cancelled)
+    assert codec.from_json(b'{"id": 1, "amount": 2, "new": 3}', Paid | Refunded) == Refunded(1, 2)
+    with pytest.raises(TypeError, match="convert it first"):
+        codec.to_json([object()])
 
 
 @pytest.mark.parametrize(

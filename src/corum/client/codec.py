@@ -1,20 +1,35 @@
 """Converts values to JSON, and text or JSON to the type that a caller asks for. Pure.
 
-A type is a scalar, an enum, a list, tuple or dict of types, a union, a dataclass, a TypedDict or a
-pydantic model. Nothing is coerced: "1" is no number. Fields that a dataclass lacks are ignored, so
-that programs of different versions can share a value.
+msgspec converts the single values: dates and times, UUIDs, decimals, bytes and more. This module
+walks containers and records itself, because msgspec refuses a union of records anywhere in a type.
+
+Nothing is coerced: "1" is no number. Fields that a record lacks are ignored, so that programs of
+different versions can share a value.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from enum import Enum, EnumType
+from pathlib import PurePath
 from types import UnionType
-from typing import Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import (
+    Any,
+    Literal,
+    TypeVar,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+import msgspec
 
 from corum.common.gotext import parse_bool, parse_duration
 from corum.common.values import NS_PER_S
@@ -23,18 +38,40 @@ T = TypeVar("T")
 
 
 def to_json(content: object) -> str:
-    """Encode JSON values, dataclasses and pydantic models. Raises TypeError."""
-    return json.dumps(content, default=_plain, separators=(",", ":"), ensure_ascii=False)
+    """Encode any value that `from_json` can decode. Raises TypeError."""
+    return json.dumps(_plain(content), separators=(",", ":"), ensure_ascii=False)
 
 
-def _plain(content: Any) -> object:
-    if hasattr(content, "model_dump"):
-        return content.model_dump(mode="json", by_alias=True)
+def _plain(content: Any) -> Any:
+    """Return `content` in JSON's own types."""
+    kind: Any = content.__class__
     if isinstance(content, Enum):
-        return content.value
+        return _plain(content.value)
+    if content is None or issubclass(kind, str | int | float):
+        return content
+    if hasattr(kind, "model_dump"):
+        return content.model_dump(mode="json", by_alias=True)
     if dataclasses.is_dataclass(content):
-        return {field.name: getattr(content, field.name) for field in dataclasses.fields(content)}
-    raise TypeError(f"{type(content).__name__} cannot be stored as JSON: convert it first")
+        return {one.name: _plain(getattr(content, one.name)) for one in dataclasses.fields(content)}
+    if issubclass(kind, Mapping):
+        return {_plain(key): _plain(item) for key, item in content.items()}
+    if issubclass(kind, list | tuple):
+        return [_plain(item) for item in content]
+    if issubclass(kind, set | frozenset):  # sorted, so that equal sets give equal values
+        return sorted(map(_plain, content), key=json.dumps)
+    return msgspec.to_builtins(content, enc_hook=_path_text)
+
+
+def _path_text(content: object) -> str:
+    if not isinstance(content, PurePath):
+        raise TypeError(f"{type(content).__name__} cannot be stored as JSON: convert it first")
+    return str(content)
+
+
+def _path(kind: type, found: Any) -> object:
+    if not issubclass(kind, PurePath):
+        raise TypeError("this type cannot be read from JSON")
+    return kind(found)
 
 
 def from_json(data: bytes, kind: type[T]) -> T:
@@ -61,32 +98,76 @@ def _parsed(text: str, kind: Any) -> Any:
 
 def _converted(found: Any, kind: Any) -> Any:
     kind = getattr(kind, "__supertype__", kind)  # of a NewType
+    if type(kind).__name__ == "TypeAliasType":  # `type Event = Paid | Refunded`
+        return _converted(found, kind.__value__)
     origin, inner = get_origin(kind) or kind, get_args(kind)
     actual: Any = found.__class__
     if origin in (Any, object) or (origin is Literal and found in inner):
         return found
     if origin in (Union, UnionType):
-        for choice in inner:
-            with suppress(ValueError):
-                return _converted(found, choice)
-    elif hasattr(origin, "model_validate"):
-        return kind.model_validate(found)
-    elif actual is dict and (dataclasses.is_dataclass(kind) or is_typeddict(kind)):
+        return _closest(found, kind)
+    if hasattr(origin, "model_validate_json"):  # a strict model takes dates only from JSON
+        return kind.model_validate_json(json.dumps(found))
+    if actual is dict and (dataclasses.is_dataclass(kind) or is_typeddict(kind)):
         return _record(found, kind)
-    elif type(origin) is EnumType:
+    if type(origin) is EnumType:
         return kind(found)
-    elif actual is list and origin is tuple:
+    if actual is list and origin is tuple:
         kinds = inner if inner and ... not in inner else (inner or (Any,))[:1] * len(found)
         if len(kinds) == len(found):
             return tuple(map(_converted, found, kinds))
     elif actual is list and origin in (list, Sequence) and inner:
         return [_converted(item, inner[0]) for item in found]
+    elif actual is list and origin in (set, frozenset) and inner:
+        return cast("Any", origin)(_converted(item, inner[0]) for item in found)
     elif actual is dict and origin in (dict, Mapping) and inner:  # JSON's keys are always text
         read = _converted if inner[0] in (Any, object) else _parsed
         return {read(key, inner[0]): _converted(found[key], inner[1]) for key in found}
-    elif actual is origin or (actual, origin) == (int, float):
-        return float(found) if origin is float else found
-    raise ValueError(f"{json.dumps(found)[:100]} is not of the type {kind}")
+    elif actual is origin:
+        return found
+    try:
+        return msgspec.convert(found, kind, dec_hook=_path)
+    except (msgspec.ValidationError, TypeError) as error:
+        raise ValueError(f"{_shown(found)} is not of the type {kind}: {error}") from None
+
+
+def _closest(found: Any, union: Any) -> Any:
+    """Convert to the member of a union that drops the fewest fields, and then adds the fewest."""
+    fitting: list[Any] = []
+    for choice in get_args(union):
+        with suppress(ValueError):
+            fitting.append(_converted(found, choice))
+    if not fitting:
+        raise ValueError(f"{_shown(found)} is not of the type {union}")
+    if len(fitting) == 1:
+        return fitting[0]
+    stored = set(_leaves(found))
+
+    def distance(candidate: Any) -> tuple[int, int]:
+        kept = set(_leaves(_plain(candidate)))
+        return len(stored - kept), len(kept - stored)
+
+    best, second = sorted(fitting, key=distance)[:2]
+    are_records = found.__class__ is dict and dict not in (best.__class__, second.__class__)
+    if are_records and distance(best) == distance(second) and best != second:
+        raise ValueError(
+            f"{_shown(found)} fits both {type(best).__name__} and {type(second).__name__}: "
+            'tell them apart with a field such as `kind: Literal["paid"] = "paid"`'
+        )
+    return best
+
+
+def _leaves(found: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """Yield the path and the value of each scalar or empty container."""
+    if found and found.__class__ in (dict, list):
+        for name, item in found.items() if found.__class__ is dict else enumerate(found):
+            yield from _leaves(item, (*path, str(name)))
+    else:
+        yield (*path, repr(found))
+
+
+def _shown(found: object) -> str:
+    return json.dumps(found)[:100]
 
 
 def _record(found: dict[str, Any], kind: Any) -> Any:

@@ -17,7 +17,7 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from corum.client._async.runtime import Guard, graced
-from corum.client._async.tenure import events_of, retrying
+from corum.client._async.tenure import ENDED, events_of, retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import (
     ClientError,
@@ -99,7 +99,8 @@ class AsyncHold:
 
     async def release(self) -> None:
         """Release the lock. Idempotent. In an outage, the release goes on in the background."""
-        await self._leave(is_hurried=False)
+        if await self._move(State.RELEASED, State.WAITING, State.HELD, State.LOST):
+            await self._remove(is_hurried=False)
 
     async def wait_lost(self, timeout_s: Seconds | None = None) -> None:
         """Wait until the lease has ended, or the key is gone. Raises TimeoutError."""
@@ -135,18 +136,31 @@ class AsyncHold:
 
         Raises TimeoutError, SessionExpired, ClientError. No key stays unless the result is True.
         """
+        with self._tenure.unless_closed(self._give_up):
+            return await self._enter(content, deadline, waits=waits)
+
+    async def _give_up(self, timeout_s: float | None) -> None:
+        await self._move(State.RELEASED, State.WAITING)
+        await self._repair(timeout_s)
+
+    async def _enter(self, content: bytes, deadline: Deadline, *, waits: bool) -> bool:
         try:
             is_first = await graced(lambda: self._put(content, deadline))
             while not is_first:
                 is_first = await self._wait(deadline, waits=waits)
                 if not (is_first or waits):
-                    await self.release()
-                    return False
-            self._tenure.check()
-            return await self._move(State.HELD, State.WAITING)
+                    break
+            else:
+                self._tenure.check()
+                if not await self._move(State.HELD, State.WAITING):  # the client is closing
+                    raise SessionExpired(ENDED)
         except BaseException:
-            await self._leave(is_hurried=True)
+            await self._move(State.RELEASED, State.WAITING, State.HELD)
+            await self._remove(is_hurried=True)
             raise
+        if not is_first:
+            await self.release()
+        return is_first
 
     async def _move(self, state: State, *origins: State) -> bool:
         """Change the state if it is one of `origins`, and wake those who wait in the old one."""
@@ -159,9 +173,7 @@ class AsyncHold:
             await watch.aclose()
         return True
 
-    async def _leave(self, *, is_hurried: bool) -> None:
-        if not await self._move(State.RELEASED, State.WAITING, State.HELD, State.LOST):
-            return
+    async def _remove(self, *, is_hurried: bool) -> None:
         try:
             if self.token or self._owns_lease or self._tenure.is_doubtful(self.key):
                 await self._tenure.undo(self.key, self._repair, is_hurried=is_hurried)
@@ -172,6 +184,7 @@ class AsyncHold:
         if self.is_released and self._owns_lease:
             with suppress(LEASE_NOT_FOUND):
                 await self._client.revoke(self.lease, timeout_s=timeout_s)
+            self.lease.is_gone = True
             await self._tenure.end()
         elif self.is_released:
             await self._client.delete(self.key, timeout_s=timeout_s)

@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING
 
 from corum.client import methods
 from corum.client._async.runtime import Background, Guard, Mailbox, RpcError, graced, sleep
-from corum.client.errors import NOT_FOUND, UNAVAILABLE, ClientError, from_status
+from corum.client.errors import (
+    NOT_FOUND,
+    UNAVAILABLE,
+    ClientError,
+    DeadlineExceeded,
+    Unavailable,
+    from_status,
+)
 from corum.client.lease_clock import LeaseClock, RenewalPlan
 from corum.client.options import DEFAULT
 from corum.common.values import NS_PER_S, Seconds
@@ -51,10 +58,11 @@ class AsyncLease:
         """Called if the client is closed while it renews the lease."""
         self.refusal: ClientError | None = None
         """Why renewals fail, if waiting is unlikely to help. They are still tried."""
+        self.is_gone = False
+        """Whether a member has confirmed that the lease is revoked or has expired."""
         self._session = session
         self._life = session.life
         self._when_lost: Work | None = None
-        self._is_revoked = False  # a member has confirmed that the lease is gone
 
     def __index__(self) -> int:
         return self.lease_id
@@ -80,9 +88,19 @@ class AsyncLease:
     async def __aexit__(self, *error: object) -> None:
         try:
             await graced(self.revoke)
-        except ClientError:
-            if not any(error):  # do not mask the block's exception; the lease expires anyway
+        except ClientError as failure:
+            if isinstance(failure, Unavailable | DeadlineExceeded):
+                Background(self._revoke_after_outage)
+            if not any(error):  # do not mask the block's exception
                 raise
+
+    async def _revoke_after_outage(self) -> None:
+        """Revoke the lease as soon as possible: a new leader gives it its full TTL again."""
+        with suppress(ClientError):  # such as the client's close
+            while not self.is_gone:
+                await sleep(RETRY_S)
+                with suppress(Unavailable, DeadlineExceeded):
+                    await self.revoke()
 
     def keep_alive(self, when_lost: Work | None = None) -> None:
         """Renew the lease in the background until it is revoked or released.
@@ -102,7 +120,7 @@ class AsyncLease:
         response = await self._session.call_stream(methods.LEASE_KEEP_ALIVE, request, timeout_s)
         self.clock.renewed(response.TTL, sent_ns)
         if response.TTL <= 0:
-            self._is_revoked = True
+            self.is_gone = True
             raise from_status(NOT_FOUND, LEASE_NOT_FOUND.text)
         return response.TTL
 
@@ -112,14 +130,14 @@ class AsyncLease:
         After a failure, call it again or let the lease expire. Does nothing in a forked child;
         `client.revoke(lease)` works there, too.
         """
-        if self.is_left or self._is_revoked:
+        if self.is_left or self.is_gone:
             return
         await self.release()
         self.clock.lose()
         request = rpc.LeaseRevokeRequest(ID=self.lease_id)
         with suppress(LEASE_NOT_FOUND):
             await self._session.call(methods.LEASE_REVOKE, request, timeout_s=timeout_s)
-        self._is_revoked = True
+        self.is_gone = True
 
     async def release(self) -> None:
         """Stop renewing the lease, so that it ends after its TTL."""
@@ -128,7 +146,7 @@ class AsyncLease:
     def mark_lost(self, *, is_gone: bool = False) -> None:
         """Mark the lease as lost and start its `when_lost` callback."""
         self.clock.lose()
-        self._is_revoked |= is_gone
+        self.is_gone |= is_gone
         if self._when_lost is not None:
             Background(self._when_lost)
 

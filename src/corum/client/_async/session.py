@@ -101,6 +101,8 @@ class Session:
         self._downloads: dict[Stream, Network] = {}
         self._parts: dict[object, object] = {}
         self._closers: list[Work] = []
+        self._last_calls: list[Work] = []
+        self._is_leaving = False  # closed, but the last calls are still being made
         self._making = Guard()  # protects the parts and the endpoints
         self.starting: dict[object, Background] = {}
         """The watches that are being created. Writes wait for them, so that they see the writes."""
@@ -115,7 +117,16 @@ class Session:
         await self.aclose()
 
     async def aclose(self) -> None:
-        self.is_closed = True
+        last_calls, self._last_calls = self._last_calls, []
+        self._is_leaving, self.is_closed = True, True
+        try:
+            for call in last_calls:
+                await call()
+        finally:
+            self._is_leaving = False
+            await self._disconnect()
+
+    async def _disconnect(self) -> None:
         self._current = None
         for close in self._closers:
             await close()
@@ -240,16 +251,16 @@ class Session:
         """
         with self._making:
             if kind not in self._parts:
-                self._parts[kind] = kind(self)
+                self._parts.setdefault(kind, kind(self))  # a signal handler may have been faster
             return cast("P", self._parts[kind])
 
     def check_open(self) -> None:
-        if self.is_closed:
+        if self.is_closed and not self._is_leaving:
             raise Canceled(CLOSED_TEXT)
 
-    def before_closing(self, close: Work) -> None:
+    def before_closing(self, close: Work, *, makes_calls: bool = False) -> None:
         """Have `close` run before the session closes its connections."""
-        self._closers.append(close)
+        (self._last_calls if makes_calls else self._closers).append(close)
 
     async def login(self, timeout_s: Seconds | None = DEFAULT) -> None:
         """Fetch a token ahead of the first call. Does nothing without credentials."""

@@ -18,7 +18,7 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from corum.client._sync.runtime import Guard, graced
-from corum.client._sync.tenure import events_of, retrying
+from corum.client._sync.tenure import ENDED, events_of, retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import (
     ClientError,
@@ -100,7 +100,8 @@ class Hold:
 
     def release(self) -> None:
         """Release the lock. Idempotent. In an outage, the release goes on in the background."""
-        self._leave(is_hurried=False)
+        if self._move(State.RELEASED, State.WAITING, State.HELD, State.LOST):
+            self._remove(is_hurried=False)
 
     def wait_lost(self, timeout_s: Seconds | None = None) -> None:
         """Wait until the lease has ended, or the key is gone. Raises TimeoutError."""
@@ -136,18 +137,31 @@ class Hold:
 
         Raises TimeoutError, SessionExpired, ClientError. No key stays unless the result is True.
         """
+        with self._tenure.unless_closed(self._give_up):
+            return self._enter(content, deadline, waits=waits)
+
+    def _give_up(self, timeout_s: float | None) -> None:
+        self._move(State.RELEASED, State.WAITING)
+        self._repair(timeout_s)
+
+    def _enter(self, content: bytes, deadline: Deadline, *, waits: bool) -> bool:
         try:
             is_first = graced(lambda: self._put(content, deadline))
             while not is_first:
                 is_first = self._wait(deadline, waits=waits)
                 if not (is_first or waits):
-                    self.release()
-                    return False
-            self._tenure.check()
-            return self._move(State.HELD, State.WAITING)
+                    break
+            else:
+                self._tenure.check()
+                if not self._move(State.HELD, State.WAITING):  # the client is closing
+                    raise SessionExpired(ENDED)
         except BaseException:
-            self._leave(is_hurried=True)
+            self._move(State.RELEASED, State.WAITING, State.HELD)
+            self._remove(is_hurried=True)
             raise
+        if not is_first:
+            self.release()
+        return is_first
 
     def _move(self, state: State, *origins: State) -> bool:
         """Change the state if it is one of `origins`, and wake those who wait in the old one."""
@@ -160,9 +174,7 @@ class Hold:
             watch.close()
         return True
 
-    def _leave(self, *, is_hurried: bool) -> None:
-        if not self._move(State.RELEASED, State.WAITING, State.HELD, State.LOST):
-            return
+    def _remove(self, *, is_hurried: bool) -> None:
         try:
             if self.token or self._owns_lease or self._tenure.is_doubtful(self.key):
                 self._tenure.undo(self.key, self._repair, is_hurried=is_hurried)
@@ -173,6 +185,7 @@ class Hold:
         if self.is_released and self._owns_lease:
             with suppress(LEASE_NOT_FOUND):
                 self._client.revoke(self.lease, timeout_s=timeout_s)
+            self.lease.is_gone = True
             self._tenure.end()
         elif self.is_released:
             self._client.delete(self.key, timeout_s=timeout_s)

@@ -6,17 +6,23 @@
 Over is final. A session that is opened again gets another tenure, so what depended on the earlier
 one cannot come back to life.
 
-While it runs, no key stays against its owner's will. A deletion that fails is *owed*, and is
-repeated in the background. A put without an answer makes its key *doubtful*: a member that was
-paused may apply it at any later time, so the tenure keeps looking for that key.
+No key stays against its owner's will. A deletion that fails is *owed*, and is repeated in the
+background. A put without an answer makes its key *doubtful*: a member that was paused may apply it
+at any later time, so the tenure keeps looking for that key. Both go on after the tenure is over,
+until the lease is gone: after an outage, the cluster gives every lease its full TTL again.
+
+Several owners may use one key, one after the other or in competition. Each has its own repair, and
+a repair must leave the key alone if another owner has it.
 """
 
 from __future__ import annotations
 
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING
-from weakref import WeakSet
+from weakref import WeakSet, WeakValueDictionary
 
 from corum.client import errors
 from corum.client._sync.runtime import Background, Guard, Notifier, graced, sleep
@@ -27,11 +33,12 @@ from corum.common.values import Seconds
 from corum.errors import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
     from typing import Any, TypeAlias, TypeVar
 
     from corum.client._sync.keys import Keys
     from corum.client._sync.leases import Lease
+    from corum.client._sync.session import Session
     from corum.client._sync.watch import Watch
     from corum.client.requests import Bytes
     from corum.client.results import Event
@@ -46,6 +53,8 @@ REPEAT_TIMES_MAX = 20
 REPEAT_WAIT_S = 0.1
 SWEEP_MIN_S = 0.5
 SWEEP_MAX_S = 4.0
+ALERT_S = 60.0  # how long after a failure the sweeps stay `SWEEP_MIN_S` apart
+CLOSING_S = 4.0  # how long closing a client waits for repairs; one call gets half of that
 DOUBTFUL_MAX = 10_000  # the newest are kept
 ENDED = "the session has ended"
 _REFUSALS = (
@@ -68,9 +77,13 @@ class Tenure:
         self._watches: WeakSet[Watch] = WeakSet()
         self._reserved: set[bytes] = set()
         self._failures = 0  # writes that may still be applied
-        self._owed: dict[bytes, Repair] = {}
-        self._doubtful: dict[bytes, Repair] = {}
+        self._failed_s = 0.0  # the time of the last one
+        self._owed: dict[Repair, None] = {}  # the tables of repairs are ordered sets
+        self._doubtful: dict[tuple[bytes, Repair], None] = {}
+        self._unfinished: dict[object, Repair] = {}  # see `unless_closed`
+        self._shared: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
         self._is_sweeping = False
+        client.session.part(Tenures).add(self)
         lease.when_abandoned = self.end
         lease.keep_alive(self.end)
 
@@ -111,9 +124,23 @@ class Tenure:
             watch.close()
 
     def close(self) -> None:
-        """End the tenure and delete its keys. Raises ClientError; it can then be repeated."""
+        """End the tenure and delete its keys.
+
+        Raises ClientError; the deletion then goes on in the background.
+        """
         self.end()
-        graced(self.lease.revoke)
+        try:
+            graced(self.lease.revoke)
+        except BaseException:
+            self.revoke_later()
+            raise
+
+    def revoke_later(self) -> None:
+        """Revoke the lease of a tenure that is over, in the background."""
+        self._remember(self._owed, self._revoke)
+
+    def _revoke(self, timeout_s: float | None) -> None:
+        self.lease.revoke(timeout_s=timeout_s)
 
     # Waiting ---------------------------------------------------------------------------------
 
@@ -148,8 +175,25 @@ class Tenure:
         with self._guard:
             self._reserved.discard(key)
 
+    def shared(self, key: bytes, made: T) -> T:
+        """Return the object that the owners of `key` share; `made` if none is in use."""
+        with self._guard:
+            return self._shared.setdefault(key, made)
+
     def is_doubtful(self, key: bytes) -> bool:
-        return key in self._doubtful
+        return any(key == doubted for doubted, _ in list(self._doubtful))
+
+    @contextmanager
+    def unless_closed(self, repair: Repair) -> Generator[None]:
+        """Have `repair` run if the client is closed before the block ends."""
+        entry = object()
+        self._unfinished[entry] = repair
+        try:
+            yield
+        finally:
+            del self._unfinished[entry]
+            if self._has_ended:
+                self._changed.notify()
 
     def write(self, key: bytes, repair: Repair, put: Callable[[], T], deadline: Deadline) -> T:
         """Run `put`, which attaches `key` to the lease and may be repeated.
@@ -167,13 +211,9 @@ class Tenure:
             except _REFUSALS:
                 raise
             except BaseException:
-                self._remember(self._doubtful, key, repair)
+                self._remember(self._doubtful, (key, repair))
                 raise
 
-        with self._guard:
-            for table in (self._owed, self._doubtful):
-                if key in table:
-                    table[key] = repair  # the key has a new owner
         return retrying(attempt, deadline)
 
     def undo(self, key: bytes, repair: Repair, *, is_hurried: bool = False) -> None:
@@ -182,12 +222,13 @@ class Tenure:
         A hurried caller waits only briefly, and not at all if its put has just had no answer.
         """
         is_hopeless = self.is_doubtful(key) and not isinstance(sys.exception(), KeyboardInterrupt)
+        is_brief = is_hurried or self.is_over
 
         def attempt() -> None:
             try:
-                repair(GRACE_S if is_hurried else DEFAULT)
+                repair(GRACE_S if is_brief else DEFAULT)
             except BaseException:
-                self._remember(self._owed, key, repair)
+                self._remember(self._owed, repair)
                 raise
 
         def attempts() -> None:
@@ -195,55 +236,116 @@ class Tenure:
             with suppress(ClientError):
                 retrying(attempt, Deadline(0 if is_hurried else GRACE_S))
 
-        if self.is_over:
+        if self._has_no_keys:
             return
         if is_hurried and is_hopeless:
-            self._remember(self._owed, key, repair)
+            self._remember(self._owed, repair)
         else:
-            graced(attempts)
+            with self.unless_closed(repair):
+                graced(attempts)
 
-    def _remember(self, table: dict[bytes, Repair], key: bytes, repair: Repair) -> None:
+    def settle(self) -> None:
+        """Run the repairs that cannot wait, since the client is closing. Raises ClientError."""
+        for repair in [*self._unfinished.values(), *self._owed]:
+            with suppress(*_REFUSALS):
+                repair(CLOSING_S / 2)
+        self._repair_doubtful(CLOSING_S / 2, looks=False)
+        with suppress(TimeoutError):  # a put that was under way is undone by its own caller
+            deadline, seen = Deadline(GRACE_S), self._changed.version
+            while self._unfinished:
+                self._changed.wait(seen, deadline.left_s())
+                seen = self._changed.version
+
+    @property
+    def is_settled(self) -> bool:
+        return self._has_no_keys or not (self._unfinished or self._owed or self._doubtful)
+
+    @property
+    def _has_no_keys(self) -> bool:
+        return self.lease.is_left or self.lease.is_gone
+
+    def _remember(self, table: dict[T, None], entry: T) -> None:
         with self._guard:
-            self._failures += 1
-            table[key] = repair
+            self._failures, self._failed_s = self._failures + 1, monotonic()
+            table[entry] = None
             if len(self._doubtful) > DOUBTFUL_MAX:
                 del self._doubtful[next(iter(self._doubtful))]
             was_sweeping, self._is_sweeping = self._is_sweeping, True
         self._changed.notify()
-        if not was_sweeping:
+        if not (was_sweeping or self.client.session.is_closed):
             Background(self._sweep)
 
     def _sweep(self) -> None:
-        pause_s = SWEEP_MIN_S / 2
         while True:
             seen = self._changed.version
             with self._guard:
-                if self.is_over or not (self._owed or self._doubtful):
+                is_moot = self._has_no_keys or self.client.session.is_closed
+                if is_moot or not (self._owed or self._doubtful):
                     self._is_sweeping = False
                     return
-                owed, self._owed = self._owed, {}
-            is_calm = self._repair_doubtful()
-            for key, repair in owed.items():
-                try:
-                    repair(DEFAULT)
-                except ClientError as error:
-                    is_calm &= isinstance(error, _REFUSALS)
-                    with self._guard:
-                        self._owed.setdefault(key, repair)
-            pause_s = min(2 * pause_s, SWEEP_MAX_S) if is_calm else SWEEP_MIN_S
+            try:
+                self._repair_owed()
+                self._repair_doubtful(DEFAULT, looks=self.is_over)
+            except _REFUSALS:
+                if self.is_over:  # nothing can be done, and the lease expires
+                    self._owed, self._doubtful = {}, {}
+            except ClientError:
+                self._failed_s = monotonic()
+            is_calm = monotonic() - self._failed_s > ALERT_S
             with suppress(TimeoutError):
-                self._changed.wait(seen, pause_s)
+                self._changed.wait(seen, SWEEP_MAX_S if is_calm else SWEEP_MIN_S)
 
-    def _repair_doubtful(self) -> bool:
-        """Repair the doubtful keys that exist. Returns False if a call failed."""
-        try:
-            if self._doubtful:
-                for key in (self.client.time_to_live(self.lease, keys=True)).keys:
-                    if repair := self._doubtful.get(key):
-                        repair(DEFAULT)
-        except ClientError:
-            return False
-        return True
+    def _repair_owed(self) -> None:
+        for repair in list(self._owed):
+            self._owed.pop(repair, None)  # its owner may owe it again meanwhile
+            try:
+                with self.unless_closed(repair):
+                    repair(DEFAULT)
+            except ClientError as error:
+                self._owed[repair] = None  # behind the others
+                if not isinstance(error, _REFUSALS):
+                    raise
+
+    def _repair_doubtful(self, timeout_s: float | None, *, looks: bool) -> None:
+        """Repair the doubtful keys that exist. With `looks`, check the lease even without any."""
+        if self._has_no_keys or not (self._doubtful or looks):
+            return
+        found = self.client.time_to_live(self.lease, keys=True, timeout_s=timeout_s)
+        if found.left_s < 0 and self.is_over:
+            self.lease.is_gone = True
+        present = set(found.keys)
+        for key, repair in list(self._doubtful):
+            if key in present:
+                with suppress(*_REFUSALS):
+                    repair(timeout_s)
+
+
+class Tenures:
+    """The tenures of one client. Closing it ends them, and removes the keys that nobody holds."""
+
+    def __init__(self, session: Session) -> None:
+        self._guard = Guard()
+        self._tenures: WeakSet[Tenure] = WeakSet()
+        session.before_closing(self._leave, makes_calls=True)
+
+    def add(self, tenure: Tenure) -> None:
+        with self._guard:
+            self._tenures.add(tenure)
+
+    def _leave(self) -> None:
+        with self._guard:
+            tenures = list(self._tenures)
+        for tenure in tenures:
+            tenure.end()
+        if unsettled := [tenure for tenure in tenures if not tenure.is_settled]:
+            with suppress(RuntimeError):  # no thread can start while the interpreter exits
+                Background(partial(self._settle, unsettled)).wait(CLOSING_S)
+
+    def _settle(self, tenures: list[Tenure]) -> None:
+        # In an outage the keys expire. RuntimeError: the client's event loop has ended.
+        with suppress(ClientError, RuntimeError):
+            for tenure in tenures:
+                retrying(tenure.settle, Deadline(CLOSING_S))
 
 
 def events_of(watch: Watch, deadline: Deadline) -> tuple[Event, ...]:

@@ -80,9 +80,10 @@ class AsyncDoubleBarrier:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
-        if kind is None or issubclass(kind, Exception):
-            await self.leave()
-        else:  # cancelled or interrupted: do not wait for the others
+        try:
+            if kind is None or issubclass(kind, Exception):  # else do not wait for the others
+                await self.leave()
+        finally:
             await self._withdraw()
 
     async def enter(self, timeout_s: Seconds | None = None) -> None:
@@ -92,6 +93,10 @@ class AsyncDoubleBarrier:
         """
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
+        with self.session.tenure.unless_closed(self._give_up):
+            await self._enter(deadline)
+
+    async def _enter(self, deadline: Deadline) -> None:
         try:
             revision = await graced(lambda: self._arrive(deadline))
             rank = len(await self._present(revision))
@@ -116,18 +121,22 @@ class AsyncDoubleBarrier:
             self._key = None
             return
         deadline = Deadline(timeout_s, f"all participants to leave {shown(self._waiters)}")
+        with self.session.tenure.unless_closed(self._give_up):
+            await self._leave(self._key, deadline)
+        self._key = None
+
+    async def _leave(self, key: bytes, deadline: Deadline) -> None:
         client = self.session.client
         while kvs := await self._present(self._began):  # ignores participants of later rounds
             lowest, highest = kvs[0], kvs[-1]
-            if lowest.key == self._key == highest.key:
-                await client.txn([], [delete(self._ready), delete(self._key)])
+            if lowest.key == key == highest.key:
+                await client.txn([], [delete(self._ready), delete(key)])
                 break
-            if lowest.key == self._key:  # the first participant to arrive leaves last
+            if lowest.key == key:  # the first participant to arrive leaves last
                 await self._wait(highest.key, highest.mod_revision, deadline, puts=False)
             else:
-                await client.delete(self._key)
+                await client.delete(key)
                 await self._wait(lowest.key, lowest.mod_revision, deadline, puts=False)
-        self._key = None
 
     async def _arrive(self, deadline: Deadline) -> int:
         """Create this participant's key and return its revision."""
@@ -179,6 +188,10 @@ class AsyncDoubleBarrier:
         key, self._key = self._key, None
         if key is not None:
             await self.session.tenure.undo(key, partial(self._repair, key), is_hurried=True)
+
+    async def _give_up(self, timeout_s: float | None) -> None:
+        if (key := self._key) is not None:
+            await self.session.client.delete(key, timeout_s=timeout_s)
 
     async def _repair(self, key: bytes, timeout_s: float | None) -> None:
         if key != self._key:

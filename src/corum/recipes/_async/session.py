@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 from corum.client._async.runtime import Guard
 from corum.client._async.tenure import TTL_S, Tenure, events_of
@@ -60,6 +61,7 @@ class AsyncSession:
         self._guard = Guard()  # protects the fields below
         self._tenure: Tenure | None = None
         self._replacement: Tenure | None = None  # for locks, while the session is lost
+        self._earlier: WeakSet[Tenure] = WeakSet()  # lost ones that recipes still refer to
         self._is_closed = False
 
     async def open(self) -> AsyncSession:
@@ -72,6 +74,7 @@ class AsyncSession:
             with self._guard:
                 if self._tenure is previous:
                     self._tenure, self._is_closed = fresh, False
+                    self._earlier.update(filter(None, [previous]))
             if self._tenure is not fresh:  # another caller was faster
                 await fresh.end()
         return self
@@ -82,7 +85,7 @@ class AsyncSession:
     async def __aexit__(self, *_: object) -> None:
         if self.client.session.is_closed:
             return  # the lease expires
-        with suppress(Unavailable, DeadlineExceeded):  # likewise
+        with suppress(Unavailable, DeadlineExceeded):  # it goes on in the background
             await self.aclose()
 
     @property
@@ -109,9 +112,17 @@ class AsyncSession:
         await self.tenure.wait_over(Deadline(timeout_s, "the end of the session"))
 
     async def aclose(self) -> None:
-        """Revoke the lease, which deletes all keys of the session at once. Idempotent."""
-        for tenure in await self._end():
-            await tenure.aclose()
+        """Revoke the lease, which deletes all keys of the session at once. Idempotent.
+
+        Raises ClientError in an outage; the revocation then goes on in the background.
+        """
+        tenures = await self._end()
+        try:
+            while tenures:
+                await tenures.pop().aclose()
+        finally:
+            for tenure in tenures:
+                tenure.revoke_later()
 
     async def orphan(self) -> None:
         """Stop renewing but leave the lease: its keys stay until the TTL has passed."""
@@ -122,7 +133,7 @@ class AsyncSession:
             return []
         with self._guard:
             self._is_closed = True
-            tenures = [one for one in (self._replacement, self._tenure) if one is not None]
+            tenures = [one for one in (*self._earlier, self._tenure, self._replacement) if one]
         for tenure in tenures:
             await tenure.end()
         return tenures
@@ -147,6 +158,7 @@ class AsyncSession:
         with self._guard:
             if self._replacement is current and not self._is_closed:
                 self._replacement = fresh
+                self._earlier.update(filter(None, [current]))
                 return fresh
         await fresh.end()  # another caller was faster; the unused lease expires
         return self._replacement or tenure

@@ -50,8 +50,9 @@ class AsyncStanding(Generic[T]):
         self._ttl_s = ttl_s
         self._what = what
         self._take = take
-        self._guard = Guard()  # protects the next three fields
+        self._guard = Guard()  # protects the next four fields
         self._session: AsyncSession | None = None
+        self._lost: AsyncSession | None = None  # the one that was last held in, if it is lost
         self._held: T | None = None
         self._closed = False
         self._changed = Notifier()
@@ -81,6 +82,7 @@ class AsyncStanding(Generic[T]):
             return
         self._changed.notify()
         await session.__aexit__()
+        await self._close_lost()
         if self._background is not None:
             await self._background.aclose()
 
@@ -118,7 +120,12 @@ class AsyncStanding(Generic[T]):
                     self._held = held
                 self._changed.notify()
                 logged = ""
-                await (held if isinstance(held, AsyncElection) else session).wait_lost()
+                await self._close_lost()
+                if isinstance(held, AsyncElection):
+                    await held.wait_lost()
+                    await held.resign()  # or the next campaign waits behind this one's key
+                else:
+                    await session.wait_lost()
             except (ClientError, RecipeError) as error:
                 if self._closed or self.client.session.is_closed:
                     self._changed.notify()
@@ -131,11 +138,18 @@ class AsyncStanding(Generic[T]):
     async def _begin_anew(self) -> AsyncSession:
         session = await AsyncSession(self.client, self._ttl_s).open()
         with self._guard:
-            self._session, self._held = session, None
+            self._lost, self._session, self._held = self._lost or self._session, session, None
             closed = self._closed
         if closed:
             await session.__aexit__()
+            await self._close_lost()
         return session
+
+    async def _close_lost(self) -> None:
+        with self._guard:
+            lost, self._lost = self._lost, None
+        if lost is not None:
+            await lost.__aexit__()
 
     async def _pause(self) -> None:
         version = self._changed.version

@@ -81,9 +81,10 @@ class DoubleBarrier:
         return self
 
     def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
-        if kind is None or issubclass(kind, Exception):
-            self.leave()
-        else:  # cancelled or interrupted: do not wait for the others
+        try:
+            if kind is None or issubclass(kind, Exception):  # else do not wait for the others
+                self.leave()
+        finally:
             self._withdraw()
 
     def enter(self, timeout_s: Seconds | None = None) -> None:
@@ -93,6 +94,10 @@ class DoubleBarrier:
         """
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
+        with self.session.tenure.unless_closed(self._give_up):
+            self._enter(deadline)
+
+    def _enter(self, deadline: Deadline) -> None:
         try:
             revision = graced(lambda: self._arrive(deadline))
             rank = len(self._present(revision))
@@ -117,18 +122,22 @@ class DoubleBarrier:
             self._key = None
             return
         deadline = Deadline(timeout_s, f"all participants to leave {shown(self._waiters)}")
+        with self.session.tenure.unless_closed(self._give_up):
+            self._leave(self._key, deadline)
+        self._key = None
+
+    def _leave(self, key: bytes, deadline: Deadline) -> None:
         client = self.session.client
         while kvs := self._present(self._began):  # ignores participants of later rounds
             lowest, highest = kvs[0], kvs[-1]
-            if lowest.key == self._key == highest.key:
-                client.txn([], [delete(self._ready), delete(self._key)])
+            if lowest.key == key == highest.key:
+                client.txn([], [delete(self._ready), delete(key)])
                 break
-            if lowest.key == self._key:  # the first participant to arrive leaves last
+            if lowest.key == key:  # the first participant to arrive leaves last
                 self._wait(highest.key, highest.mod_revision, deadline, puts=False)
             else:
-                client.delete(self._key)
+                client.delete(key)
                 self._wait(lowest.key, lowest.mod_revision, deadline, puts=False)
-        self._key = None
 
     def _arrive(self, deadline: Deadline) -> int:
         """Create this participant's key and return its revision."""
@@ -180,6 +189,10 @@ class DoubleBarrier:
         key, self._key = self._key, None
         if key is not None:
             self.session.tenure.undo(key, partial(self._repair, key), is_hurried=True)
+
+    def _give_up(self, timeout_s: float | None) -> None:
+        if (key := self._key) is not None:
+            self.session.client.delete(key, timeout_s=timeout_s)
 
     def _repair(self, key: bytes, timeout_s: float | None) -> None:
         if key != self._key:

@@ -3,20 +3,33 @@
 
 from __future__ import annotations
 
-from enum import Enum
+import logging
+from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from corum.client._sync.runtime import graced
-from corum.client.deadline import Deadline
-from corum.client.errors import ClientError
+from corum.client._sync.runtime import Background, Guard, graced, sleep
+from corum.client._sync.tenure import events_of
+from corum.client.deadline import Deadline, shown
+from corum.client.errors import (
+    ClientError,
+    Compacted,
+    PermissionDenied,
+    SessionExpired,
+    WatchCanceled,
+)
+from corum.client.options import DEFAULT
 from corum.client.requests import delete, mod_revision, put, to_bytes
 
 if TYPE_CHECKING:
+    from corum.client._sync.tenure import Tenure
+    from corum.client._sync.watch import Watch
     from corum.client.requests import Bytes
     from corum.recipes._sync.session import Session
 
-State = Enum("State", ("NEW", "ANNOUNCED", "WITHDRAWN"))
+RETRY_S = 0.25
+
+log = logging.getLogger("corum.recipes")
 
 
 class Presence:
@@ -24,14 +37,16 @@ class Presence:
 
     Guarantees: the key is deleted when the session ends, unless another process has taken it over.
     The later of two announcements wins, so a restarted process need not wait until its predecessor
-    has expired; and the predecessor's `withdraw` does not touch it.
+    has expired; and the predecessor's `withdraw` does not touch it. If the key is deleted while it
+    is announced, for example because the later process has ended, it is put again.
     """
 
     def __init__(self, session: Session, key: Bytes, content: Bytes = b"") -> None:
         self.session = session
         self.key = to_bytes(key)
         self._content = to_bytes(content)
-        self._state = State.NEW
+        self._is_withdrawn = False
+        self._leased: dict[_LeasedKey, None] = {}  # several while it moves to another lease
 
     def __enter__(self) -> Presence:
         self.announce()
@@ -44,46 +59,139 @@ class Presence:
         """Create or update the key. Raises SessionExpired."""
         if content is not None:
             self._content = to_bytes(content)
-        self.session.check()
-        earlier, self._state = self._state, State.ANNOUNCED
+        tenure = self.session.tenure
+        tenure.check()
+        leased = tenure.shared(self.key, _LeasedKey(tenure, self.key))
+        was_withdrawn, self._is_withdrawn = self._is_withdrawn, False
+        self._leased[leased] = None
+        is_new = leased.add(self)
         try:
-            graced(self._put)
+            graced(leased.put)
         except BaseException as error:
-            self._state = earlier
-            if earlier is not State.ANNOUNCED and not isinstance(error, ClientError):
-                self.session.tenure.undo(self.key, self._repair, is_hurried=True)
+            if is_new:
+                self._is_withdrawn = was_withdrawn
+                leased.remove(self)
+            if is_new and not isinstance(error, ClientError):
+                tenure.undo(self.key, leased.repair, is_hurried=True)
             raise
+        self._leased = {leased: None}
+        leased.keep()
 
     def withdraw(self) -> None:
         """Delete the key if it is still attached to this session's lease.
 
         In an outage, the deletion goes on in the background.
         """
-        self._state = State.WITHDRAWN
-        self.session.tenure.undo(self.key, self._repair)
+        self._is_withdrawn = True
+        tenure = self.session.tenure
+        current = tenure.shared(self.key, _LeasedKey(tenure, self.key))
+        for leased in self._leased | {current: None}:
+            leased.remove(self)
+            leased.tenure.undo(self.key, leased.repair)
 
     def _resume(self, session: Session) -> None:
         """Continue in another session with the latest content, unless the key was withdrawn."""
         self.session = session
-        if self._state is not State.WITHDRAWN:
+        if not self._is_withdrawn:
             self.announce()
 
-    def _put(self) -> None:
-        tenure, sent = self.session.tenure, None
-        while sent != self._content:  # a put of another thread may have overtaken this one
-            sent = self._content
-            store = partial(tenure.client.txn, [], [put(self.key, sent, lease=tenure.lease)])
-            tenure.write(self.key, self._repair, store, Deadline(None))
 
-    def _repair(self, timeout_s: float | None) -> None:
-        client, lease_id = self.session.client, self.session.lease_id
-        found = client.get(self.key, timeout_s=timeout_s)
-        if found is None or found.lease != lease_id:
+class _LeasedKey:
+    """A key on one lease, shared by all presences that announce it there."""
+
+    def __init__(self, tenure: Tenure, key: bytes) -> None:
+        self.tenure = tenure
+        self._key = key
+        self._guard = Guard()  # protects the fields below
+        self._owners: list[Presence] = []  # the last one decides the content
+        self._watch: Watch | None = None
+        self._is_kept = False
+
+    @property
+    def _wanted(self) -> bytes | None:
+        owners = self._owners
+        return owners[-1]._content if owners else None
+
+    def add(self, owner: Presence) -> bool:
+        """Make `owner` the latest owner. Returns whether it is a new one."""
+        with self._guard:
+            is_new = owner not in self._owners
+            self._owners = [*(one for one in self._owners if one is not owner), owner]
+        return is_new
+
+    def remove(self, owner: Presence) -> None:
+        with self._guard:
+            self._owners = [one for one in self._owners if one is not owner]
+            watch = None if self._owners else self._watch
+        if watch is not None:
+            watch.close()
+
+    def put(self) -> None:
+        """Store the key, whichever lease it has now."""
+        tenure, sent = self.tenure, None
+        # A put of another thread may overtake this one.
+        while (wanted := self._wanted) is not None and wanted != sent:
+            sent = wanted
+            store = partial(tenure.client.txn, [], [put(self._key, sent, lease=tenure.lease)])
+            tenure.write(self._key, self.repair, store, Deadline(None))
+        if wanted is None:
+            tenure.undo(self._key, self.repair)
+
+    def repair(self, timeout_s: float | None) -> None:
+        """Make the key what its owners want, unless another lease has taken it over."""
+        tenure, client = self.tenure, self.tenure.client
+        while True:
+            found = client.get(self._key, timeout_s=timeout_s)
+            wanted = self._wanted
+            if found is not None and found.lease != tenure.lease.lease_id:
+                return
+            if wanted == (found.value if found else None):
+                return
+            # With this condition, a request that is applied late cannot undo a later announcement.
+            unchanged = [mod_revision(self._key) == (found.mod_revision if found else 0)]
+            if wanted is None:
+                done = client.txn(unchanged, [delete(self._key)], timeout_s=timeout_s)
+            else:
+                store = [put(self._key, wanted, lease=tenure.lease)]
+                attempt = partial(client.txn, unchanged, store, timeout_s=timeout_s)
+                try:
+                    done = tenure.write(self._key, self.repair, attempt, Deadline(0))
+                except SessionExpired:
+                    return
+            if done.succeeded and self._wanted == wanted:
+                return
+
+    def keep(self) -> None:
+        """Put the key again whenever it is deleted, as long as it has an owner."""
+        with self._guard:
+            was_kept, self._is_kept = self._is_kept, True
+        if not was_kept:
+            Background(self._keep)
+
+    def _keep(self) -> None:
+        while True:
+            with self._guard:
+                if self.tenure.is_over or not self._owners:
+                    self._is_kept = False
+                    return
+            try:
+                with suppress(SessionExpired, Compacted):
+                    self._restore_or_wait()
+            except (PermissionDenied, WatchCanceled) as error:
+                log.warning("%s is not put again if it is deleted: %s", shown(self._key), error)
+                return
+            except ClientError:
+                if not self.tenure.is_over:
+                    sleep(RETRY_S)
+
+    def _restore_or_wait(self) -> None:
+        found = self.tenure.client.range(self._key, count_only=True)
+        if not found.count:
+            self.repair(DEFAULT)
             return
-        # With this condition, a request that is applied late cannot undo a later announcement.
-        unchanged = [mod_revision(self.key) == found.mod_revision]
-        if self._state is not State.ANNOUNCED:
-            client.txn(unchanged, [delete(self.key)], timeout_s=timeout_s)
-        elif found.value != self._content:
-            renewed = put(self.key, self._content, lease=lease_id)
-            client.txn(unchanged, [renewed], timeout_s=timeout_s)
+        watch = self.tenure.watch(self._key, revision=found.header.revision + 1, puts=False)
+        with closing(watch.follows_read()):
+            with self._guard:
+                self._watch, is_owned = watch, bool(self._owners)
+            if is_owned:
+                events_of(watch, Deadline(None))

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 from corum.client._sync.runtime import Guard
 from corum.client._sync.tenure import TTL_S, Tenure, events_of
@@ -61,6 +62,7 @@ class Session:
         self._guard = Guard()  # protects the fields below
         self._tenure: Tenure | None = None
         self._replacement: Tenure | None = None  # for locks, while the session is lost
+        self._earlier: WeakSet[Tenure] = WeakSet()  # lost ones that recipes still refer to
         self._is_closed = False
 
     def open(self) -> Session:
@@ -73,6 +75,7 @@ class Session:
             with self._guard:
                 if self._tenure is previous:
                     self._tenure, self._is_closed = fresh, False
+                    self._earlier.update(filter(None, [previous]))
             if self._tenure is not fresh:  # another caller was faster
                 fresh.end()
         return self
@@ -83,7 +86,7 @@ class Session:
     def __exit__(self, *_: object) -> None:
         if self.client.session.is_closed:
             return  # the lease expires
-        with suppress(Unavailable, DeadlineExceeded):  # likewise
+        with suppress(Unavailable, DeadlineExceeded):  # it goes on in the background
             self.close()
 
     @property
@@ -110,9 +113,17 @@ class Session:
         self.tenure.wait_over(Deadline(timeout_s, "the end of the session"))
 
     def close(self) -> None:
-        """Revoke the lease, which deletes all keys of the session at once. Idempotent."""
-        for tenure in self._end():
-            tenure.close()
+        """Revoke the lease, which deletes all keys of the session at once. Idempotent.
+
+        Raises ClientError in an outage; the revocation then goes on in the background.
+        """
+        tenures = self._end()
+        try:
+            while tenures:
+                tenures.pop().close()
+        finally:
+            for tenure in tenures:
+                tenure.revoke_later()
 
     def orphan(self) -> None:
         """Stop renewing but leave the lease: its keys stay until the TTL has passed."""
@@ -123,7 +134,7 @@ class Session:
             return []
         with self._guard:
             self._is_closed = True
-            tenures = [one for one in (self._replacement, self._tenure) if one is not None]
+            tenures = [one for one in (*self._earlier, self._tenure, self._replacement) if one]
         for tenure in tenures:
             tenure.end()
         return tenures
@@ -148,6 +159,7 @@ class Session:
         with self._guard:
             if self._replacement is current and not self._is_closed:
                 self._replacement = fresh
+                self._earlier.update(filter(None, [current]))
                 return fresh
         fresh.end()  # another caller was faster; the unused lease expires
         return self._replacement or tenure

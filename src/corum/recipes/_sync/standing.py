@@ -51,8 +51,9 @@ class Standing(Generic[T]):
         self._ttl_s = ttl_s
         self._what = what
         self._take = take
-        self._guard = Guard()  # protects the next three fields
+        self._guard = Guard()  # protects the next four fields
         self._session: Session | None = None
+        self._lost: Session | None = None  # the one that was last held in, if it is lost
         self._held: T | None = None
         self._closed = False
         self._changed = Notifier()
@@ -82,6 +83,7 @@ class Standing(Generic[T]):
             return
         self._changed.notify()
         session.__exit__()
+        self._close_lost()
         if self._background is not None:
             self._background.close()
 
@@ -119,7 +121,12 @@ class Standing(Generic[T]):
                     self._held = held
                 self._changed.notify()
                 logged = ""
-                (held if isinstance(held, Election) else session).wait_lost()
+                self._close_lost()
+                if isinstance(held, Election):
+                    held.wait_lost()
+                    held.resign()  # or the next campaign waits behind this one's key
+                else:
+                    session.wait_lost()
             except (ClientError, RecipeError) as error:
                 if self._closed or self.client.session.is_closed:
                     self._changed.notify()
@@ -132,11 +139,18 @@ class Standing(Generic[T]):
     def _begin_anew(self) -> Session:
         session = Session(self.client, self._ttl_s).open()
         with self._guard:
-            self._session, self._held = session, None
+            self._lost, self._session, self._held = self._lost or self._session, session, None
             closed = self._closed
         if closed:
             session.__exit__()
+            self._close_lost()
         return session
+
+    def _close_lost(self) -> None:
+        with self._guard:
+            lost, self._lost = self._lost, None
+        if lost is not None:
+            lost.__exit__()
 
     def _pause(self) -> None:
         version = self._changed.version
