@@ -2,21 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from time import sleep
 
 from corum.client import Session, Watching, methods, pages
+from corum.client.errors import ClientError, DeadlineExceeded, Unreachable, is_unavailable
+from corum.client.options import DEFAULT
 from corum.client.requests import prefix_end
 from corum.client.results import Event, KeyValue
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
+
+RETRY_S = 0.5
 
 
 class Mirror:
     """Copies keys to the destination. `count` is the number of operations applied to it."""
 
     def __init__(
-        self, source: Session, destination: Session, prefix: bytes, new_prefix: bytes, ops_max: int
+        self,
+        source: Session,
+        destination: Session,
+        prefix: bytes,
+        new_prefix: bytes,
+        ops_max: int,
+        report_outage: Callable[[ClientError], None],
     ) -> None:
+        self._report_outage = report_outage
         self._source = source
         self._destination = destination
         self._prefix = prefix
@@ -35,8 +47,10 @@ class Mirror:
 
     def _copy(self, key: bytes, end: bytes) -> int:
         """Copy all keys at one revision, and return that revision."""
+        # The first call has a timeout, so that a wrong address ends the command.
+        self._source.call(methods.RANGE, rpc.RangeRequest(key=key, count_only=True))
         request = rpc.RangeRequest(key=key, range_end=end)
-        for page in pages(self._source, request):
+        for page in pages(self._source, request, timeout_s=None):
             for pair in page:
                 self._send([self._put(pair)])
         return request.revision
@@ -72,5 +86,23 @@ class Mirror:
         return self._new_prefix + key[len(self._prefix) :]
 
     def _send(self, operations: list[rpc.RequestOp]) -> None:
-        self._destination.call(methods.TXN, rpc.TxnRequest(success=operations))
+        """Write to the destination, however long it is down. Repeating these writes is harmless."""
+        request, has_failed = rpc.TxnRequest(success=operations), False
+        while True:
+            try:
+                self._destination.call(
+                    methods.TXN, request, timeout_s=None if has_failed else DEFAULT
+                )
+                break
+            except Unreachable:
+                raise
+            except ClientError as error:
+                if not (
+                    isinstance(error, DeadlineExceeded) or is_unavailable(error.code, error.text)
+                ):
+                    raise
+                if not has_failed:
+                    self._report_outage(error)
+                has_failed = True
+                sleep(RETRY_S)
         self.count += len(operations)

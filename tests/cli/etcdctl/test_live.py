@@ -311,7 +311,8 @@ def test_a_command_keeps_its_lock_through_an_outage_that_the_lease_survives(
     start: Callable[..., Running], our_program: servers.Program, tmp_path: Path
 ) -> None:
     with servers.running(our_program, tmp_path / "own") as own, Client(own.endpoint) as client:
-        holder = start("lock", "--ttl=4", "l", "--", "sh", "-c", "echo in; read line", at=own)
+        script = f"echo in; until test -e {tmp_path}/end; do sleep 0.1; done"
+        holder = start("lock", "--ttl=4", "l", "--", "sh", "-c", script, at=own)
         holder.wait_for("in")
         own.kill()
         until(lambda: "the lock may be lost" in holder.err_path.read_text())
@@ -320,19 +321,21 @@ def test_a_command_keeps_its_lock_through_an_outage_that_the_lease_survives(
             longer.release()
             until(lambda: longer.lease_id not in client.leases())
         assert client.range("l/", prefix=True).count == 1
-        holder.type("\n")
+        (tmp_path / "end").touch()
         assert holder.end() == 0
 
 
 def test_a_terminated_lock_is_held_until_its_command_has_ended(
-    start: Callable[..., Running], client: Client
+    start: Callable[..., Running], client: Client, tmp_path: Path
 ) -> None:
-    script = "trap 'echo ending; read line; exit 3' TERM; echo in; while sleep 0.1; do :; done"
+    ending = f"echo ending; until test -e {tmp_path}/end; do sleep 0.1; done; exit 3"
+    script = f"trap '{ending}' TERM; echo in; while sleep 0.1; do :; done"
     holder = start("lock", "l", "--", "sh", "-c", script)
     holder.wait_for("in")
     holder.process.send_signal(signal.SIGTERM)
     holder.wait_for("ending")
     assert client.range("l/", prefix=True).count == 1
+    (tmp_path / "end").touch()
     assert holder.end() == 3
     assert client.range("l/", prefix=True).count == 0
 
@@ -357,6 +360,54 @@ def test_make_mirror_copies_keys_and_changes(
         client.put("src/3", "new")
         wanted = [(b"dst/0", b"0"), (b"dst/2", b"2"), (b"dst/3", b"new")]
         until(lambda: copied() == wanted, complaint=lambda: f"{copied()}")
+
+
+def test_make_mirror_outlasts_an_outage_of_its_destination(
+    start: Callable[..., Running], client: Client, go_program: servers.Program, tmp_path: Path
+) -> None:
+    client.put("src/early", "1")
+    with (
+        servers.running(go_program, tmp_path / "mirror") as other,
+        Client(other.endpoint) as mirrored,
+    ):
+        mirror = start("make-mirror", "--command-timeout=2s", "--prefix=src/", other.endpoint)
+        until(lambda: mirrored.get("src/early"))
+        other.kill()
+        client.put("src/late", "2")
+        until(lambda: "the destination does not answer" in mirror.err_path.read_text())
+        other.start()
+        until(lambda: mirrored.get("src/late"))
+
+
+@pytest.mark.parametrize("words", [("lock", "input"), ("watch", "--rev={}", "input")])
+def test_a_command_gets_no_input_but_the_scripts_other_descriptors(
+    server: servers.Server, client: Client, words: tuple[str, ...]
+) -> None:
+    revision = client.put("input", "x").header.revision
+    words = tuple(word.format(revision) for word in words)
+    command = ["sh", "-c", "cat; cat <&3; exit 1"]
+    etcdctl = [*OURS, f"--endpoints={server.endpoint}", *words, "--", *command]
+    script = 'exec 3<<< third; "$@" | tail -n 1; echo "left: $(cat)"'
+    ran = subprocess.run(
+        ["bash", "-c", script, "-", *etcdctl], input="input\n", capture_output=True, text=True,
+        timeout=60, env=servers.plain_environment(),
+    )  # fmt: skip
+    assert ran.stdout == "third\nleft: input\n"
+
+
+@pytest.mark.parametrize("timeout", ["0", "1.5s"])
+@pytest.mark.parametrize("words", [("lock", "busy", "echo", "ran"), ("elect", "busy", "ran")])
+def test_a_contender_with_a_timeout_gives_up_and_leaves_no_key(
+    start: Callable[..., Running], client: Client, timeout: str, words: tuple[str, ...]
+) -> None:
+    holder = start("lock", "busy")
+    holder.wait_for("busy/")
+    late = start(*words, f"--timeout={timeout}")
+    assert (late.end(), late.out) == (124, "")
+    assert "busy was not free within" in late.err
+    assert len(client.range("busy/", prefix=True)) == 1
+    holder.end(signal.SIGINT)
+    start(*words, f"--timeout={timeout.replace('1.5', '60')}").wait_for("ran")
 
 
 def test_a_snapshot_file_is_private_and_complete(

@@ -270,15 +270,21 @@ CLUSTER = (
     ),
 )  # fmt: skip
 
+_TIMEOUT = duration(
+    "timeout", 0, "exit with status 124 after waiting this long; 0 tries once (default: no limit)"
+)
+
 CONCURRENCY = (
     _command(
         "lock", "<lockname> [exec-command arg1 arg2 ...]", "holds a named lock", "lock:lock",
         integer("ttl", 10, "seconds until the lock of a holder that died is free"),
+        _TIMEOUT,
     ),
     _command(
         "elect", "<election-name> [proposal]", "stands for an election, or watches one",
         "lock:elect",
         boolean("listen", "watch who leads", short="l"),
+        _TIMEOUT,
     ),
 )  # fmt: skip
 

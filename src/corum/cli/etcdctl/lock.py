@@ -5,14 +5,14 @@ The key's lease is renewed while the command runs.
 
 from __future__ import annotations
 
-import os
 import signal
-import sys
+import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic_ns, sleep
 from types import FrameType
 
+from corum.cli import children
 from corum.cli.command import EXIT_ERROR, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, log, to_bytes
 from corum.cli.etcdctl.kv import show_get
@@ -22,12 +22,14 @@ from corum.client.deadline import Deadline
 from corum.client.errors import ClientError, Compacted, NotFound, SessionExpired
 from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
+from corum.common.gotext import NS_PER_S, format_duration
 from corum.pb import rpc
 
 SESSION_TTL_S = 60  # of an election, and of a lock whose --ttl is not positive
 INTERRUPTED = "context canceled"
 EXPIRED = "session expired"
 POLL_S = 0.05
+EXIT_TIMEOUT = 124  # as of timeout(1), so that a script can tell it from its command's failure
 LOCK_USAGE = "lock takes a lock name argument and an optional command to execute"
 ELECT_USAGE = "elect takes one election name argument and an optional proposal argument"
 
@@ -43,10 +45,12 @@ class Ownership:
     that the lease survives.
     """
 
-    def __init__(self, context: Context, name: bytes, ttl_s: int) -> None:
+    def __init__(self, context: Context, name: bytes, ttl_s: int, deadline: Deadline) -> None:
         self._context = context
+        self._deadline = deadline
         client = Keys(context.session)
-        self._lease = client.lease(ttl_s if ttl_s > 0 else SESSION_TTL_S)
+        ttl_s = ttl_s if ttl_s > 0 else SESSION_TTL_S
+        self._lease = client.lease(ttl_s, timeout_s=deadline.call_s(client))
         self._lease.clock.trusts_server = True
         self._tenure = Tenure(client, self._lease)
         self.hold = Hold(self._tenure, Line(name + b"/", name + b"/"))
@@ -64,17 +68,27 @@ class Ownership:
         """Whether the lease may have expired."""
         return self._tenure.is_over or self._lease.clock.is_overdue(monotonic_ns())
 
-    def wait(self, value: bytes) -> None:
-        """Create the key, and wait until all older keys below the prefix are gone."""
+    def wait(self, value: bytes, *, waits: bool) -> bool:
+        """Create the key, and wait until all older keys below the prefix are gone.
+
+        Returns False if the deadline comes first or, without `waits`, if there is an older key.
+        """
         try:
-            self.hold.enter(value, Deadline(None))
+            if not self.hold.enter(value, self._deadline, waits=waits):
+                return False
             if self.is_lost:  # after an outage or a slow start, only a member knows
                 self._lease.renew()
         except (SessionExpired, NotFound):
             raise ExitError(EXIT_ERROR, EXPIRED) from None
+        except ClientError:
+            raise  # also a call's timeout, which says nothing about the lock
+        except TimeoutError:
+            return False
+        return True
 
     def held(self) -> rpc.RangeResponse:
-        return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.hold.key))
+        request = rpc.RangeRequest(key=self.hold.key)
+        return self._context.call(methods.RANGE, request, timeout_s=None)
 
 
 def lock(context: Context) -> int:
@@ -89,9 +103,18 @@ def _contend(
     context: Context, name: bytes, value: bytes, ttl_s: int, command: Sequence[str] = ()
 ) -> int:
     """Wait for the name, then run the command or, without one, hold it until a signal."""
+    timeout_ns = context.values.integer("timeout")
+    if timeout_ns < 0:
+        raise bad_arguments("--timeout must not be negative; leave it out to wait for ever")
+    deadline = Deadline(timeout_ns / NS_PER_S or None)
+    waits = timeout_ns > 0 or "timeout" not in context.values.changed
     try:
-        with Ownership(context, name, ttl_s) as own:
-            own.wait(value)
+        with Ownership(context, name, ttl_s, deadline) as own:
+            if not own.wait(value, waits=waits):
+                waited = format_duration(timeout_ns)
+                raise ExitError(
+                    EXIT_TIMEOUT, f"{context.arguments[0]} was not free within {waited}"
+                )
             if command:
                 return _execute(own, command)
             show_get(context.out, own.held())
@@ -103,16 +126,13 @@ def _contend(
 
 def _execute(own: Ownership, command: Sequence[str]) -> int:
     environment = {
-        **os.environ,
         "ETCD_LOCK_KEY": own.hold.key.decode("utf-8", "surrogateescape"),
         "ETCD_LOCK_REV": str(own.hold.revision),
     }
-    sys.stdout.flush()
     try:
         status = _run(own, command, environment)
-    except OSError:
-        text = f'exec: "{command[0]}": executable file not found in $PATH'
-        raise ExitError(EXIT_ERROR, text) from None
+    except children.CannotStart as error:
+        raise ExitError(EXIT_ERROR, str(error)) from None
     if status < 0:
         raise ExitError(EXIT_ERROR, f"signal: {signal.strsignal(-status)}".lower())
     if status:
@@ -125,12 +145,10 @@ def _run(own: Ownership, command: Sequence[str], environment: dict[str, str]) ->
 
     SIGTERM is passed on. SIGINT is not, because a terminal sends it to the command, too.
     """
-    import subprocess
-
     pending: list[int] = []
     signal.signal(signal.SIGINT, lambda _number, _frame: None)
     signal.signal(signal.SIGTERM, lambda number, _: pending.append(number))
-    process, was_lost = subprocess.Popen(command, env=environment), False
+    process, was_lost = children.start(command, environment), False
     while True:
         try:
             return process.wait(POLL_S)
@@ -150,6 +168,8 @@ def elect(context: Context) -> int:
         raise bad_arguments("no proposal argument but -l not set")
     if len(words) == 2 and listen:
         raise bad_arguments("proposal given but -l is set")
+    if listen and "timeout" in context.values.changed:
+        raise bad_arguments("--timeout is for a candidate, but -l is set")
     _on_signals()
     name = to_bytes(words[0])
     if not listen:
@@ -169,8 +189,8 @@ def _observe(context: Context, prefix: bytes) -> None:
         limit=1,
     )
     shown = (b"", 0)
+    response = context.call(methods.RANGE, request)
     while True:
-        response = context.call(methods.RANGE, request)
         for leader in response.kvs:
             if (leader.key, leader.mod_revision) != shown:
                 shown = (leader.key, leader.mod_revision)
@@ -182,11 +202,9 @@ def _observe(context: Context, prefix: bytes) -> None:
                 start_revision=response.header.revision + 1,
             )
         )
-        try:
-            with Watching(context.session, state) as watching:
-                next(r for r in responses(context, watching) if r.events)
-        except Compacted:
-            continue
+        with suppress(Compacted), Watching(context.session, state) as watching:
+            next(r for r in responses(context, watching) if r.events)
+        response = context.call(methods.RANGE, request, timeout_s=None)  # outlasts an outage
 
 
 def _hold(own: Ownership) -> None:

@@ -7,7 +7,7 @@ from time import sleep
 
 from corum.apps.mirror import Mirror
 from corum.cli.command import bad_arguments
-from corum.cli.etcdctl.context import Context, to_bytes
+from corum.cli.etcdctl.context import Context, log, to_bytes
 from corum.client import Session
 from corum.client.errors import ClientError
 from corum.client.options import Options
@@ -27,7 +27,7 @@ def make_mirror(context: Context) -> None:
         new_prefix = b""
     with _destination(context, endpoint) as destination:
         ops_max = values.integer("max-txn-ops")
-        mirror = Mirror(context.session, destination, prefix, new_prefix, ops_max)
+        mirror = Mirror(context.session, destination, prefix, new_prefix, ops_max, _report_outage)
         Thread(target=_report, args=(mirror,), daemon=True).start()
         mirror.run(values.integer("rev"))
 
@@ -51,6 +51,10 @@ def _destination(context: Context, endpoint: str) -> Session:
     except ClientError as error:
         raise context.failure(error, code=2) from None
     return session
+
+
+def _report_outage(error: ClientError) -> None:
+    log("warn", "the destination does not answer; trying again", error=str(error))
 
 
 def _report(mirror: Mirror) -> None:

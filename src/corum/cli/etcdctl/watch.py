@@ -133,21 +133,19 @@ def _follow(context: Context, watching: Watching, command: Sequence[str]) -> Non
 
 def _execute(command: Sequence[str], event: kvpb.Event, revision: int) -> None:
     """Run the command for one event; the program ends when it fails."""
-    import subprocess
+    from corum.cli import children
 
     environment = {
-        **os.environ,
         "ETCD_WATCH_REVISION": str(revision),
         "ETCD_WATCH_EVENT_TYPE": quote(EVENT_NAMES[event.type]),
         "ETCD_WATCH_KEY": quote(event.kv.key),
         "ETCD_WATCH_VALUE": quote(event.kv.value),
     }
-    sys.stdout.flush()
     try:
-        status = subprocess.run(list(command), env=environment, check=False).returncode
+        status = children.start(command, environment).wait()
         problem = f"exit status {status}" if status > 0 else f"signal: {-status}" if status else ""
-    except OSError:
-        problem = f'exec: "{command[0]}": executable file not found in $PATH'
+    except children.CannotStart as error:
+        problem = str(error)
     if problem:
         shown = " ".join(quote(word) for word in command)
         sys.stderr.write(f"command [{shown}] error ({problem})\n")

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+from corum.cli import children
 from corum.cli.etcdctl_v2.api import (
     EXIT_MISSING_ARGUMENT,
     EXIT_SERVER,
@@ -52,15 +51,14 @@ def exec_watch(run: Run) -> None:
             sys.stderr.write(f"Ignored dir {node['key']} change\n")
             continue
         environment = {
-            **os.environ,
             "ETCD_WATCH_ACTION": body["action"],
             "ETCD_WATCH_KEY": node["key"],
             "ETCD_WATCH_VALUE": node.get("value", ""),
             "ETCD_WATCH_MODIFIED_INDEX": str(node["modifiedIndex"]),
         }
         try:
-            subprocess.run(command, env=environment, check=False)
-        except OSError as problem:
+            children.start(command, environment).wait()
+        except children.CannotStart as problem:
             sys.stderr.write(f"{problem}\n")
 
 

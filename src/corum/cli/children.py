@@ -1,0 +1,34 @@
+"""Starts the commands of `etcdctl lock`, `watch` and `exec-watch` as Go's etcdctl does."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+
+from corum.common.gotext import quote
+
+
+class CannotStart(Exception):
+    """The command did not start; `str()` is Go's message."""
+
+
+def start(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Popen[bytes]:
+    """Start the command with additional environment variables. Raises CannotStart.
+
+    Its input is empty, or it would consume that of a script's loop. It keeps the descriptors that
+    the script has opened, as with `3< file` or `<(command)`.
+    """
+    sys.stdout.flush()
+    name = command[0]
+    try:
+        return subprocess.Popen(
+            command, env={**os.environ, **variables}, stdin=subprocess.DEVNULL, close_fds=False
+        )
+    except ValueError:
+        raise CannotStart("exec: environment variable contains NUL") from None
+    except OSError as error:
+        if "/" not in name and isinstance(error, FileNotFoundError | PermissionError):
+            raise CannotStart(f"exec: {quote(name)}: executable file not found in $PATH") from None
+        raise CannotStart(f"fork/exec {name}: {(error.strerror or '').lower()}") from None
