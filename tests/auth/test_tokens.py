@@ -184,9 +184,23 @@ def test_invalid_keys_are_refused() -> None:
             JwtTokens(method, one, other, 300)
 
 
-def test_hmac_uses_the_private_key_as_a_shared_secret() -> None:
-    tokens = JwtTokens("HS256", b"", b"s" * 32, 300)
+@pytest.mark.parametrize(
+    "secret", [b"s" * 32, b"s", b"\xff\0", b"ssh-rsa AAAA", b'{"kty":"oct"}', b""]
+)
+def test_hmac_uses_any_private_key_as_a_shared_secret(secret: bytes) -> None:
+    tokens = JwtTokens("HS256", b"", secret or keys()[1], 300)
     assert tokens.identify(tokens.assign("u", 3, 0), 0) == Identity("u", 3)
+    assert JwtTokens("HS256", b"", b"other", 300).identify(tokens.assign("u", 3, 0), 0) is None
+
+
+@pytest.mark.parametrize(
+    ("ttl", "ttl_s"), [("1.5h", 5400), ("+.5m", 30), ("500ms", 1), ("0", 0), ("-5s", -5)]
+)
+def test_the_ttl_is_any_go_duration(ttl: str, ttl_s: int) -> None:
+    assert parse_options(f"jwt,sign-method=HS256,priv-key=k,ttl={ttl}").ttl_s == ttl_s
+    tokens = JwtTokens("HS256", b"", b"s" * 32, ttl_s)
+    token = tokens.assign("u", 3, 100)
+    assert [bool(tokens.identify(token, 99 + ttl_s + late)) for late in (0, 1)] == [True, False]
 
 
 @pytest.mark.parametrize(

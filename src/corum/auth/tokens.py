@@ -7,13 +7,13 @@ contents.
 from __future__ import annotations
 
 import json
-import re
 from heapq import heapify, heappop, heappush
 from random import Random
 from typing import Any, Final
 
 from corum import errors
 from corum.auth.store import Identity
+from corum.common.gotext import GoSyntaxError, parse_duration
 from corum.common.values import NS_PER_S, value
 from corum.common.versions import numbers_of
 from corum.pb.wire import without_surrogates
@@ -69,18 +69,12 @@ def parse_options(text: str) -> TokenOptions:
     )
 
 
-_UNITS_NS: Final = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": NS_PER_S, "m": 60 * NS_PER_S}
-
-
 def _seconds(text: str) -> int:
-    """Parse a Go duration such as "1h30m" into seconds. Empty text gives the default TTL."""
-    if not text:
-        return JWT_TTL_S
-    parts = re.findall(r"(\d+)(ns|us|ms|s|m|h)", text)
-    if "".join(number + unit for number, unit in parts) != text:
-        raise TokenOptionsError("auth: invalid auth options")
-    units = {**_UNITS_NS, "h": 3_600 * NS_PER_S}
-    return sum(int(number) * units[unit] for number, unit in parts) // NS_PER_S
+    """Parse a Go duration into seconds, rounded up because a token's expiry has whole seconds."""
+    try:
+        return -(-parse_duration(text) // NS_PER_S) if text else JWT_TTL_S
+    except GoSyntaxError as error:
+        raise TokenOptionsError(f"auth: invalid auth options: ttl: {error}") from None
 
 
 class SimpleTokens:
@@ -171,6 +165,26 @@ def index_of(token: str) -> int | None:
     return int(index)
 
 
+def _algorithm(sign_method: str) -> Any:
+    """Return PyJWT's algorithm. As in etcd, an HMAC secret may be any bytes of any length.
+
+    PyJWT refuses secrets that look like keys, to protect programs that accept several algorithms.
+    """
+    import jwt.algorithms
+
+    if not sign_method.startswith("HS"):
+        return jwt.get_algorithm_by_name(sign_method)
+
+    class AnySecret(jwt.algorithms.HMACAlgorithm):
+        def prepare_key(self, key: str | bytes) -> bytes:
+            return key.encode() if isinstance(key, str) else key
+
+        def check_key_length(self, key: bytes) -> None:
+            return None
+
+    return AnySecret(getattr(AnySecret, f"SHA{sign_method[2:]}"))
+
+
 def _keys(sign_method: str, public: bytes, private: bytes | None) -> tuple[Any, Any]:
     """Load the signing key (None without a private key) and the verification key.
 
@@ -179,7 +193,7 @@ def _keys(sign_method: str, public: bytes, private: bytes | None) -> tuple[Any, 
     import jwt
     from cryptography.x509 import load_pem_x509_certificate
 
-    algorithm = jwt.get_algorithm_by_name(sign_method)
+    algorithm = _algorithm(sign_method)
     try:
         signing: Any = algorithm.prepare_key(private) if private else None
         if sign_method.startswith("HS"):
@@ -215,26 +229,29 @@ class JwtTokens:
         The public key may be a certificate. For HMAC, the private key is the secret. Without a
         private key, tokens can only be verified.
         """
+        import jwt
+
         if sign_method not in SIGN_METHODS:
             raise TokenOptionsError("auth: invalid auth signature method")
         self._method = sign_method
         self._ttl_s = ttl_s
+        self._signer = jwt.PyJWS(algorithms=[])
+        self._signer.register_algorithm(sign_method, _algorithm(sign_method))
         self._signing_key, self._checking_key = _keys(sign_method, public_key, private_key)
         if self._signing_key is not None:
-            probe = self.assign("", 0, 0)
+            probe = self.assign("", 0, 1 - ttl_s)  # expires at 1, whatever the TTL
             if self.identify(probe, 0) is None:
                 raise TokenOptionsError("auth: public and private keys don't match")
 
     def assign(self, user: str, revision: int, now_s: int) -> str:
         """Sign a token for `user`, valid until it expires or the auth revision changes."""
-        import jwt
-
         if self._signing_key is None:
             raise errors.EtcdError(
                 errors.UNKNOWN, "auth: token signing attempted with verify-only key"
             )
         claims = {"username": user, "revision": revision, "exp": now_s + self._ttl_s}
-        return jwt.encode(claims, self._signing_key, algorithm=self._method)
+        payload = json.dumps(claims, separators=(",", ":")).encode()
+        return self._signer.encode(payload, self._signing_key, algorithm=self._method)
 
     def identify(self, token: str, now_s: int) -> Identity | None:
         """Return the token's identity, or None if it is forged, malformed or not valid now.
@@ -244,7 +261,7 @@ class JwtTokens:
         import jwt
 
         try:
-            payload = jwt.PyJWS().decode(token, self._checking_key, algorithms=[self._method])
+            payload = self._signer.decode(token, self._checking_key, algorithms=[self._method])
             claims: Any = json.loads(payload)
             user, revision = claims["username"], _whole_number(claims["revision"])
             begins_s, ends_s = (_whole_number(claims.get(name, 0)) for name in ("nbf", "exp"))

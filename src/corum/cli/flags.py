@@ -13,6 +13,7 @@ from corum.common.gotext import (
     parse_bool,
     parse_duration,
     parse_int,
+    parse_list,
     parse_uint,
 )
 from corum.common.hints import TYPE_CHECKING
@@ -67,7 +68,7 @@ class Flag:
             case "duration":
                 return parse_duration(text)
             case "strings":
-                return tuple(text.split(",")) if text else ()
+                return parse_list(text)
             case "string":
                 return text
 

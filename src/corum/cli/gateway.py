@@ -16,6 +16,7 @@ from corum.cli.flags import Values
 from corum.common.addresses import BadAddress, parse, split
 from corum.common.gotext import format_duration
 from corum.common.srv import NoRecords
+from corum.config.urls import host_port
 from corum.daemon.descriptors import raise_limit
 from corum.daemon.process import notify
 from corum.telemetry import logs
@@ -77,10 +78,9 @@ def _host_and_port(endpoint: str) -> tuple[str, int]:
 
 def _listen(address: str, targets: Sequence[Target]) -> socket.socket:
     """Open the listener, refusing an address that is also one of the targets."""
-    host, colon, port = address.rpartition(":")
-    if not colon or not port.isdecimal():
+    host, port = host_port(address) or ("", "")
+    if not port:
         raise InvalidFlags(f"failed to validate listen address: {address}")
-    host = host.strip("[]")
     try:
         own = {where for _, where in look_up(host, int(port))} if host else set[tuple[str, int]]()
     except (OSError, OverflowError):

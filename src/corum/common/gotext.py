@@ -1,7 +1,8 @@
 """The text forms that Go's programs read and print: numbers, durations, quotes, sizes.
 
-Scripts parse the output of etcd's commands, so these forms are part of their interface. Nothing
-here is specific to etcd. Keep imports few, because every `etcdctl` call loads this module.
+Every flag and option that has one of these syntaxes uses its parser here. Scripts parse the output
+of etcd's commands, so these forms are part of their interface. Nothing here is specific to etcd.
+Keep imports few, because every `etcdctl` call loads this module.
 """
 
 from __future__ import annotations
@@ -60,8 +61,7 @@ def parse_uint(text: str, base: int = 10) -> int:
 
 
 def _parse_int(text: str, base: int, name: str, low: int, high: int) -> int:
-    digits = text[1:] if low and text[:1] in ("+", "-") and text else text
-    number = _digits_value(digits, base)
+    number = _digits_value(text[1:] if low and text[:1] in ("+", "-") else text, base)
     if number is None:
         raise GoSyntaxError(f"strconv.{name}: parsing {quote(text)}: invalid syntax")
     if text.startswith("-"):
@@ -71,33 +71,28 @@ def _parse_int(text: str, base: int, name: str, low: int, high: int) -> int:
     return number
 
 
-def _digits_value(digits: str, base: int) -> int | None:
+def _digits_value(text: str, base: int) -> int | None:
+    """Return None for a wrong digit. Like Go, stop reading once the number has over 64 bits."""
+    digits, takes_underscores = text, base == 0
     if base == 0:
-        base, digits = _detect_base(digits)
-    if not digits:
-        return None
+        base = {"0x": 16, "0b": 2, "0o": 8}.get(text[:2].lower(), 0) if len(text) > 2 else 0
+        digits = text[2:] if base else text
+        base = base or (8 if text[:1] == "0" else 10)
     number = 0
-    for char in digits:
-        place = _DIGITS.find(char.lower())
+    for char in digits.replace("_", "") if takes_underscores else digits:
+        place = _DIGITS.find(char.lower()) if char.isascii() else -1
         if not 0 <= place < base:
             return None
         number = number * base + place
-    return number
-
-
-def _detect_base(digits: str) -> tuple[int, str]:
-    for prefix, base in (("0x", 16), ("0b", 2), ("0o", 8)):
-        if digits[:2].lower() == prefix:
-            return base, digits[2:].replace("_", "")
-    if len(digits) > 1 and digits[0] == "0":
-        return 8, digits[1:].replace("_", "")
-    return 10, digits.replace("_", "")
+        if number > UINT64_MAX:
+            return number
+    return None if "" in text.split("_") else number
 
 
 def parse_duration(text: str) -> int:
     """Parse a duration such as "1h15m30.9s" into nanoseconds, like Go's `time.ParseDuration`."""
-    bad = GoSyntaxError(f"time: invalid duration {quote(text)}")
-    rest = text[1:] if text[:1] in ("+", "-") and text else text
+    bad = GoSyntaxError(f"time: invalid duration {_quoted_bytes(text)}")
+    rest = text[1:] if text[:1] in ("+", "-") else text
     if rest == "0":
         return 0
     if not rest:
@@ -105,21 +100,39 @@ def parse_duration(text: str) -> int:
     total = 0
     while rest:
         number, rest = _take(rest, digits=True)
-        if not number or number == "." or number.count(".") > 1:
+        whole, _, fraction = number.partition(".")
+        fraction, second_dot, _ = fraction.partition(".")
+        count = _digits_value(whole or "0", 10) or 0
+        if not (whole or fraction) or count > INT64_MAX + 1:
             raise bad
         unit, rest = _take(rest, digits=False)
-        if not unit:
-            raise GoSyntaxError(f"time: missing unit in duration {quote(text)}")
+        if second_dot or not unit:
+            raise GoSyntaxError(f"time: missing unit in duration {_quoted_bytes(text)}")
         if unit not in NS_PER_UNIT:
-            raise GoSyntaxError(f"time: unknown unit {quote(unit)} in duration {quote(text)}")
-        whole, _, fraction = number.partition(".")
-        scale = NS_PER_UNIT[unit]
-        total += int(whole or 0) * scale
-        if fraction:
-            total += int(fraction) * scale // 10 ** len(fraction)
-    if total > INT64_MAX:
+            where = f"in duration {_quoted_bytes(text)}"
+            raise GoSyntaxError(f"time: unknown unit {_quoted_bytes(unit)} {where}")
+        total += count * NS_PER_UNIT[unit] + _fraction_ns(fraction, NS_PER_UNIT[unit])
+        if total > INT64_MAX + 1:
+            raise bad
+    if total > INT64_MAX and not text.startswith("-"):
         raise bad
     return -total if text.startswith("-") else total
+
+
+def _fraction_ns(digits: str, unit_ns: int) -> int:
+    """Convert as Go does: in floating point, and with only the digits that fit 63 bits."""
+    number, scale = 0, 1.0
+    for digit in digits:
+        if number * 10 + int(digit) > INT64_MAX + 1:
+            break
+        number, scale = number * 10 + int(digit), scale * 10
+    return int(number * (unit_ns / scale))
+
+
+def _quoted_bytes(text: str) -> str:
+    """Quote like Go's package `time`, which escapes each byte that is not printable ASCII."""
+    data = text.encode("utf-8", "surrogateescape").replace(b"\\", b"\\\\").replace(b'"', b'\\"')
+    return '"' + "".join(chr(b) if 32 <= b < 128 else f"\\x{b:02x}" for b in data) + '"'
 
 
 def _take(text: str, *, digits: bool) -> tuple[str, str]:
@@ -198,20 +211,49 @@ def _unescape(body: str, at: int, bad: GoSyntaxError) -> tuple[bytes, int]:
     letter = body[at : at + 1]
     if letter in _UNESCAPES:
         return bytes((_UNESCAPES[letter],)), at + 1
-    widths = {"x": 2, "u": 4, "U": 8}
+    is_octal = letter.isdigit()
+    start, width = (at, 3) if is_octal else (at + 1, {"x": 2, "u": 4, "U": 8}.get(letter, 0))
+    digits = body[start : start + width]
+    number = _digits_value(digits, 8 if is_octal else 16)
+    if number is None or len(digits) < width:
+        raise bad
     try:
-        if letter in widths:
-            end = at + 1 + widths[letter]
-            digits = body[at + 1 : end]
-            if len(digits) != widths[letter]:
-                raise bad
-            number = int(digits, 16)
-            return (bytes((number,)) if letter == "x" else chr(number).encode()), end
-        if letter and letter in "01234567":
-            return bytes((int(body[at : at + 3], 8),)), at + 3
-    except ValueError:
+        return chr(number).encode() if width > 3 else bytes((number,)), start + width
+    except (ValueError, OverflowError):
         raise bad from None
-    raise bad
+
+
+def parse_list(text: str) -> tuple[str, ...]:
+    """Parse a list like pflag: a line of CSV, in which an item with a comma needs quotes."""
+    if '"' not in text:
+        return tuple(text.split(",")) if text else ()
+    import re
+
+    item = r'"((?:[^"]|"")*)",|([^",]*),'
+    if not re.fullmatch(f"(?:{item})+", text + ","):
+        raise GoSyntaxError('extraneous or missing " in a list')
+    found = re.findall(item, text + ",")
+    return tuple(plain or quoted.replace('""', '"') for quoted, plain in found)
+
+
+def split_host_port(text: str) -> tuple[str, str]:
+    """Split "[::1]:2379" like Go's `net.SplitHostPort`. Either part may be empty."""
+    host, colon, port = text.rpartition(":")
+    inside, bracket, after = text[1:].partition("]")
+    is_bracketed = text.startswith("[")
+    if colon and is_bracketed and not bracket:
+        problem = "missing ']' in address"
+    elif not colon or (is_bracketed and not after.startswith(":")):
+        problem = "missing port in address"
+    elif ":" in (after[1:] if is_bracketed else host):
+        problem = "too many colons in address"
+    elif "[" in text[is_bracketed:]:
+        problem = "unexpected '[' in address"
+    elif "]" in (after if is_bracketed else text):
+        problem = "unexpected ']' in address"
+    else:
+        return inside if is_bracketed else host, port
+    raise GoSyntaxError(f"address {text}: {problem}" if text else problem)
 
 
 def human_bytes(number: int) -> str:

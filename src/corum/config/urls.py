@@ -8,6 +8,7 @@ from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
 from corum.common.addresses import split, tidied
+from corum.common.gotext import GoSyntaxError, split_host_port
 
 _NO_HOST: Final = re.compile(r"[\s<>^`{}|\\]")
 """Characters that a host name cannot contain (Go's net/url)."""
@@ -60,12 +61,11 @@ def _split(url: str) -> SplitResult:
 
 def host_port(netloc: str) -> tuple[str, str] | None:
     """Split "[::1]:2379" into ("::1", "2379"); None if malformed. The host may be empty."""
-    host, colon, port = netloc.rpartition(":")
-    if not colon or not port.isascii() or (port and not port.isdigit()):
+    try:
+        host, port = split_host_port(netloc.rpartition("@")[2])
+    except GoSyntaxError:
         return None
-    if host.startswith("[") and host.endswith("]"):
-        return host[1:-1], port
-    return None if ":" in host else (host, port)
+    return (host, port) if not port.strip("0123456789") else None
 
 
 def host_of(url: str) -> str:

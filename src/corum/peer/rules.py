@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from corum.common.gotext import GoSyntaxError, parse_uint
 from corum.common.values import TransportEvent, value
 from corum.common.versions import CORUM_VERSION, major_minor
 from corum.server.core.compatibility import LEVEL_HEADER
@@ -82,8 +83,8 @@ class Identity:
 def member_id(text: str) -> int:
     """Parse an id from a header or path; returns 0 if it is invalid."""
     try:
-        return int(text, 16)
-    except ValueError:
+        return parse_uint(text, 16)
+    except GoSyntaxError:
         return 0
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
@@ -21,6 +20,7 @@ from corum.api.http.rules import (
     wrong_verb,
 )
 from corum.api.v2.permissions import Refused
+from corum.common.gotext import GoSyntaxError, parse_uint
 from corum.common.values import JsonObject, MemberId
 from corum.config import urls as urls_of_flags
 from corum.membership.members import Member
@@ -28,7 +28,6 @@ from corum.server.services.interface import Services
 
 MEMBERS: Final = "/v2/members"
 STATISTICS: Final = ("/v2/stats/self", "/v2/stats/store", "/v2/stats/leader")
-_ID: Final = re.compile("[0-9A-Fa-f]+")
 
 
 class Admin:
@@ -125,9 +124,10 @@ class Admin:
         self._cluster.remove(self._known(rest), change, change.answer)
 
     def _known(self, text: str) -> int:
-        identity = int(text, 16) if _ID.fullmatch(text) else 2**64
-        if identity >= 2**64:
-            raise Refused(404, f"No such member: {text}")
+        try:
+            identity = parse_uint(text, 16)
+        except GoSyntaxError:
+            raise Refused(404, f"No such member: {text}") from None
         if self._cluster.was_removed(identity):
             raise Refused(410, f"Member permanently removed: {text}")
         return identity

@@ -9,13 +9,11 @@ from urllib.parse import unquote
 
 from corum.api.http.rules import BAD_ESCAPE
 from corum.common import textfiles
-from corum.common.gotext import GoSyntaxError, parse_bool
+from corum.common.gotext import GoSyntaxError, parse_bool, parse_uint
 from corum.common.values import NS_PER_S, value
 from corum.v2store import KEYS_PREFIX, Request, V2Error, errors
 
-_NUMBER: Final = re.compile(r"[0-9]{1,99}")  # int() refuses thousands of digits
 _LAST_LINES: Final = re.compile(r"[\r\n]\s*\Z")
-_U64_MAX: Final = 2**64 - 1
 _I64_HALF: Final = 2**63
 FORM_MAX: Final = 10 << 20
 """Size limit for a form, and thus a value. As in etcd, --max-request-bytes covers only v3."""
@@ -156,9 +154,14 @@ def _number(form: Form, name: str) -> int:
     text = form[name].strip()
     if not text:
         return 0
-    if not _NUMBER.fullmatch(text) or int(text) > _U64_MAX:
-        raise V2Error(errors.INDEX_NOT_A_NUMBER, f'invalid value for "{name}"')
-    return int(text)
+    return _as_number(text, errors.INDEX_NOT_A_NUMBER, name)
+
+
+def _as_number(text: str, code: int, name: str) -> int:
+    try:
+        return parse_uint(text)
+    except GoSyntaxError:
+        raise V2Error(code, f'invalid value for "{name}"') from None
 
 
 def _as_bool(text: str, shown: str) -> bool:
@@ -172,7 +175,6 @@ def _expiration(form: Form, now_ns: int) -> int:
     text = form["ttl"].strip()
     if not text:
         return 0
-    if not _NUMBER.fullmatch(text) or int(text) > _U64_MAX:
-        raise V2Error(errors.TTL_NOT_A_NUMBER, 'invalid value for "ttl"')
+    ttl_s = _as_number(text, errors.TTL_NOT_A_NUMBER, "ttl")
     # The result has 64 bits, so a TTL of centuries overflows, as in etcd.
-    return (now_ns + int(text) * NS_PER_S + _I64_HALF) % (2 * _I64_HALF) - _I64_HALF
+    return (now_ns + ttl_s * NS_PER_S + _I64_HALF) % (2 * _I64_HALF) - _I64_HALF

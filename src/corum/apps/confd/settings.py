@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, fields
 from difflib import get_close_matches
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corum.apps.confd.resources import NAMES, Resource, ResourceError, parse_resource
 from corum.apps.confd.tomlfile import as_kind, read_toml
 from corum.common.addresses import USUAL_PORT, BadAddress, parse, split
+from corum.common.gotext import GoSyntaxError, parse_bool
 
 if TYPE_CHECKING:
     from corum.apps.confd.sources import Source, V2Source
@@ -110,8 +112,8 @@ def _reach_as_etcdctl(settings: Settings, environment: Mapping[str, str]) -> Non
     settings.client_cakeys = settings.client_cakeys or found["CACERT"]
     settings.client_cert = settings.client_cert or found["CERT"]
     settings.client_key = settings.client_key or found["KEY"]
-    if found["INSECURE_SKIP_TLS_VERIFY"].lower() in ("1", "t", "true"):
-        settings.client_insecure = True
+    with suppress(GoSyntaxError):
+        settings.client_insecure |= parse_bool(found["INSECURE_SKIP_TLS_VERIFY"].lower())
 
 
 def _warn_of(file: object, key: str, known: Iterable[str]) -> None:

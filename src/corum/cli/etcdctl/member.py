@@ -10,6 +10,7 @@ from corum.cli.etcdctl.context import Context, is_serializable, member_id
 from corum.cli.etcdctl.printers import go_json, message_object
 from corum.client import methods
 from corum.common.values import JsonObject
+from corum.config.urls import host_port
 from corum.pb import rpc
 
 if TYPE_CHECKING:
@@ -121,10 +122,8 @@ def _url_problem(url: str) -> str:
         return f"parse \"{url}\": missing ']' in host"
     if parts.scheme not in SCHEMES:
         return f"URL scheme must be http, https, unix, or unixs: {url}"
-    if parts.scheme in ("http", "https"):
-        host, colon, port = parts.netloc.rpartition(":")
-        if not colon or not port.isdigit() or not host:
-            return f'URL address does not have the form "host:port": {url}'
+    if parts.scheme in ("http", "https") and not all(host_port(parts.netloc) or [""]):
+        return f'URL address does not have the form "host:port": {url}'
     if parts.path not in ("", "/") and parts.scheme in ("http", "https"):
         return f"URL must not contain a path: {url}"
     return ""
