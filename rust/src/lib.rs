@@ -39,7 +39,6 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
         ("STREAM_END", kind::STREAM_END),
         ("CANCELLED", kind::CANCELLED),
         ("WRITABLE", kind::WRITABLE),
-        ("FULL", kind::FULL),
         ("HTTP", kind::HTTP),
         ("HTTP_OPEN", kind::HTTP_OPEN),
         ("HTTP_CHUNK", kind::HTTP_CHUNK),

@@ -528,6 +528,21 @@ impl Transport {
         }
     }
 
+    fn is_sending(&self, py: Python<'_>) -> bool {
+        let (answer, answers) = std::sync::mpsc::channel();
+        for shared in self.shared.all() {
+            let answer = answer.clone();
+            shared.run(move |core| {
+                let _ = answer.send(core.conns.borrow().values().any(|conn| conn.is_sending()));
+            });
+        }
+        drop(answer);
+        // A thread that has ended never answers.
+        py.detach(move || {
+            std::iter::from_fn(|| answers.recv_timeout(Duration::from_secs(1)).ok()).any(|yes| yes)
+        })
+    }
+
     fn close(&self, py: Python<'_>) {
         if self.shared.process.is_forked_child() {
             return;

@@ -23,7 +23,6 @@ Events. `poll` returns tuples whose first item is one of the kinds below:
 passed, 8: see `queued_max_bytes` |
 | `WRITABLE` | call - its outbound bytes fell below `low_water_bytes` after a send reported it over
 the high mark |
-| `FULL` | peer: Peer, is_full: bool - a connection crossed `unread_max_bytes`, in either direction |
 | `HTTP` | call, listener, verb, target, headers, body: bytes, peer: Peer - a whole request |
 | `HTTP_OPEN` | call, listener, verb, target, headers, peer - a request to a `streaming` prefix |
 | `HTTP_CHUNK` | call, data: bytes - a piece of its body, or of what follows an answer 101; reopen
@@ -65,7 +64,6 @@ from typing import Any, ClassVar, Final, Literal, final
 __all__ = [
     "CANCELLED",
     "DRAINED",
-    "FULL",
     "HANDSHAKE_FAILED",
     "HTTP",
     "HTTP_CHUNK",
@@ -113,7 +111,6 @@ STREAM_MESSAGE: Final[int]
 STREAM_END: Final[int]
 CANCELLED: Final[int]
 WRITABLE: Final[int]
-FULL: Final[int]
 HTTP: Final[int]
 HTTP_OPEN: Final[int]
 HTTP_CHUNK: Final[int]
@@ -174,7 +171,6 @@ class Settings:
         high_water_bytes: int = 4_194_304,
         low_water_bytes: int = 1_048_576,
         queued_max_bytes: int = 536_870_912,
-        unread_max_bytes: int = 0,
         keepalive_min_time_ms: int = 5_000,
         keepalive_limits_tls: bool = True,
         keepalive_permit_without_stream: bool = False,
@@ -210,9 +206,6 @@ class Settings:
         queued_max_bytes: a call that has this much waiting when more is sent is ended: `CANCELLED`
             (or `RESPONSE_END`) with code 8, the other side sees RESOURCE_EXHAUSTED or a broken
             answer.
-        unread_max_bytes: bytes queued for the open-ended streams of one HTTP/2 connection, without
-            the largest (0: unlimited). After `FULL`, send no large messages on them. If the client
-            then reads none for a second, though it could read another, the unread ones are reset.
         keepalive_min_time_ms: gRPC clients that ping more often are sent away with GOAWAY
             ENHANCE_YOUR_CALM "too_many_pings" (0: any rate is fine).
         keepalive_limits_tls: whether that also holds for connections with TLS.
@@ -525,8 +518,8 @@ class Transport:
         Counters: grpc_received_bytes, grpc_sent_bytes (frames and headers of gRPC connections),
         http_received_bytes, http_sent_bytes, accepted, accept_errors (mostly: no descriptors left),
         accept_waits (for a free connection slot, see `connections_max`), tls_errors,
-        protocol_errors, keepalive_goaways, stale_replies, stalled_answers, calls_started,
-        calls_refused. Gauges: connections, calls, inbox_events, inbox_bytes, partial_bytes.
+        protocol_errors, keepalive_goaways, stale_replies, calls_started, calls_refused.
+        Gauges: connections, calls, inbox_events, inbox_bytes, partial_bytes.
         """
 
     def drain(self, timeout_ms: int) -> None:
@@ -535,6 +528,9 @@ class Transport:
         Returns at once; go on polling and answering. `DRAINED` follows when the last server call
         is answered or after `timeout_ms`.
         """
+
+    def is_sending(self) -> bool:
+        """Whether, after `drain`, a client has yet to take an answer. Waits for the I/O threads."""
 
     def close(self) -> None:
         """Close every socket and join the thread. Idempotent; afterwards `poll` returns []."""

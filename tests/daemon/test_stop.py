@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import ExitStack
 from pathlib import Path
+from urllib.request import urlopen
 
 import grpc
 import pytest
 
 import corum
-from corum.pb import rpc
+from corum.common.values import NS_PER_S
+from corum.pb import lockpb, rpc
+from corum.server.core.ports import NodeConfig
+from support.waiting import until
 
 pytestmark = pytest.mark.slow
 PUT = "/etcdserverpb.KV/Put"
@@ -71,6 +76,44 @@ def test_a_watch_does_not_delay_shutdown() -> None:
     ):
         client.put(b"k", b"v")
         assert next(iter(watch)).key == b"k"
+        began = time.monotonic()
+        member.stop()
+        assert time.monotonic() - began < 30
+
+
+@pytest.mark.parametrize("path", ["KV/RangeStream", "Maintenance/Snapshot"])
+def test_a_download_is_finished_after_the_waiting_calls_have_ended(path: str) -> None:
+    """The client reads nothing until the member has ended a lock call, which takes `finish_ms`."""
+    options = [("grpc.http2.bdp_probe", 0), ("grpc.max_receive_message_length", -1)]
+    with (
+        corum.Member() as member,
+        corum.Client(member.endpoint) as client,
+        grpc.insecure_channel(member.endpoint, options) as channel,
+    ):
+        for number in range(100):
+            client.put(f"k{number}", bytes(100_000))
+        client.put("lock/holder", "")
+        lock = lockpb.LockRequest(name=b"lock", lease=client.lease(60).lease_id).SerializeToString()
+        waiting = channel.unary_unary("/v3lockpb.Lock/Lock").future(lock)
+        until(lambda: len(client.range("lock/", prefix=True)) == 2)
+        request = rpc.RangeRequest(key=b"k", range_end=b"l").SerializeToString()
+        parts = channel.unary_stream(f"/etcdserverpb.{path}")(request * ("KV" in path))
+        first = next(parts)
+        stopping = threading.Thread(target=member.stop)
+        stopping.start()
+        assert waiting.exception(60).code() == grpc.StatusCode.UNAVAILABLE
+        assert len(first) + sum(map(len, parts)) > 10_000_000
+        stopping.join()
+
+
+def test_endless_http_calls_do_not_delay_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(NodeConfig, "timeout_ns", 600 * NS_PER_S)
+    with corum.Member() as member, ExitStack() as stack:
+        for target, body in (
+            ("/v2/keys/k?wait=true", None),
+            ("/v3/watch", b'{"create_request": {"key": "aw=="}}'),
+        ):
+            stack.enter_context(urlopen(f"http://{member.endpoint}{target}", body, timeout=60))
         began = time.monotonic()
         member.stop()
         assert time.monotonic() - began < 30

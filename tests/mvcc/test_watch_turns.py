@@ -28,20 +28,6 @@ def test_a_watcher_does_not_wait_for_older_ones_of_another_client() -> None:
     assert OTHER in dict(hub.sync_slice() + hub.sync_slice())
 
 
-def test_a_paused_client_gets_nothing_until_it_is_resumed() -> None:
-    """Its unread streams stay blocked afterwards."""
-    hub = flooded_hub()
-    hub.blocked(0)
-    hub.pause_client("greedy", True)
-    hub.unblocked(1)
-    hub.open(10, 0, 1, "greedy")
-    hub.create(10, b"k", start_revision=1)
-    assert list(dict(hub.sync_slice())) == [OTHER]
-    assert not hub.has_work
-    hub.pause_client("greedy", False)
-    assert sorted(dict(hub.sync_slice())) == list(range(1, 11))
-
-
 def test_a_new_watcher_catches_up_beside_any_number_of_unread_streams() -> None:
     hub = flooded_hub()
     for stream in range(200, 400):

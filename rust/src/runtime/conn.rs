@@ -120,8 +120,8 @@ pub trait Protocol: Any {
     fn deadline(&mut self, ctx: &mut Ctx<'_>, stream: u32, call: u64) -> Next {
         Next::Go
     }
-    /// Called several times per second. Returns true if it has added to the output.
-    fn tick(&mut self, ctx: &mut Ctx<'_>) -> bool {
+    /// Whether answers wait for the client's flow control.
+    fn holds_answers(&self) -> bool {
         false
     }
     /// Whether the connection has timed out.
@@ -564,6 +564,15 @@ impl Connection for Conn {
         self.flush(core);
     }
 
+    fn is_sending(&self) -> bool {
+        let state = self.state.borrow();
+        match state.phase {
+            Phase::Open => state.protocol.holds_answers(),
+            Phase::Closing => !state.protocol.is_client() && state.io.unsent() > 0,
+            Phase::Lingering { .. } | Phase::Dead => false,
+        }
+    }
+
     fn destroy(&self, core: &Rc<Core>) {
         self.gone(core);
         self.state(core).protocol = Box::new(Gone);
@@ -592,10 +601,6 @@ impl Connection for Conn {
         if over {
             state.handshake_failed(core, || "i/o timeout".to_owned());
             state.protocol.failed("i/o timeout".to_owned());
-        }
-        let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
-        if state.phase == Phase::Open && state.protocol.tick(&mut ctx) {
-            state.wake();
         }
         let mut silent = false;
         if state.phase == Phase::Open

@@ -67,6 +67,8 @@ pub trait Connection {
     fn evict(&self, core: &Rc<Core>);
     /// Finish the open calls and accept no new ones.
     fn drain(&self, core: &Rc<Core>);
+    /// Whether a draining connection has answers that its client has not taken yet.
+    fn is_sending(&self) -> bool;
     /// Release everything, so that the socket closes even if other references remain.
     fn destroy(&self, core: &Rc<Core>);
 }

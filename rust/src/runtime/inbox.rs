@@ -37,7 +37,6 @@ pub mod kind {
     pub const RESPONSE_END: u8 = 16;
     pub const DRAINED: u8 = 17;
     pub const HANDSHAKE_FAILED: u8 = 18;
-    pub const FULL: u8 = 19;
 }
 
 pub type Headers = Vec<(String, String)>;
@@ -110,7 +109,6 @@ pub enum Event {
     StreamEnd { call: u64 },
     Cancelled { call: u64, code: u32 },
     Writable { call: u64 },
-    Full { peer: Arc<PeerInfo>, is_full: bool },
     Http { call: u64, head: Box<HttpHead>, body: Payload },
     HttpOpen { call: u64, head: Box<HttpHead> },
     HttpChunk { call: u64, data: Payload },
@@ -147,9 +145,6 @@ impl Event {
             Event::StreamEnd { call } => (kind::STREAM_END, call).into_pyobject(py),
             Event::Cancelled { call, code } => (kind::CANCELLED, call, code).into_pyobject(py),
             Event::Writable { call } => (kind::WRITABLE, call).into_pyobject(py),
-            Event::Full { peer, is_full } => {
-                (kind::FULL, peer.object(py)?, is_full).into_pyobject(py)
-            }
             Event::Http { call, head, body } => {
                 let HttpHead { listener, verb, target, headers, peer } = *head;
                 let (headers, body, peer) = (headers.python(py)?, bytes(&body), peer.object(py)?);

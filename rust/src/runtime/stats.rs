@@ -28,7 +28,6 @@ stats!(
     protocol_errors,
     keepalive_goaways,
     stale_replies,
-    stalled_answers,
     calls_started,
     calls_refused,
     connections,

@@ -2,7 +2,7 @@
 //!
 //! A hole reserves the place of bytes that another thread produces, and blocks all later bytes.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
@@ -67,12 +67,6 @@ impl Queue {
     /// The number of bytes that can be sent now.
     pub fn ready(&self) -> usize {
         self.ready
-    }
-
-    /// The memory of the parts whose addresses are not in `seen` yet. Queues can share pieces.
-    pub fn memory(&self, seen: &mut HashSet<*const u8>) -> usize {
-        let parts = self.parts.iter().map(Part::bytes);
-        parts.filter(|bytes| seen.insert(bytes.as_ptr())).map(<[u8]>::len).sum()
     }
 
     /// Whether the queue has neither bytes nor holes.

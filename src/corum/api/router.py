@@ -83,7 +83,6 @@ class Router:
             _transport.STREAM_END: self._stream_end,
             _transport.CANCELLED: self._cancelled,
             _transport.WRITABLE: self._writable,
-            _transport.FULL: self._full,
             _transport.HTTP: self._http_request,
             _transport.POSTED: self._posted,
             _transport.LOG_SYNCED: self._synced,
@@ -126,9 +125,6 @@ class Router:
         if peers is None or not peers.writable(call):
             self._http.writable(call)
             self._services.streams.of(call).writable()
-
-    def _full(self, event: TransportEvent) -> None:
-        self._services.watch.pause_client(event[1], event[2])
 
     def _http_request(self, event: TransportEvent) -> None:
         if event[2] in self._port.listeners:

@@ -133,14 +133,21 @@ class LifeCycle:
 
         A client cannot safely retry an unanswered call, because it may have taken effect. GOAWAY
         refuses requests that were not read yet, and clients retry those elsewhere.
+
+        As in etcd, calls have one request timeout to finish. Calls that could wait for ever end
+        sooner: watches and renewals at once, locks and v2 waits after `finish_ms`.
         """
-        now_ns = self._clock_ns
-        until_ns = now_ns() + self._node.context.config.finish_ms * NS_PER_MS
+        now_ns, config = self._clock_ns, self._node.context.config
+        waits_end_ns = now_ns() + config.finish_ms * NS_PER_MS
+        until_ns = max(waits_end_ns, now_ns() + config.timeout_ns)
         linger_ns = now_ns() + self._is_handing_over * LINGER_NS
         self._process.refuse_new_calls()
         quiet = 0
         while (quiet < FINISH_POLLS or now_ns() < linger_ns) and now_ns() < until_ns:
             self._calls.end_streams()
+            if now_ns() >= waits_end_ns:
+                self._node.loop.end_waits()
+                waits_end_ns = until_ns
             self._turn((yield min(self._node.loop.wait_ms(now_ns()), FINISH_POLL_MS)))
             if self._process.failure is not None:
                 return

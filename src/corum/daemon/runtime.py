@@ -163,7 +163,6 @@ class Runtime(Host[_transport.Transport]):
                 client_threads=0 if self._embedded else min(spare_cpus // 2, CLIENT_THREADS_MAX),
                 high_water_bytes=1 << 20,
                 low_water_bytes=1 << 18,
-                unread_max_bytes=64 << 20,
                 keepalive_min_time_ms=settings.keepalive_min_time_ms,
                 # etcd limits pings on a TLS port only if HTTP has a port of its own.
                 keepalive_limits_tls=bool(settings.listen_client_http_urls),
@@ -417,7 +416,7 @@ class Runtime(Host[_transport.Transport]):
     def has_client_calls(self) -> bool:
         links = self.peer_port.links
         of_members = links.readers if links is not None else 0
-        return self.transport.stats()["calls"] > of_members
+        return self.transport.stats()["calls"] > of_members or self.transport.is_sending()
 
     # ---- the loop
 

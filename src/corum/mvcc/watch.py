@@ -144,9 +144,7 @@ class WatchHub:
         self._has_swept = False  # in the last step; sweeps and UNSYNCED watchers take turns
         self._future = RevisionQueue(FUTURE)
         self._long: RevisionInParts | None = None
-        self._blocked = 0  # blocked streams
-        self._paused: set[object] = set()  # clients
-        self._unread: dict[object, int] = {}  # the number of each client's unread streams
+        self._unread: dict[object, int] = {}  # the number of each client's blocked streams
         self._last_large = b""  # see `_shared`
         self._bytes_left = 0  # bytes that the current notify may still send
         # streams that get a progress notification in the next step
@@ -185,7 +183,6 @@ class WatchHub:
         """Register a new Watch call. The progress interval must already include its jitter."""
         assert stream not in self._streams, f"stream {stream} opened twice"
         made = self._streams[stream] = Stream(stream, now_ns, progress_interval_ns, client)
-        self._update_blocked(made)
         heappush(self._timers, (made.progress_due_ns, stream))
         if len(self._timers) > 2 * len(self._streams) + 64:
             self._timers = [(each.progress_due_ns, each.id) for each in self._streams.values()]
@@ -193,33 +190,21 @@ class WatchHub:
 
     def close(self, stream: int) -> None:
         """Remove a stream whose call has ended, and drop its watchers without a response."""
-        self._set_unread(stream, False)
+        self.unblocked(stream)
         closed = self._streams.pop(stream, None)
         if closed is None:
             return
         for watcher in closed.watchers.values():
             self._take_out(watcher)
         self._ready.pop(closed, None)
-        if closed.blocked:
-            self._blocked -= 1
 
     def blocked(self, stream: int) -> None:
         """Stop sending events to a stream whose transport queue is over the high-water mark."""
-        self._set_unread(stream, True)
+        self._set_blocked(stream, True)
 
     def unblocked(self, stream: int) -> None:
         """Let a stream's watchers catch up after its transport queue has drained (WRITABLE)."""
-        self._set_unread(stream, False)
-
-    def pause_client(self, client: object, is_paused: bool) -> None:
-        """Block all streams of a client, including new ones, or end that."""
-        if is_paused:
-            self._paused.add(client)
-        else:
-            self._paused.discard(client)
-        for stream in self._streams.values():
-            if stream.client == client:
-                self._update_blocked(stream)
+        self._set_blocked(stream, False)
 
     # -- requests -----------------------------------------------------------------------------
 
@@ -438,22 +423,14 @@ class WatchHub:
                     response = made[watcher.id_field] = self._shared(b"".join(parts))
                 out.append((watcher.stream.id, response))
 
-    def _set_unread(self, stream_id: int, is_unread: bool) -> None:
+    def _set_blocked(self, stream_id: int, is_blocked: bool) -> None:
         stream = self._streams.get(stream_id)
-        if stream is None or stream.is_unread == is_unread:
-            return
-        stream.is_unread = is_unread
-        count = self._unread.pop(stream.client, 0) + (1 if is_unread else -1)
-        if count:
-            self._unread[stream.client] = count
-        self._update_blocked(stream)
-
-    def _update_blocked(self, stream: Stream) -> None:
-        is_blocked = stream.is_unread or stream.client in self._paused
-        if is_blocked == stream.blocked:
+        if stream is None or stream.blocked == is_blocked:
             return
         stream.blocked = is_blocked
-        self._blocked += 1 if is_blocked else -1
+        count = self._unread.pop(stream.client, 0) + (1 if is_blocked else -1)
+        if count:
+            self._unread[stream.client] = count
         if not is_blocked:
             for watcher in stream.parked:
                 self._unsynced.push(watcher)
@@ -536,7 +513,7 @@ class WatchHub:
         self, matched: dict[Group, list[int]], batch: wire.EventBatch, out: Output
     ) -> None:
         for group, hits in matched.items():
-            if self._blocked:
+            if self._unread:
                 self._shed_blocked(group)
             if group.plain:
                 bodies = batch.bodies(hits, 0)

@@ -65,7 +65,6 @@ class Stream:
         "client",
         "id",
         "interval_ns",
-        "is_unread",
         "next_id",
         "parked",
         "progress_due_ns",
@@ -79,8 +78,7 @@ class Stream:
         self.client = client
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
-        self.is_unread = False  # its transport queue is over the high-water mark
-        self.blocked = False  # it is unread, or its client is paused
+        self.blocked = False  # its transport queue is over the high-water mark
         self.behind = 0  # watchers that are UNSYNCED, PARKED, GATHERING or SWEPT
         self.parked: dict[Watcher, None] = {}
         self.taken_bytes = 0  # sent in consecutive short catch-up steps

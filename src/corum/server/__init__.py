@@ -53,7 +53,7 @@ A watch, a range stream, a snapshot download, and a lock or election call each p
 
     gone        the client has cancelled or disconnected; a lock deletes its key
     leaderless  no leader for several election timeouts; an observer that requires one ends
-    stopped     the member shuts down; locks and elections end with STOPPED
+    stopped     the member shuts down; locks, elections and v2 waits end, downloads go on
 
 A paused watch queues nothing, and catches up from the store. A paused download produces no chunks.
 The request side of a watch or keep-alive stream belongs to `api.grpc.dispatch`, which also ends

@@ -174,7 +174,11 @@ class TurnLoop:
         self.state.stopping = True
         for waiter in self.batches.proposals.drop_all():
             self.out.refuse(waiter.call, errors.STOPPED())
+        self.end_waits()
+        self.out.flush(self.transport)
+
+    def end_waits(self) -> None:
+        """Fail the calls that could wait for ever, because the member stops."""
         self.admission.readiness.stop()
         for owner in self.streams.all():
             owner.stopped()
-        self.out.flush(self.transport)

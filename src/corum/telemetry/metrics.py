@@ -140,9 +140,7 @@ class Server:
             "Reads refused because their client's queue was full.",
             "size",
         )
-        self.stalled_answers_total = r.counter(
-            "corum_stalled_answers_total", "Unread watch streams reset to free their connection."
-        )
+        r.counter("corum_stalled_answers_total", "Always 0: no stream is reset for being unread.")
         self.logins_failed_total = r.counter(
             "corum_logins_failed_total", "Logins with a wrong name or password (v2 and v3)."
         )

@@ -3,7 +3,6 @@
 mod answers;
 mod pacing;
 mod requests;
-mod unread;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,7 +28,6 @@ use crate::wire::hpack::Fields;
 use crate::wire::http;
 use crate::wire::queue::Piece;
 use pacing::{Charge, Pacing};
-use unread::Unread;
 
 /// The kind of request that a header block describes.
 enum Request {
@@ -103,7 +101,6 @@ pub struct Server {
     metas: Vec<Arc<Meta>>,
     open: usize, // unanswered calls
     pacing: Pacing,
-    unread: Unread,
     strikes: u32,
     last_ping: Option<Instant>,
     opened: Instant,
@@ -130,7 +127,6 @@ impl Server {
             metas,
             open: 0,
             pacing: Pacing::default(),
-            unread: Unread::default(),
             strikes,
             last_ping,
             opened: Instant::now(),
@@ -550,7 +546,6 @@ impl Protocol for Server {
         for (id, size) in moved.drain(..) {
             if let Some(stream) = self.h2.streams.get_mut(&id) {
                 ctx.core.sent(stream.app.call, size);
-                self.unread.moved(&stream.app);
                 if stream.app.unread > 0 && stream.queued() <= marks.low {
                     let unread = std::mem::take(&mut stream.app.unread);
                     self.h2.release(id, unread, ctx.out);
@@ -558,7 +553,6 @@ impl Protocol for Server {
             }
         }
         self.h2.moved = moved;
-        self.follow_unread(ctx.core);
         if self.was_congested && !marks.is_congested(&self.h2.held) {
             self.was_congested = false;
             for stream in self.h2.streams.values() {
@@ -583,8 +577,8 @@ impl Protocol for Server {
         self.check_drained()
     }
 
-    fn tick(&mut self, ctx: &mut Ctx<'_>) -> bool {
-        self.check_unread(ctx)
+    fn holds_answers(&self) -> bool {
+        self.h2.held.bytes() > 0
     }
 
     fn ping(&mut self, out: &mut Vec<u8>) {
@@ -603,7 +597,6 @@ impl Protocol for Server {
         for (_, stream) in self.h2.streams.drain().collect::<Vec<_>>() {
             self.drop_stream(core, stream.app);
         }
-        self.measure_unread(core);
     }
 
     fn keepalive(&self, rules: &Rules) -> Option<(Duration, Duration)> {

@@ -10,7 +10,7 @@
 //! call, not six.
 
 use std::cell::OnceCell;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
 
@@ -100,16 +100,6 @@ impl<T> Stream<T> {
     /// The number of queued bytes.
     pub fn queued(&self) -> usize {
         self.queue.len()
-    }
-
-    /// See `Queue::memory`.
-    pub fn memory(&self, seen: &mut HashSet<*const u8>) -> usize {
-        self.queue.memory(seen)
-    }
-
-    /// Whether queued data waits for the peer to read this stream.
-    pub fn lacks_window(&self) -> bool {
-        self.queue.ready() > 0 && self.send_window <= 0
     }
 }
 

@@ -113,11 +113,6 @@ impl<T, F> Connection<T, F> {
         stream.send_window.min(self.send_window).clamp(0, FRAME_BYTES_MAX as i64) as usize
     }
 
-    /// Whether data for a stream with an open window would leave at once.
-    pub fn could_send(&self) -> bool {
-        self.send_window > 0 && self.ready.is_empty()
-    }
-
     /// A whole answer with `size` bytes of DATA was written by another thread.
     pub fn answered(&mut self, id: u32, size: usize) {
         self.has_answered = true;

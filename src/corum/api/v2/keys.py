@@ -30,6 +30,7 @@ class Streams(Protocol):
     def http_start(self, call: int, status: int, headers: list[tuple[str, str]]) -> None: ...
     def http_send(self, call: int, chunk: bytes) -> bool: ...
     def http_finish(self, call: int) -> None: ...
+    def http_abort(self, call: int) -> None: ...
 
 
 class Keys:
@@ -156,7 +157,7 @@ class Keys:
         )
         self._waiters[waiter] = call
         self._calls[call] = waiter
-        self._owners[call] = Delegate(call, self._writable, gone=self._gone)
+        self._owners[call] = Delegate(call, self._writable, gone=self._gone, stopped=self._stopped)
         self._readers[call] = (caller, path, request.recursive)
         self._meter.v2_wait(call)
         headers = canonical(self._headers(waiter.start_index)) + self._http.cors(call)
@@ -210,6 +211,11 @@ class Keys:
         if waiter is not None:
             self._v2.cancel(waiter)
             self._forget(call)
+
+    def _stopped(self, call: int) -> None:
+        """Break the connection, as etcd does. A finished response would look like a timeout."""
+        self._gone(call)
+        self._streams.http_abort(call)
 
     def _forget(self, call: int) -> None:
         del self._waiters[self._calls.pop(call)]

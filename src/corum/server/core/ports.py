@@ -87,7 +87,7 @@ class NodeConfig:
 
     thresholds: Thresholds = DEFAULT
     finish_ms: int = 500
-    """Time that a stopping member has for its open calls."""
+    """Time that a stopping member gives to locks, elections and v2 waits."""
     wal_path: str = ""
     backend_path: str = ""
     """Identifies a stalled disk in logs and metrics."""

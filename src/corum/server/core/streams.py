@@ -36,11 +36,13 @@ class Delegate(Stream):
         writable: Callable[[int], None],
         blocked: Callable[[int], None] | None = None,
         gone: Callable[[int], None] | None = None,
+        stopped: Callable[[int], None] | None = None,
     ) -> None:
         self._call = call
         self._writable = writable
         self._blocked = blocked
         self._gone = gone
+        self._stopped = stopped
 
     def blocked(self) -> None:
         if self._blocked is not None:
@@ -52,6 +54,10 @@ class Delegate(Stream):
     def gone(self) -> None:
         if self._gone is not None:
             self._gone(self._call)
+
+    def stopped(self) -> None:
+        if self._stopped is not None:
+            self._stopped(self._call)
 
 
 _NOBODY = Stream()

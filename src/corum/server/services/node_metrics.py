@@ -148,7 +148,6 @@ def export_network(
     _export_peers(context)
     metrics.network.client_grpc_received_bytes_total.value = moved["grpc_received_bytes"]
     metrics.network.client_grpc_sent_bytes_total.value = moved["grpc_sent_bytes"]
-    server.stalled_answers_total.value = moved.get("stalled_answers", 0)
     for version, count in versions.items():
         if not count:
             continue

@@ -42,10 +42,6 @@ class WatchService:
         self._hub.open(call, self._state.now_ns, interval + jitter, meta[PEER])
         self._owners[call] = Delegate(call, self._hub.unblocked, self._hub.blocked)
 
-    def pause_client(self, client: object, is_paused: bool) -> None:
-        """Pause or resume all watches of a connection whose streams have too much unread."""
-        self._hub.pause_client(client, is_paused)
-
     def half_closed(self, call: int) -> bool:
         """Return True: as in etcd, watches go on after the client has closed its half."""
         return True

@@ -209,6 +209,10 @@ class Network:
         """End a streamed response."""
         self._answer(call, (errors.OK, ""))
 
+    def http_abort(self, call: int, /) -> None:
+        """Break the connection of a streamed response."""
+        self._answer(call, (errors.UNAVAILABLE, BROKEN))
+
     def _answer(self, number: int, *items: tuple[int, bytes | str]) -> None:
         call = self._calls.pop(number, None)
         if call is not None:
