@@ -24,10 +24,10 @@ def nested(depth):
     return message
 
 
-def proposed(headers, operation, request):
+def proposed(headers, operation, request, is_learner=False):
     """Return the entry's bytes, beside a member that has sent these headers."""
     node = Lone().node
-    node.members.by_id[7] = Member(7, ["http://127.0.0.1:7"])
+    node.members.by_id[7] = Member(7, ["http://127.0.0.1:7"], is_learner)
     if headers:
         node.compatibility.member_runs(7, headers)
     message = request if isinstance(request, bytes) else request.SerializeToString()
@@ -52,6 +52,13 @@ def test_newer_entries_are_refused_until_every_member_can_apply_them(asked):
         with pytest.raises(errors.EtcdError, match=f"member 7 .*{remedy}"):
             proposed(headers, *asked)
     assert proposed(GO, *asked) == proposed(LEVEL_1, *asked) == proposed(CURRENT, *asked)
+
+
+def test_a_learner_holds_entries_back_only_if_it_is_known_to_run_an_earlier_release():
+    asked = op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=-1, TTL=60)
+    assert proposed(None, *asked, is_learner=True)
+    with pytest.raises(errors.EtcdError, match="upgrade it"):
+        proposed(EARLIER, *asked, is_learner=True)
 
 
 def test_entries_just_below_the_limits_are_proposed_during_an_upgrade():

@@ -191,3 +191,17 @@ def test_the_guard_also_holds_sync_requests(lone: Lone) -> None:
     runs(lone, "3.5.1")
     lone.turn(2_000)
     assert not lone.node.v2.store.has_ttl_keys
+
+
+def test_a_learner_that_is_not_reached_only_delays_the_first_requests(lone: Lone) -> None:
+    add(lone)
+    lone.node.members.by_id[OTHER].is_learner = True
+    publishes(lone)
+    waiting = Client(lone)
+    assert not waiting.told
+    lone.turn(HOLD_MS)
+    assert carried_out(waiting)
+    assert carried_out(Client(lone))
+    runs(lone, "3.7.3")
+    with pytest.raises(errors.EtcdError, match="runs etcd"):
+        Client(lone)

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import pytest
+from google.protobuf.message import DecodeError
+from hypothesis import given
 
 from corum.pb import raft_internal, rpc
 from corum.pb.wire import bytes_field
+from corum.server.core.compatibility import encoded
+from corum.server.core.operations import TXN
 from corum.sim.workloads.sessions import INDEX
+from support import messages
 
 from .cluster_scenes import ClusterScene
 
@@ -46,3 +53,27 @@ def test_unusual_bytes_of_a_client_stay_out_of_the_log(extra: bytes) -> None:
         usual.DiscardUnknownFields()
         assert sorted(entry.data) == sorted(usual.SerializeToString()), name  # fields in any order
         assert TOO_LONG not in entry.data
+
+
+def test_an_unknown_field_stays_out_of_the_log_at_any_depth() -> None:
+    scene = ClusterScene(members=1)
+    leader = scene.leader
+    storage = leader.node.raft_storage
+    sent, usual = REQUESTS["KV/Txn"], bytes_field(2, bytes_field(2, PUT))
+    for depth in range(60):
+        before = storage.last_index()
+        leader.network.unary(INDEX["/etcdserverpb.KV/Txn"], sent, lambda _: None, lambda *_: None)
+        scene.wait(0.1)
+        (entry,) = storage.entries(before + 1, storage.last_index() + 1)
+        assert entry.data.startswith(bytes_field(TXN, usual)), depth
+        sent, usual = (bytes_field(2, bytes_field(4, each)) for each in (sent, usual))
+
+
+@given(messages.rng(300))
+def test_the_known_fields_of_any_request_are_encoded_as_protobuf_does(rng: messages.Rng) -> None:
+    field = rng.choose([each for each in messages.REQUESTS if "rpc" in each.message_type.file.name])
+    with suppress(DecodeError):
+        data = bytes_field(field.number, messages.message(field.message_type, rng))
+        request = raft_internal.InternalRaftRequest.FromString(data)
+        request.DiscardUnknownFields()
+        assert encoded(request) == request.SerializeToString()

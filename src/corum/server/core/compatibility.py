@@ -26,7 +26,7 @@ from corum import errors
 from corum.common.values import value
 from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
-from corum.pb.wire import bytes_field, bytes_of
+from corum.pb.wire import VARINT, bytes_field, bytes_of, tag, varint
 from corum.server.core import operations as op
 
 LEVEL: Final = 2
@@ -72,8 +72,10 @@ class Compatibility:
         """Raise an EtcdError unless every member would apply this request in the same way."""
         if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
             raise errors.INVALID_AUTH_MGMT()
-        for member in self._members.by_id:
-            if member != self._members.local and self._levels.get(member, 0) < 1:
+        for member, listed in self._members.by_id.items():
+            # A learner that is down must not stop the voters. Read replicas have at least level 2.
+            unreported = LEVEL if listed.is_learner else 0
+            if member != self._members.local and self._levels.get(member, unreported) < 1:
                 if feature := _needs_level_1(operation, message, request):
                     raise self._refusal(member, feature)
                 return
@@ -100,14 +102,27 @@ class Compatibility:
 
 
 def encoded(request: Any) -> bytes:
-    """Encode a client's decoded request for the log, so that every member reads it alike.
+    """Encode the known fields of a client's decoded request, so that every member reads it alike.
 
     Protobuf libraries disagree about unusual bytes, and Go etcd crashes on an entry that it cannot
     decode, such as a number of more than 64 bits, even in an unknown field. Up to 3.6 it also reads
-    an explicitly empty range_end as "all keys from here on".
+    an explicitly empty range_end as "all keys from here on". `DiscardUnknownFields` would not do: it
+    silently stops at some depth.
     """
-    request.DiscardUnknownFields()
-    return request.SerializeToString()
+    parts: list[bytes] = []
+    for field, content in request.ListFields():
+        if isinstance(content, str):
+            parts.append(bytes_field(field.number, bytes_of(content)))
+        elif not isinstance(content, (int, bytes)):
+            items = content if field.default_value == [] else [content]
+            parts += [bytes_field(field.number, encoded(item)) for item in items]
+        elif not content and field.containing_oneof is None:
+            continue
+        elif isinstance(content, int):
+            parts.append(tag(field.number, VARINT) + varint(int(content)))
+        else:
+            parts.append(bytes_field(field.number, content))
+    return b"".join(parts)
 
 
 def begins_with_header(operation: int, request: Any) -> bool:

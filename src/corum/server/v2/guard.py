@@ -6,7 +6,8 @@ for `HOLD_NS` after startup or after it was added, and are refused from then on.
 
 An unknown version is ignored in two cases: a v2 request was applied after the member last published
 its address, or the member has never started and the log already holds v2 requests. A further
-request can do no new harm in either case.
+request can do no new harm in either case. A learner's unknown version is also ignored after the
+wait: a dead read replica must not stop the voters, and a learner that crashes costs no quorum.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
-from corum.common.values import NS_PER_S
+from corum.common.values import NS_PER_S, MemberId
 from corum.common.versions import major_minor
 from corum.raft import EntryType, MemoryStorage
 from corum.server.core.context import NodeContext
@@ -128,9 +129,13 @@ class Guard:
                 why = f"member {member:x} runs etcd {version}, the last with v2 is 3.5"
                 return refused(why), False
         for member, since_ns in self._unknown.items():
+            is_awaited = self._state.now_ns - since_ns < HOLD_NS
+            listed = self._members.by_id.get(MemberId(member))
+            if listed is None or (listed.is_learner and not is_awaited):
+                continue
             if not self._harmless(member):
                 why = f"member {member:x} was not reached yet, it may be newer than etcd 3.5"
-                return refused(why), self._state.now_ns - since_ns < HOLD_NS
+                return refused(why), is_awaited
         return None, False
 
     def _harmless(self, member: int) -> bool:
