@@ -10,7 +10,7 @@ from corum import errors
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
 from corum.peer import endpoints
-from corum.server.cluster.leader_queries import CONNECTIONS_MAX
+from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
 from corum.server.core.operations import LEASE_GRANT
 from corum.server.leases.lifetimes import REVOKES_PER_CHECK
 from corum.sim.environment.machines import Machine
@@ -54,6 +54,12 @@ def with_leases(count: int, ttl_s: int, members: int = 3, **options: object) -> 
     return scene
 
 
+def delay_links(scene: ClusterScene, one_way_ms: int) -> None:
+    """Make every message take exactly this long."""
+    scene.cluster.fabric.delay_ns = one_way_ms * NS_PER_MS
+    scene.world.delay = lambda typical_ns: typical_ns
+
+
 def most_requests(scene: ClusterScene, answers: list, count: int) -> int:
     """Wait for `count` answers, and return how many more peer requests were open at once."""
     exchanges = scene.cluster.fabric.exchanges
@@ -67,7 +73,7 @@ def most_requests(scene: ClusterScene, answers: list, count: int) -> int:
     return (max(seen) - seen[0]) // 2  # each is listed under both of its ends
 
 
-@pytest.mark.parametrize(("takes_batches", "most"), [(True, 2), (False, CONNECTIONS_MAX + 2)])
+@pytest.mark.parametrize(("takes_batches", "most"), [(True, 2), (False, CONNECTIONS_USUAL + 2)])
 def test_renewals_through_a_follower_need_few_connections(
     takes_batches: bool, most: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -75,22 +81,22 @@ def test_renewals_through_a_follower_need_few_connections(
     if not takes_batches:
         monkeypatch.setattr(endpoints, "BATCH_PATH", "/unknown")
     scene = with_leases(400, 60)
-    scene.cluster.fabric.delay_ns = 5 * NS_PER_MS
+    delay_links(scene, 5)
     stream, asked = Stream(scene.followers[0]), [*range(1, 402), *[400] * 200]
     stream.renew(asked)
     assert most_requests(scene, stream.answers, len(asked)) <= most
-    assert sorted(stream.answers) == [(each, 60 * (each <= 400)) for each in sorted(asked)]
+    assert stream.answers == [(each, 60 * (each <= 400)) for each in asked]
     assert scene.leader.node.leases.renewed_total < 450
 
 
 def test_ttl_queries_through_a_follower_need_few_connections() -> None:
     scene = with_leases(1, 60)
-    scene.cluster.fabric.delay_ns = 5 * NS_PER_MS
+    delay_links(scene, 5)
     client = Client(scene.world, scene.followers[0].network, "client", [])
     answers: list[Operation] = []
     for _ in range(400):
         client.ask("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))(answers.append)
-    assert most_requests(scene, answers, 400) <= CONNECTIONS_MAX + 2
+    assert most_requests(scene, answers, 400) <= CONNECTIONS_USUAL + 2
     assert all(each.succeeded for each in answers)
 
 
@@ -100,12 +106,16 @@ def test_an_expired_lease_does_not_hold_up_the_others_of_its_batch() -> None:
     for machine in scene.cluster.machines:  # the revocation cannot be committed
         machine.log_hangs_until_ns = scene.world.now_ns + 6 * NS_PER_S
     scene.wait(3)
-    stream = Stream(scene.followers[0])
+    stream, other = Stream(scene.followers[0]), Stream(scene.followers[0])
     stream.renew([1, 2])
+    other.renew([2])
     scene.wait(1)
-    assert stream.answers == [(2, 60)]
-    scene.wait(3)
-    assert stream.answers == [(2, 60), (1, 0)]
+    assert (stream.answers, other.answers) == ([], [(2, 60)])
+    scene.until(lambda: len(stream.answers) == 2, "answers are missing")
+    assert stream.answers == [(1, 0), (2, 60)]
+    assert (
+        scene.leader.node.stores.lessor.remaining(LeaseId(2), scene.leader.node.state.now_ns) >= 59
+    )
 
 
 def test_renewals_follow_a_new_leader_and_time_out_without_one() -> None:
@@ -180,3 +190,60 @@ def test_leases_that_expire_together_go_quickly_and_in_slices() -> None:
 
     scene.until(gone, "leases stay")
     assert scene.world.now_ns - began_ns < count * NS_PER_S // 10_000
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_renewals_are_answered_in_order_when_a_lease_is_named_again(members: int) -> None:
+    scene = with_leases(3, 60, members)
+    at = scene.leader if members == 1 else scene.followers[0]
+    stream, asked = Stream(at), [1, 2, 4, 3] * 5
+    at.pause(50 * NS_PER_MS)  # so that all arrive in one turn
+    stream.renew(asked)
+    scene.wait(1)
+    assert [lease for lease, _ in stream.answers] == asked
+
+
+def test_an_abandoned_lease_ends_in_time_on_a_leader_that_rarely_runs() -> None:
+    scene = with_leases(1, 5, members=1)
+    leader = scene.leader
+    for _ in range(8):
+        leader.pause(1_200 * NS_PER_MS)
+        scene.wait(1.3)
+    assert not len(leader.node.stores.lessor)
+
+
+def test_renewals_that_an_older_leader_holds_do_not_hold_up_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Clients repeat each of them, which takes no further connections."""
+    monkeypatch.setattr(endpoints, "BATCH_PATH", "/unknown")
+    scene = with_leases(300, 2)
+    scene.grant(999, 60)
+    for machine in scene.cluster.machines:  # the revocations cannot be committed
+        machine.log_hangs_until_ns = scene.world.now_ns + 9 * NS_PER_S
+    scene.wait(3)
+    late, living = Stream(scene.followers[0]), Stream(scene.followers[0])
+    usual = len(scene.cluster.fabric.exchanges)
+    for _ in range(3):
+        late.renew(range(1, 301))
+        scene.wait(0.3)
+    living.renew([999])
+    scene.wait(0.3)
+    assert living.answers == [(999, 60)]
+    assert (len(scene.cluster.fabric.exchanges) - usual) // 2 <= 302
+
+
+def test_a_long_link_does_not_limit_the_rate_of_queries_to_the_leader(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(endpoints, "BATCH_PATH", "/unknown")
+    count = 10 * CONNECTIONS_USUAL
+    scene = with_leases(count, 60)
+    delay_links(scene, 150)
+    stream = Stream(scene.followers[0])
+    client = Client(scene.world, scene.followers[0].network, "client", [])
+    ttls: list[Operation] = []
+    stream.renew(range(1, count + 1))
+    for _ in range(count):
+        client.ask("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))(ttls.append)
+    scene.until(lambda: len(stream.answers) == len(ttls) == count, "they queue up", within_s=4)

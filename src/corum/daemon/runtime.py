@@ -37,7 +37,7 @@ from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError, FirstList
 from corum.membership.members import Members
-from corum.server.cluster.leader_queries import CONNECTIONS_MAX
+from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
 from corum.server.core.callers import METADATA_KEYS
 from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import Logger
@@ -393,7 +393,7 @@ class Runtime(Host[_transport.Transport]):
                 connect_timeout_ms=dial_ms,
                 backoff_min_ms=50,
                 backoff_max_ms=100,
-                idle_connections_max=2 * CONNECTIONS_MAX,  # for renewals and for other queries
+                idle_connections_max=2 * CONNECTIONS_USUAL,  # for renewals and other queries
             ),
         )
 

@@ -3,25 +3,27 @@
 TTL queries and promotions go to the leader's peer port, because only it can answer them. If there
 is no leader or no answer, the query is retried at the next tick. `renewals` has its own queue.
 
-At most `WAITING_MAX` queries are pending, and `CONNECTIONS_MAX` of them are under way.
+At most `WAITING_MAX` queries are pending. `connections_allowed` limits those under way.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
 from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
+from corum.server.core.compatibility import encoded
 from corum.server.core.peering import Network
 from corum.server.core.state import NodeState
 
 WAITING_MAX: Final = 100_000
-CONNECTIONS_MAX: Final = 128
-"""Each request to the leader needs a connection of its own until it is answered."""
+CONNECTIONS_USUAL: Final = 128
+CONNECTIONS_MAX: Final = 8_192
+SLOW_NS: Final = 50 * NS_PER_MS
 POST_TIMEOUT_MS: Final = 5_000
 PROTOBUF: Final = ("Content-Type", "application/protobuf")
 LEASES: Final = "/leases"
@@ -30,10 +32,21 @@ FORBIDDEN: Final = 403
 NOT_FOUND: Final = 404
 
 
+def connections_allowed(sent_ns: Iterable[int], now_ns: int) -> int:
+    """Return how many requests may be under way, given when the unanswered ones were sent.
+
+    Each needs a connection of its own, and a few serve any burst if the leader answers quickly.
+    Each slow request makes room for two more, so that neither a long link nor requests that wait at
+    the leader hold up the others. Go etcd has no limit.
+    """
+    slow = len([at_ns for at_ns in sent_ns if at_ns + SLOW_NS <= now_ns])
+    return min(CONNECTIONS_USUAL + 2 * slow, CONNECTIONS_MAX)
+
+
 class Question:
     """A pending query to the leader."""
 
-    __slots__ = ("answered", "body", "deadline_ns", "failed", "headers", "local", "path")
+    __slots__ = ("answered", "body", "deadline_ns", "failed", "headers", "local", "path", "sent_ns")
 
     def __init__(
         self,
@@ -51,7 +64,7 @@ class Question:
         self.answered = answered
         self.failed = failed
         self.headers = [PROTOBUF, *headers]
-        self.deadline_ns = 0
+        self.deadline_ns = self.sent_ns = 0
 
 
 class LeaderQueries:
@@ -70,6 +83,7 @@ class LeaderQueries:
         self._sent: dict[Question, int] = {}
         """Queries in flight, with the term in which each was sent."""
         self._term = 0
+        self._connections = CONNECTIONS_USUAL
 
     def ask(self, question: Question) -> None:
         """Send a query. Raises TOO_MANY_REQUESTS."""
@@ -90,10 +104,11 @@ class LeaderQueries:
                     self._again.append(question)
         self._queued.extendleft(reversed(self._again))
         self._again = []
+        self._connections = connections_allowed([each.sent_ns for each in self._sent], now_ns)
         self._send_queued()
 
     def _send_queued(self) -> None:
-        while self._queued and len(self._sent) < CONNECTIONS_MAX:
+        while self._queued and len(self._sent) < self._connections:
             self._send(self._queued.popleft())
 
     def _send(self, question: Question) -> None:
@@ -109,7 +124,7 @@ class LeaderQueries:
         elif not state.leader:
             self._again.append(question)
         else:
-            self._sent[question] = state.term
+            self._sent[question], question.sent_ns = state.term, state.now_ns
             self._network.peers.post(
                 state.leader,
                 question.path,
@@ -149,7 +164,7 @@ class LeaderQueries:
                 return False
             return True
 
-        body = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=request).SerializeToString()
+        body = encoded(leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=request))
         self.ask(Question(f"{LEASES}/internal", body, here, answered, done))
 
     def promote(

@@ -46,14 +46,18 @@ class LeaseClock:
 
     def __init__(self, tick_ns: int) -> None:
         self._tick_ns = tick_ns
-        self._recent: deque[int] = deque(maxlen=max(1, GRACE_NS // tick_ns))
+        self._recent: deque[tuple[int, int]] = deque()
+        """(time, `handled_ns`) of the ticks of the last `GRACE_NS` and the one before, newest
+        first."""
         self._limit_ns = 0
 
-    def tick(self, handled_ns: int) -> None:
+    def tick(self, now_ns: int, handled_ns: int) -> None:
         """Advance by one tick. All renewals that arrived before `handled_ns` have been handled."""
-        self._recent.appendleft(handled_ns)
-        tick_ns = self._tick_ns
-        self._limit_ns = min([at_ns + age * tick_ns for age, at_ns in enumerate(self._recent, 1)])
+        recent, tick_ns = self._recent, self._tick_ns
+        recent.appendleft((now_ns, handled_ns))
+        while len(recent) > 1 and recent[-2][0] + GRACE_NS <= now_ns:
+            recent.pop()
+        self._limit_ns = min([at_ns + age * tick_ns for age, (_, at_ns) in enumerate(recent, 1)])
 
     def read(self, now_ns: int) -> int:
         return min(now_ns, self._limit_ns)
@@ -168,7 +172,7 @@ class Leases:
         return self._clock.read(self._state.now_ns)
 
     def tick(self, now_ns: int) -> None:
-        self._clock.tick(self._unconfirmed[0][0] if self._unconfirmed else now_ns)
+        self._clock.tick(now_ns, self._unconfirmed[0][0] if self._unconfirmed else now_ns)
         self._renewals.tick(now_ns)
 
     def step(self, now_ns: int) -> None:

@@ -17,11 +17,12 @@ from corum import errors
 from corum.common.values import NS_PER_MS, LeaseId
 from corum.pb import rpc
 from corum.server.cluster.leader_queries import (
-    CONNECTIONS_MAX,
+    CONNECTIONS_USUAL,
     LEASES,
     NOT_FOUND,
     POST_TIMEOUT_MS,
     PROTOBUF,
+    connections_allowed,
 )
 from corum.server.core.peering import Network
 from corum.server.core.state import NodeState
@@ -72,6 +73,9 @@ class Renewals:
         self._count = 0
         self._queued: OrderedDict[LeaseId, Waiters] = OrderedDict()
         self._sent: dict[int, Batch] = {}
+        self._sent_alone: dict[LeaseId, int] = {}
+        """When each lease was sent that has a request of its own under way."""
+        self._connections = CONNECTIONS_USUAL
         self._undecided: Batch = []
         self._number = 0
         self._leader = (0, 0)
@@ -96,13 +100,19 @@ class Renewals:
         state, queued = self._state, self._queued
         if self._leader != (state.leader, state.term):
             self._leader, self._takes_batches = (state.leader, state.term), True
-            self._requeue([each for batch in self._sent.values() for each in batch])
+            self._requeue([each for sent in self._sent.values() for each in sent])
             self._sent.clear()
+            self._sent_alone.clear()
         while queued and state.leader and self._may_send():
             size = min(len(queued), BATCH_MAX) if self._takes_batches else 1
+            batch = [queued.popitem(last=False) for _ in range(size)]
+            if not self._takes_batches and batch[0][0] in self._sent_alone:
+                # Go etcd holds the renewal of an expired lease, and clients keep repeating it.
+                self._undecided += batch
+                continue
             self._number += 1
             self._has_ticked = False
-            self._sent[self._number] = [queued.popitem(last=False) for _ in range(size)]
+            self._sent[self._number] = batch
             self._send(self._number)
 
     def _may_send(self) -> bool:
@@ -110,7 +120,7 @@ class Renewals:
         if self._state.is_leader or not self._sent:
             return True
         gathers = self._takes_batches and not self._has_ticked and len(self._queued) < BATCH_MAX
-        return not gathers and len(self._sent) < CONNECTIONS_MAX
+        return not gathers and len(self._sent) < self._connections
 
     def _send(self, number: int) -> None:
         leases = [lease for lease, _ in self._sent[number]]
@@ -120,6 +130,7 @@ class Renewals:
         if self._takes_batches:
             path, body, done = BATCH_PATH, packed(leases), partial(self._batch_answered, number)
         else:
+            self._sent_alone[leases[0]] = self._state.now_ns
             request = rpc.LeaseKeepAliveRequest(ID=leases[0])
             path, body, done = LEASES, request.SerializeToString(), partial(self._answered, number)
         self._network.peers.post(self._state.leader, path, [PROTOBUF], body, POST_TIMEOUT_MS, done)
@@ -132,6 +143,8 @@ class Renewals:
             self._settle(number, unpacked(body) if status == 200 else ())
 
     def _answered(self, number: int, status: int, body: bytes) -> None:
+        for lease, _ in self._sent.get(number, []):
+            del self._sent_alone[lease]
         if status == 200:
             self._settle(number, [rpc.LeaseKeepAliveResponse.FromString(body).TTL])
         else:
@@ -161,6 +174,7 @@ class Renewals:
     def tick(self, now_ns: int) -> None:
         """Repeat the undecided renewals, and fail those that are overdue."""
         self._has_ticked = True
+        self._connections = connections_allowed(self._sent_alone.values(), now_ns)
         self._requeue(self._undecided)
         self._undecided = []
         if now_ns < self._sweep_ns:

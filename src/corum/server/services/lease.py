@@ -1,13 +1,16 @@
 """The Lease service (rpc §6): grants and revokes go through the log, renewals do not.
 
-A renewal is answered by the primary alone; on any other member it is forwarded to the leader.
+A renewal is answered by the primary alone; on any other member it is forwarded to the leader. The
+renewals of a stream run at the same time, but are answered in order, as in etcd.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Any, Final
 
-from corum.common.values import LeaseId
+from corum import errors
+from corum.common.values import NS_PER_MS, LeaseId
 from corum.pb import rpc
 from corum.server.core.callers import Meta
 from corum.server.core.context import NodeContext
@@ -15,11 +18,37 @@ from corum.server.core.operations import LEASE_GRANT, LEASE_REVOKE
 from corum.server.core.proposals import Proposals
 from corum.server.core.stores import Stores
 from corum.server.leases.lifetimes import Leases
+from corum.server.leases.renewals import UNDECIDED
 from corum.server.reads.lease_list import lease_list
 from corum.server.services.calls import Rpc
 
 INLINE_LEASES_MAX: Final = 1_000
 """The loop encodes lists of up to this many leases itself (1 ms). A worker encodes longer ones."""
+HELD_MAX_NS: Final = 500 * NS_PER_MS
+"""A renewal whose answer had to wait longer for earlier ones is repeated, because the client counts
+the TTL from the answer's arrival."""
+
+
+class Renewal:
+    """One request on a keep-alive stream; see `renewals.Asker`."""
+
+    __slots__ = ("lease", "renewed_ns", "service", "ttl_s")
+
+    def __init__(self, service: LeaseService, lease: LeaseId) -> None:
+        self.service = service
+        self.lease = lease
+        self.ttl_s: int = UNDECIDED
+        self.renewed_ns = 0
+
+    def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
+        self.ttl_s, self.renewed_ns = ttl_s, self.service.state.now_ns
+        self.service.answer_renewals(call)
+
+    def failed(self, call: int, error: BaseException) -> None:
+        self.service.fail_renewals(call, error)
+
+    def is_outdated(self, now_ns: int) -> bool:
+        return self.ttl_s > 0 and self.renewed_ns + HELD_MAX_NS < now_ns
 
 
 class LeaseService:
@@ -28,6 +57,7 @@ class LeaseService:
     def __init__(
         self, context: NodeContext, stores: Stores, leases: Leases, proposals: Proposals
     ) -> None:
+        self.state = context.state
         self._lessor = stores.lessor
         self._leases = leases
         self._proposals = proposals
@@ -36,8 +66,8 @@ class LeaseService:
         self._out = context.out
         self._jobs = context.ports.jobs
         self._rng = context.ports.rng
-        self._renewing: dict[int, int] = {}
-        """The number of unanswered renewals on each stream."""
+        self._renewing: dict[int, deque[Renewal]] = {}
+        """The unanswered renewals of each stream. It ends when the oldest times out."""
         self._ended: set[int] = set()
         """Half-closed streams, which end after their last answer."""
         self._asking: list[int] = []
@@ -76,28 +106,43 @@ class LeaseService:
 
     def keep_alive(self, call: Rpc) -> None:
         """Renew a lease. An unknown or expired lease gets TTL 0 rather than an error."""
-        self._renewing[call.id] = self._renewing.get(call.id, 0) + 1
-        self._leases.renew(LeaseId(call.request.ID), self, call.id)
+        renewal = Renewal(self, LeaseId(call.request.ID))
+        if call.id not in self._renewing:
+            self._renewing[call.id] = deque()
+        self._renewing[call.id].append(renewal)
+        self._leases.renew(renewal.lease, renewal, call.id)
 
-    def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """See `renewals.Asker`."""
-        left = self._renewing.get(call)
-        if left is None:  # the stream has ended in the meantime
+    def answer_renewals(self, call: int) -> None:
+        """Answer a stream's renewals, up to the first that has no result."""
+        waiting = self._renewing.get(call)
+        if waiting is None:  # the stream has ended in the meantime
             return
         answer = self._answer
-        answer.ID, answer.TTL = lease, ttl_s
-        header = self._headers.at(self._store.revision)
-        self._out.messages.append((call, header + answer.SerializeToString()))
-        if left > 1:
-            self._renewing[call] = left - 1
-            return
+        while waiting:
+            first = waiting[0]
+            if first.is_outdated(self.state.now_ns):
+                self._repeat_outdated(call, waiting)
+            if first.ttl_s == UNDECIDED:
+                return
+            waiting.popleft()
+            answer.ID, answer.TTL = first.lease, first.ttl_s
+            header = self._headers.at(self._store.revision)
+            self._out.messages.append((call, header + answer.SerializeToString()))
         del self._renewing[call]
         if call in self._ended:
             self._ended.discard(call)
             self._out.finish(call)
 
-    def failed(self, call: int, error: BaseException) -> None:
-        """See `renewals.Asker`."""
+    def _repeat_outdated(self, call: int, waiting: deque[Renewal]) -> None:
+        try:
+            for renewal in waiting:
+                if renewal.is_outdated(self.state.now_ns):
+                    renewal.ttl_s = UNDECIDED
+                    self._leases.renew(renewal.lease, renewal, call)
+        except errors.TOO_MANY_REQUESTS as error:
+            self.fail_renewals(call, error)
+
+    def fail_renewals(self, call: int, error: BaseException) -> None:
         self.closed(call)
         self._out.error(call, error)
 
