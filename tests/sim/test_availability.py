@@ -254,3 +254,28 @@ def test_a_follower_whose_log_is_never_idle_forwards_its_writes(sync_ms: int) ->
     put = scene.ask(slow, "KV/Put", rpc.PutRequest(key=b"mine"))
     assert put.succeeded
     assert put.returned_ns - put.invoked_ns < 4 * sync_ms * NS_PER_MS
+
+
+def test_a_busy_leader_notices_its_hanging_log_in_time() -> None:
+    """Its turns are so long that it misses most ticks."""
+    scene = healthy()
+    old = scene.leader
+    log_hangs(scene, old)
+    scene.puts([old], every_ms=100, for_ms=100)
+    scene.wait(0.01)
+    for _ in range(4):
+        old.pause(500 * NS_PER_MS)
+        scene.wait(0.501)
+    assert old.metrics.disk.stalled.labels("wal", "").value == 1
+
+
+def test_a_pause_of_the_process_is_not_blamed_on_its_disk() -> None:
+    scene = healthy(members=1)
+    only = scene.leader
+    only.backend_hangs_until_ns = scene.world.now_ns + 6 * NS_PER_S
+    scene.put(b"k", b"v")
+    scene.wait(0.3)
+    only.pause(5 * NS_PER_S)
+    scene.wait(5.3)
+    assert only.node.loop.upkeep.commits.in_flight
+    assert only.metrics.disk.stalled.labels("backend", "").value == 0

@@ -24,6 +24,9 @@ TOLERANCE_MAX: Final = 15
 PROMPT_TIMEOUTS: Final = 2
 """After a late acknowledgement, a follower is not chosen as successor for this many election
 timeouts."""
+STEPS_MIN: Final = 3
+"""One gap between ticks counts as at most this fraction of an election timeout, so that a paused
+process is not blamed on the disk."""
 VOTERS_MIN: Final = 3
 """With fewer voters a handover does not help, because every commit needs this member's disk."""
 SLOW_PAUSE_NS: Final = 30 * NS_PER_S
@@ -41,38 +44,38 @@ class Writer(Protocol):
 
 
 class StallTimer:
-    """Times one writer's unfinished write.
+    """Times one writer's unfinished write, from the first tick that sees it."""
 
-    It counts ticks, so a paused process or a long turn of the loop is not blamed on the disk.
-    """
-
-    def __init__(self, disk: str, path: str, writer: Writer, limit_ticks: int) -> None:
+    def __init__(self, disk: str, path: str, writer: Writer, limit_ns: int) -> None:
         self.disk = disk
         self.path = path
-        self.ticks = 0
+        self.pending_ns = 0
         self._writer = writer
-        self._limit_ticks = limit_ticks
+        self._limit_ns = limit_ns
         self._finished = writer.finished_total
-        self._recent: deque[int] = deque([0], maxlen=RECENT_WRITES)
+        self._is_timing = False
+        self._recent_ns: deque[int] = deque([0], maxlen=RECENT_WRITES)
 
-    def tick(self) -> None:
-        """Count one heartbeat interval."""
+    def tick(self, step_ns: int) -> None:
+        """Count the time since the last tick."""
         finished = self._writer.finished_total
+        self.pending_ns += step_ns if self._is_timing else 0
         if finished != self._finished:
-            self._recent.append(self.ticks)
-            self._finished, self.ticks = finished, 0
-        self.ticks = self.ticks + 1 if self._writer.in_flight else 0
+            self._recent_ns.append(self.pending_ns)
+        self._is_timing = self._writer.in_flight
+        if finished != self._finished or not self._is_timing:
+            self._finished, self.pending_ns = finished, 0
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the write has exceeded the limit."""
-        return self.ticks > self._limit_ticks
+        """Whether the write has reached the limit."""
+        return self.pending_ns >= self._limit_ns
 
     @property
     def hangs(self) -> bool:
         """Whether the write is stalled, and far slower than is usual for this disk."""
-        tolerated = min(2 * max(self._recent), TOLERANCE_MAX * self._limit_ticks)
-        return self.is_stalled and self.ticks > tolerated
+        tolerated_ns = min(2 * max(self._recent_ns), TOLERANCE_MAX * self._limit_ns)
+        return self.is_stalled and self.pending_ns >= tolerated_ns
 
 
 class DiskHealth:
@@ -87,18 +90,18 @@ class DiskHealth:
         self._handover = handover
         self._metrics = context.ports.metrics.disk
         self._logger = context.ports.logger
-        self.wal = StallTimer("wal", config.wal_path, context.ports.log, config.election_ticks)
-        self.backend = StallTimer(
-            "backend", config.backend_path, commits, 2 * config.election_ticks
-        )
-        self._last_indexes: deque[int] = deque(maxlen=config.election_ticks // 2 + 1)
-        """The log's last index at each tick of the past half election timeout."""
+        self.wal = StallTimer("wal", config.wal_path, context.ports.log, config.election_ns)
+        self.backend = StallTimer("backend", config.backend_path, commits, 2 * config.election_ns)
+        self._ticked_ns = self._running_ns = 0
+        """The time of the last tick by the clock, and as the sum of the limited gaps."""
+        self._last_indexes: deque[tuple[int, int]] = deque()
+        """(`_running_ns`, the log's last index) at each tick, back to half an election timeout."""
         self._unfit_until_ns: dict[int, int] = {}
         """The time until which each slow follower is excluded as a successor."""
         self._tried: set[int] = set()
         """Successors chosen during the current stall."""
-        self._blocked_ticks = 0
-        """For how many ticks this leader's synced entries have been waiting for a quorum."""
+        self._blocked_ns = 0
+        """How long this leader's synced entries have been waiting for a quorum."""
         self._committed = 0
         self._next_ns = 0
         self._next_slow_ns = 0
@@ -108,16 +111,22 @@ class DiskHealth:
 
     def tick(self, now_ns: int) -> None:
         """Report stalls, and hand over if this member leads and its disk is the problem."""
-        self._observe(self.wal)
-        self._observe(self.backend)
+        config = self._config
+        step_ns = min(
+            now_ns - self._ticked_ns, max(config.election_ns // STEPS_MIN, config.tick_ns)
+        )
+        self._ticked_ns = now_ns
+        self._running_ns += step_ns
+        self._observe(self.wal, step_ns)
+        self._observe(self.backend, step_ns)
         if not self.wal.is_stalled:
             self._tried.clear()
         if not self._raft.is_leader or len(self._raft.raft.configuration.incoming) < VOTERS_MIN:
-            self._blocked_ticks = 0
+            self._blocked_ns = 0
             self._last_indexes.clear()
             self._unfit_until_ns.clear()
             return
-        self._observe_followers(now_ns)
+        self._observe_followers(now_ns, step_ns)
         if now_ns < self._next_ns or not self._raft.takes_proposals:
             return
         if self.wal.hangs:
@@ -125,41 +134,45 @@ class DiskHealth:
             # cannot be re-elected.
             if not self._hand_over("stalled", now_ns):
                 self._tried.clear()
-        elif self._blocked_ticks > self._config.election_ticks:
+        elif self._blocked_ns > config.election_ns:
             self._leave_blocked_quorum(now_ns)
         elif self._race.is_lost and now_ns >= self._next_slow_ns:
             self._leave_slow_disk(now_ns)
 
-    def _observe(self, timer: StallTimer) -> None:
-        before, was_stalled = timer.ticks, timer.is_stalled
-        timer.tick()
-        if timer.ticks == before:
+    def _observe(self, timer: StallTimer, step_ns: int) -> None:
+        before_ns, was_stalled = timer.pending_ns, timer.is_stalled
+        timer.tick(step_ns)
+        if timer.pending_ns == before_ns:
             return
         self._export(timer)
         if timer.is_stalled and not was_stalled:
             self._logger("warn", "disk write is stalled", disk=timer.disk, path=timer.path)
         elif was_stalled and not timer.is_stalled:
-            took = f"{before * self._config.tick_ns / NS_PER_S:g}s"
+            took = f"{round((before_ns + step_ns) / NS_PER_S, 1):g}s"
             self._logger(
                 "info", "stalled disk write ended", disk=timer.disk, path=timer.path, took=took
             )
 
     def _export(self, timer: StallTimer) -> None:
-        seconds = max(0, timer.ticks - 1) * self._config.tick_ns / NS_PER_S
+        seconds = timer.pending_ns / NS_PER_S
         self._metrics.write_pending_seconds.labels(timer.disk, timer.path).set(seconds)
         self._metrics.stalled.labels(timer.disk, timer.path).set(int(timer.is_stalled))
 
-    def _observe_followers(self, now_ns: int) -> None:
+    def _observe_followers(self, now_ns: int, step_ns: int) -> None:
         raft, indexes = self._raft.raft, self._last_indexes
-        indexes.append(raft.log.last_index)
+        indexes.append((self._running_ns, raft.log.last_index))
+        then_ns = self._running_ns - self._config.election_ns // 2
+        while len(indexes) > 1 and indexes[1][0] <= then_ns:
+            indexes.popleft()
+        oldest_ns, oldest_index = indexes[0]
         own = raft.progress.get(raft.id)
         is_blocked = own is not None and own.match > raft.log.committed == self._committed
-        self._blocked_ticks = self._blocked_ticks + 1 if is_blocked else 0
+        self._blocked_ns = self._blocked_ns + step_ns if is_blocked else 0
         self._committed = raft.log.committed
         for member in raft.peers:
-            if len(indexes) < (indexes.maxlen or 0):  # too early in this term to judge
+            if oldest_ns > then_ns:  # too early in this term to judge
                 self._unfit_until_ns[member] = now_ns
-            elif raft.progress[member].match < indexes[0]:
+            elif raft.progress[member].match < oldest_index:
                 self._unfit_until_ns[member] = now_ns + PROMPT_TIMEOUTS * self._config.election_ns
 
     def _leave_slow_disk(self, now_ns: int) -> None:
@@ -206,7 +219,7 @@ class DiskHealth:
         voters, fit = self._raft.raft.configuration.incoming, self._fit(now_ns)
         # Without a majority of prompt voters the election may fail, so wait longer. Do not wait
         # forever: the others may reach members that this one cannot.
-        if 2 * len(fit) <= len(voters) and timer.ticks <= 2 * self._config.election_ticks:
+        if 2 * len(fit) <= len(voters) and timer.pending_ns < 2 * self._config.election_ns:
             return False
         successor = self._handover.successor(fit - self._tried)
         if not successor:
