@@ -16,6 +16,7 @@ from corum.server.assembly import services_of
 from corum.server.auth.authorizer import mark
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
+from corum.server.core.proposals import APPLY_GAP_MAX
 from corum.server.policies import AUTH, KV, LEASE, MAINTENANCE, POLICIES, WATCH
 from corum.server.readiness import WAITING_BYTES_MAX
 from support.lone_node import Lone
@@ -201,3 +202,15 @@ def test_a_write_that_is_cancelled_without_a_leader_is_never_applied() -> None:
     member.catch_up()
     member.turn()
     assert list(member.transport.replies) == [kept]
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_writes_are_refused_while_too_many_entries_are_not_applied(excess: int) -> None:
+    member = Member()
+    member.node.state.applied_index -= APPLY_GAP_MAX + excess
+    member.node.admission.begin_turn()
+    for call, name in enumerate(("Put", "DeleteRange")):
+        member.calls.call(call, member.calls.index[KV + name], b"\n\x01k", http_meta("", None))
+    member.node.context.out.flush(member.transport)
+    texts = [text for _, text in member.transport.failures.values()]
+    assert texts == [errors.TOO_MANY_REQUESTS.text] * 2 * excess

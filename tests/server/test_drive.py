@@ -23,10 +23,11 @@ from corum.raft import (
 )
 from corum.raft.conf_entry import encode
 from corum.raft.messages import CAMPAIGN_TRANSFER
+from corum.server.core.operations import LEASE_REVOKE
 from corum.server.core.proposals import ENTRY_OVERHEAD, FORWARDED_BYTES_MAX, Proposals
 from corum.server.core.request_ids import RequestIds
 from corum.server.core.state import NodeState
-from corum.server.drive import BACKLOG_MAX, Driver
+from corum.server.drive import AHEAD_BYTES_MAX, BACKLOG_MAX, Driver
 from support.lone_node import HandClock
 
 TERM = 5
@@ -208,12 +209,39 @@ def test_a_leader_runs_ahead_of_its_disk_up_to_a_limit() -> None:
     log = bench.raft.raft.log
     for _ in range(BACKLOG_MAX + 10):
         assert bench.proposals.forward(forwarded(b"a"))
-        answer = Message(MessageType.APP_RESP, to=ME, term=TERM, index=log.last_index)
-        bench.turn(replace(answer, sender=LEADER), replace(answer, sender=THIRD))
+        acknowledge(bench)
     assert log.committed == 2 + BACKLOG_MAX
     assert log.applied == 2
     bench.synced()
     assert not bench.proposals.forwarded
+
+
+def acknowledge(bench: Bench) -> None:
+    """Both followers have the leader's whole log."""
+    answer = Message(MessageType.APP_RESP, to=ME, term=TERM, index=bench.raft.raft.log.last_index)
+    bench.turn(replace(answer, sender=LEADER), replace(answer, sender=THIRD))
+
+
+def test_a_leader_runs_ahead_of_its_disk_by_a_limited_number_of_bytes() -> None:
+    bench, data = Bench(), bytes(AHEAD_BYTES_MAX // 8)
+    bench.lead()
+    for _ in range(10):
+        assert bench.proposals.forward(forwarded(data))
+        acknowledge(bench)
+    assert len(bench.proposals.forwarded) == 2
+
+
+def test_a_leader_whose_log_hangs_revokes_no_lease() -> None:
+    """It cannot renew leases either, so they would seem abandoned."""
+    bench = Bench()
+    bench.lead()
+    assert bench.proposals.forward(forwarded(b"a"))
+    acknowledge(bench)
+    bench.proposals.add_as_leader(LEASE_REVOKE, b"", None)
+    acknowledge(bench)
+    assert bench.proposals.queued
+    bench.synced()
+    assert not bench.proposals.queued
 
 
 def answered(bench: Bench) -> list[int]:

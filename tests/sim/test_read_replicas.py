@@ -13,12 +13,15 @@ from corum.backend.backend import BackendFull
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.admission import NEVER_SENT
+from corum.server.cluster.read_replica import REPLICA_BEHIND
+from corum.server.core.callers import http_meta
 from corum.server.core.linearizable import PACE_NS, Reads
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.calls import META
 from corum.sim.environment.cluster import REPLICA
 from corum.sim.environment.machines import Machine, url_of
 from corum.sim.workloads.features import Features
+from corum.sim.workloads.sessions import Client, Operation
 
 from .cluster_scenes import ClusterScene
 from .test_availability import Fault, backend_hangs, is_cut_off, is_paused, log_hangs
@@ -59,17 +62,59 @@ def test_a_replica_leaves_rotation_and_returns(fault: Fault) -> None:
     scene.put(b"k", b"new")
     scene.until(lambda: bool(ended), "the watch is left without events", within_s=4)
     assert ended == [errors.UNAVAILABLE]
-    for name, request, code in (
-        ("KV/Range", READ, errors.UNAVAILABLE),
-        ("KV/Put", rpc.PutRequest(key=b"k"), errors.FAILED_PRECONDITION),
+    for name, request, text in (
+        ("KV/Range", READ, REPLICA_BEHIND),
+        ("KV/Put", rpc.PutRequest(key=b"k"), NEVER_SENT),
+        ("KV/Txn", rpc.TxnRequest(success=[{"request_put": {"key": b"k"}}]), NEVER_SENT),
+        ("KV/Txn", rpc.TxnRequest(success=[{"request_range": READ}]), NEVER_SENT),
     ):
         refused = scene.ask(replica, name, request, within_s=1)
-        assert refused.code == code
-    assert scene.ask(replica, "KV/Range", rpc.RangeRequest(key=b"k", serializable=True)).succeeded
+        assert (refused.code, refused.text) == (errors.UNAVAILABLE, text)
+    local = rpc.RangeRequest(key=b"k", serializable=True)
+    assert scene.ask(replica, "KV/Range", local).succeeded
+    assert scene.ask(
+        replica, "KV/Txn", rpc.TxnRequest(success=[{"request_range": local}])
+    ).succeeded
+    method = PATHS.index("/etcdserverpb.KV/RangeStream")
+    for request, code in ((local, 0), (READ, errors.UNAVAILABLE)):
+        message = request.SerializeToString()
+        replica.network.unary(method, message, lambda _: None, lambda code, _: ended.append(code))
+        scene.wait(0.1)
+        assert ended.pop() == code
     assert bool(replica.node.state.leader) == (fault is log_hangs)
     scene.heal()
     scene.until(lambda: not replica.node.state.is_behind, "it stays out of rotation")
     assert scene.get(b"k", at=replica) == b"new"
+
+
+@pytest.mark.parametrize("fault", [log_hangs, is_cut_off])
+def test_http_clients_wait_at_a_lagging_replica_as_at_a_follower(fault: Fault) -> None:
+    """Some of them change their server only after a timeout."""
+    scene, replica = with_replica()
+    replica.network.meta = http_meta("", None)
+    ended: list[int] = []
+    watch(scene, replica, ended)
+    method = PATHS.index("/v3electionpb.Election/Observe")
+    replica.network.unary(method, b"\n\x01e", lambda _: None, lambda code, _: ended.append(code))
+    scene.wait(0.1)
+    fault(scene, replica)
+    scene.put(b"k", b"new")
+    scene.until(lambda: replica.node.state.is_behind, "it stays in rotation")
+    client = Client(scene.world, replica.network, "client", [])
+    answers: list[Operation] = []
+    for name, request in (
+        ("KV/Range", READ),
+        ("KV/Put", rpc.PutRequest(key=b"k")),
+        ("KV/Txn", rpc.TxnRequest(success=[{"request_put": {"key": b"k"}}])),
+        ("Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=7)),
+    ):
+        client.ask(name, request)(answers.append)
+    scene.wait(2)
+    assert all(answer.succeeded for answer in answers)
+    scene.heal()
+    scene.until(lambda: len(answers) == 4, "they are not served when it has caught up")
+    assert all(answer.succeeded for answer in answers)
+    assert not ended
 
 
 def watch(scene: ClusterScene, at: Machine, ended: list[int]) -> None:

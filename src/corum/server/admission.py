@@ -21,18 +21,26 @@ from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.logins import address_of
 from corum.server.cluster.read_replica import REPLICA_BEHIND
-from corum.server.core.callers import HAS_LEADER, PEER, Again, Meta, Postponed
+from corum.server.core.callers import (
+    HAS_LEADER,
+    PEER,
+    Again,
+    Meta,
+    Postponed,
+    UnconfirmedDenial,
+    is_http,
+)
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.space import PUT_COST, Alarms, Space
-from corum.server.policies import AUTH, LEASE, Policy
+from corum.server.policies import KV, LEASE, Policy
 from corum.server.readiness import NotReady, Readiness
 
 LIGHT_BYTES: Final = 4_096
 """Messages below this size are cheap to decode, whatever they contain."""
 NEVER_SENT: Final = "there is no connection available"
-"""The only text after which Go's client repeats a login, with the code that keeps its watches."""
+"""With the code Unavailable, this text makes etcd's and corum's clients repeat even a write."""
 
 
 @value
@@ -67,7 +75,7 @@ class Admission:
         state = self._state
         self._writable = not (
             state.stopping or state.log_full or state.backend_full or self._alarms.corrupt
-        ) and (state.committed - state.applied_index <= APPLY_GAP_MAX)
+        ) and (state.apply_gap <= APPLY_GAP_MAX)
         is_limited = self._members.is_learner and not self._is_replica
         self._serves_all = state.published and not (
             state.stopping or not state.leader or is_limited
@@ -93,27 +101,33 @@ class Admission:
         if is_limited and not _learner_serves(policy, message):
             raise errors.NOT_SUPPORTED_FOR_LEARNER()
         self.check_open(meta)
-        if self._state.is_behind and not _learner_serves(policy, message):
+        if self.turns_away(meta) and not _lagging_replica_serves(policy, message):
             self._check_lagging_replica(policy)
         if not self.readiness.is_ready(policy.is_local):
             if policy.writes and (self._state.log_full or self._state.backend_full):
                 raise errors.NO_SPACE()
             raise NotReady(policy.is_local)
 
-    def _check_lagging_replica(self, policy: Policy) -> None:
-        """Refuse a call in the way that makes clients repeat it at another member.
+    def turns_away(self, meta: Meta) -> bool:
+        """Whether this is a lagging read replica, and the caller is to use another member.
 
-        A learner's error does that even for writes, but it would end a watch for good, and a
-        client behind a load balancer would not repeat a read.
+        HTTP clients agree on no error that sends them elsewhere; some move only after a timeout.
+        Their calls therefore wait, as at a lagging follower.
         """
+        return self._state.is_behind and not is_http(meta)
+
+    def _check_lagging_replica(self, policy: Policy) -> None:
+        """Refuse a call in the way that makes gRPC clients repeat it at another member."""
         if policy.method == LEASE + "LeaseKeepAlive" and self._state.leader:
             return  # the leader renews leases, so lag must not cost any
-        if policy.method == AUTH + "Authenticate":
+        if not policy.is_local or policy.is_repeatable:
+            text = REPLICA_BEHIND if policy.is_repeatable else NEVER_SENT
+            raise errors.EtcdError(errors.UNAVAILABLE, text)
+
+    def admit_current_txn(self, meta: Meta) -> None:
+        """Check a transaction that writes or reads linearizably, which `admit` cannot see."""
+        if self.turns_away(meta):
             raise errors.EtcdError(errors.UNAVAILABLE, NEVER_SENT)
-        if policy.is_repeatable:
-            raise errors.EtcdError(errors.UNAVAILABLE, REPLICA_BEHIND)
-        if not policy.is_local:
-            raise errors.NOT_SUPPORTED_FOR_LEARNER()
 
     def check_user(self, policy: Policy, meta: Meta) -> None:
         """Refuse unauthenticated clients before a long request is decoded for them."""
@@ -136,17 +150,34 @@ class Admission:
         """Check a decoded request, and return the caller's fields for its log entry."""
         if policy.writes:
             self._check_writable(meta, despite_corruption=policy.despite_corruption)
-        user = policy.permission(self._auth.authorizer, meta, request)
+        try:
+            user = policy.permission(self._auth.authorizer, meta, request)
+        except errors.AUTH_PERMISSION_DENIED:
+            if policy.writes:
+                raise self._denial() from None
+            raise
         if policy.cost_bytes:
             self._space.admit(policy.cost_bytes)
         return user
 
-    def wait(self, reason: Postponed, again: Again, size_bytes: int = 0) -> None:
-        """Call `again` once a postponed request can be decided or has timed out."""
+    def _denial(self) -> errors.EtcdError:
+        """Return the error for a write that this member's state does not permit."""
+        return errors.AUTH_PERMISSION_DENIED() if self._state.votes_alone else UnconfirmedDenial()
+
+    def wait(
+        self, reason: Postponed, again: Again, size_bytes: int = 0, meta: Meta | None = None
+    ) -> None:
+        """Call `again` once a postponed request can be decided or has timed out.
+
+        `meta` may be omitted for an HTTP client.
+        """
         if isinstance(reason, NotReady):
             self.readiness.wait(reason.is_local, size_bytes, again)
-        elif self._state.is_behind:  # the token's entry is far away, and a lease cannot wait
+        elif meta is not None and self.turns_away(meta):
+            # the token's entry is far away, and a lease cannot wait
             again(errors.EtcdError(errors.UNAVAILABLE, REPLICA_BEHIND))
+        elif isinstance(reason, UnconfirmedDenial):
+            self._auth.catch_up(again)
         else:
             assert isinstance(reason, EarlyToken)
             self._auth.wait(reason, again)
@@ -181,7 +212,7 @@ class Admission:
             raise errors.CORRUPT()
         if state.log_full or state.backend_full:
             raise errors.NO_SPACE()
-        if state.committed - state.applied_index > APPLY_GAP_MAX:
+        if state.apply_gap > APPLY_GAP_MAX:
             raise errors.TOO_MANY_REQUESTS()
 
     # ---- requests for keys. Writes return the caller's fields for their log entry.
@@ -203,19 +234,29 @@ class Admission:
         if not authorizer.enabled:
             return b""
         self._check_before_permissions(PUT, message, meta, grows=True)
-        return authorizer.put(meta, request)
+        try:
+            return authorizer.put(meta, request)
+        except errors.AUTH_PERMISSION_DENIED:
+            raise self._denial() from None
 
     def authorize_delete(self, message: bytes, meta: Meta, request: Any) -> bytes:
         self._check_writable(meta)
         self._check_before_permissions(DELETE_RANGE, message, meta, grows=False)
-        return self._auth.authorizer.delete(meta, request)
+        try:
+            return self._auth.authorizer.delete(meta, request)
+        except errors.AUTH_PERMISSION_DENIED:
+            raise self._denial() from None
 
     def authorize_txn(self, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> bytes:
+        self.admit_current_txn(meta)
         self._check_writable(meta)
         if cost_bytes:
             self._space.admit(cost_bytes)
         self._check_before_permissions(TXN, message, meta, grows=cost_bytes > 0)
-        return self._auth.authorizer.txn(meta, plan)
+        try:
+            return self._auth.authorizer.txn(meta, plan)
+        except errors.AUTH_PERMISSION_DENIED:
+            raise self._denial() from None
 
     def authorize_step(self, operation: int, meta: Meta, request: Any, cost_bytes: int) -> bytes:
         """Check a transaction, deletion or lease grant on behalf of a lock or an election.
@@ -250,8 +291,16 @@ class Admission:
 
 
 def _learner_serves(policy: Policy, message: bytes) -> bool:
-    if policy.method != "/etcdserverpb.KV/Range":
-        return policy.learner_serves
+    return _is_serializable(message) if policy.method == KV + "Range" else policy.learner_serves
+
+
+def _lagging_replica_serves(policy: Policy, message: bytes) -> bool:
+    if policy.method == KV + "RangeStream":
+        return _is_serializable(message)
+    return policy.method == KV + "Txn" or _learner_serves(policy, message)
+
+
+def _is_serializable(message: bytes) -> bool:
     try:
         return bool(rpc.RangeRequest.FromString(message).serializable)
     except DecodeError:

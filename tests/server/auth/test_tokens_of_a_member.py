@@ -36,7 +36,7 @@ class Member:
         self.now_ns = 0
         self.applied_index = self.committed = 10
         self.is_leader = self.stopping = False
-        self.published = True
+        self.published = self.votes_alone = True
         self.secrets, self.jobs = random.Random(1), HandJobs()
         tokens, backend = settings.tokens(), MemoryBackend()
         store = AuthStore(backend, tokens)
@@ -208,8 +208,8 @@ def test_waiting_for_a_token_times_out() -> None:
     assert [error.text for error in heard] == ["etcdserver: invalid auth token"]
 
 
-def test_unknown_tokens_do_not_wait_at_a_leader_or_in_a_full_queue() -> None:
-    """A leader knows all tokens, and the queue of waiting calls is bounded."""
+def test_unknown_tokens_do_not_wait_at_a_sole_voter_or_in_a_full_queue() -> None:
+    """A sole voter knows all tokens, and the queue of waiting calls is bounded."""
     leader = Member()
     leader.is_leader = True
     leader.committed = 12

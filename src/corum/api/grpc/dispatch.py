@@ -17,7 +17,14 @@ from corum.api.grpc.handlers import StreamService, message_handlers, stream_serv
 from corum.api.grpc.methods import METHODS
 from corum.common.values import MIB, TransportEvent
 from corum.server.admission import Admission
-from corum.server.core.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
+from corum.server.core.callers import (
+    CLIENT_VERSION,
+    HAS_LEADER,
+    Meta,
+    Postponed,
+    UnconfirmedDenial,
+    is_http,
+)
 from corum.server.core.outbox import Outbox
 from corum.server.policies import POLICIES, Policy
 from corum.server.services.interface import Services
@@ -96,7 +103,9 @@ class Calls:
         """Dispatch a unary request from the JSON gateway."""
         self.dispatch([(_transport.UNARY, call, method, message, meta)], {})
 
-    def _unary(self, call: int, method: int, message: bytes, meta: Meta) -> None:
+    def _unary(
+        self, call: int, method: int, message: bytes, meta: Meta, was_denied: bool = False
+    ) -> None:
         policy = self._policies[method]
         try:
             if self.audit is not None:
@@ -104,8 +113,12 @@ class Calls:
             self._admission.admit(policy, message, meta)
             self._handlers[method](call, message, meta)
         except Postponed as reason:
-            retry = partial(self._unary, call, method, message, meta)
-            self._postpone(reason, method, call, retry, len(message))
+            is_denied = isinstance(reason, UnconfirmedDenial)
+            if is_denied and was_denied:
+                self._fail(method, call, errors.AUTH_PERMISSION_DENIED())
+                return
+            retry = partial(self._unary, call, method, message, meta, is_denied)
+            self._postpone(reason, method, call, meta, retry, len(message))
         except Exception as error:
             self._fail(method, call, error)
 
@@ -120,7 +133,13 @@ class Calls:
         return named
 
     def _postpone(
-        self, reason: Postponed, method: int, call: int, retry: Callable[[], None], size_bytes: int
+        self,
+        reason: Postponed,
+        method: int,
+        call: int,
+        meta: Meta,
+        retry: Callable[[], None],
+        size_bytes: int,
     ) -> None:
         def again(error: errors.EtcdError | None) -> None:
             if call in self._postponed:
@@ -131,7 +150,7 @@ class Calls:
                     self._fail(method, call, error)
 
         self._postponed.add(call)
-        self._admission.wait(reason, again, size_bytes)
+        self._admission.wait(reason, again, size_bytes, meta)
 
     def _fail(self, method: int, call: int, error: Exception) -> None:
         self._forget(call)
@@ -196,7 +215,8 @@ class Calls:
 
     def _postpone_stream(self, reason: Postponed, call: int, stream: _Stream) -> None:
         stream.is_postponed = True
-        self._postpone(reason, stream.method, call, partial(self._resume, call, stream), 0)
+        retry = partial(self._resume, call, stream)
+        self._postpone(reason, stream.method, call, stream.meta, retry, 0)
 
     def _hold(self, call: int, stream: _Stream, message: bytes) -> None:
         stream.backlog.append(message)
@@ -238,8 +258,10 @@ class Calls:
             owner.leaderless()
 
     def admit_again(self) -> None:
-        """End the open streams that would now be refused. Clients continue at another member."""
+        """End the gRPC streams that would now be refused. Clients continue at another member."""
         for call, stream in list(self._open.items()):
+            if is_http(stream.meta):
+                continue
             try:
                 self._admission.admit(self._policies[stream.method], b"", stream.meta)
                 if stream.is_postponed:

@@ -199,6 +199,8 @@ class Auth:
                 self._check_newer(token)
         elif index <= state.committed or not state.is_leader:
             raise EarlyToken(index)
+        elif not state.votes_alone:  # this leader may have been deposed
+            self._check_newer(token)
 
     def _has_newer_go_member(self) -> bool:
         return any(map(names_previous_index, self._network.peers.go_versions()))
@@ -225,17 +227,23 @@ class Auth:
         self.early.append((early.index, deadline_ns, again))
 
     def _confirm_revision(self, token: str, again: Again) -> None:
-        def up_to_date() -> None:
-            if len(self._rejected) >= REJECTED_MAX:
-                self._rejected.clear()
-            self._rejected[token] = None  # the token's index may still be ahead of this member
-            again(None)
+        def done(error: errors.EtcdError | None) -> None:
+            if error is None:
+                if len(self._rejected) >= REJECTED_MAX:
+                    self._rejected.clear()
+                self._rejected[token] = None  # the token's index may still be ahead of this member
+            again(error)
+
+        self.catch_up(done)
+
+    def catch_up(self, again: Again) -> None:
+        """Retry a call once this member has applied all that is committed now."""
 
         def failed(error: BaseException) -> None:
             again(error if isinstance(error, errors.EtcdError) else errors.INVALID_AUTH_TOKEN())
 
         try:
-            self._reads.confirm(up_to_date, failed)
+            self._reads.confirm(lambda: again(None), failed)
         except errors.EtcdError as error:
             again(error)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from corum.errors import EtcdError
+from corum.errors import AUTH_PERMISSION_DENIED, EtcdError
 
 METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-version")
 """The headers that the transport passes on; they come first in `meta`, and are None if absent."""
@@ -35,8 +35,22 @@ def http_meta(token: str, peer: object) -> Meta:
     return (None, token or None, None, None, HTTP_CONNECTION, peer, None)
 
 
+def is_http(meta: Meta) -> bool:
+    return bool(meta[CONNECTION] == HTTP_CONNECTION)
+
+
 class Postponed(EtcdError):
     """The call cannot be decided yet; `Admission.wait` repeats it when it can."""
+
+
+class UnconfirmedDenial(Postponed):
+    """This member's state denies a write, but it may lack a permission that was just granted.
+
+    etcd decides when it applies the entry. Here the call is repeated once, after a read index.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(AUTH_PERMISSION_DENIED.code, AUTH_PERMISSION_DENIED.text)
 
 
 Again: TypeAlias = Callable[[EtcdError | None], None]

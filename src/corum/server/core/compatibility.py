@@ -106,8 +106,8 @@ def encoded(request: Any) -> bytes:
 
     Protobuf libraries disagree about unusual bytes, and Go etcd crashes on an entry that it cannot
     decode, such as a number of more than 64 bits, even in an unknown field. Up to 3.6 it also reads
-    an explicitly empty range_end as "all keys from here on". `DiscardUnknownFields` would not do: it
-    silently stops at some depth.
+    an explicitly empty range_end as "all keys from here on". `DiscardUnknownFields` would not do:
+    it silently stops at some depth.
     """
     parts: list[bytes] = []
     for field, content in request.ListFields():

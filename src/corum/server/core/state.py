@@ -81,6 +81,12 @@ class NodeState:
         return self._raft.raft.log.committed
 
     @property
+    def apply_gap(self) -> int:
+        """How many entries could be applied and are not. As in etcd, a slow log adds none."""
+        log = self._raft.raft.log
+        return min(log.committed, log.unstable.offset - 1) - self.applied_index
+
+    @property
     def term(self) -> int:
         """Raft's current term."""
         return self._raft.raft.term

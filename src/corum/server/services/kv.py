@@ -72,6 +72,7 @@ class KvService:
             self._admission.authorize_read_txn(meta, plan)
             self._ranges.read_txn(call, plan, meta)
         else:
+            self._admission.admit_current_txn(meta)
             self._reads.add(self._ranges.read_txn, call, plan, meta)
 
     def put(self, call: int, message: bytes, meta: Meta, put: Put) -> None:

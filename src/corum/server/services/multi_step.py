@@ -144,7 +144,7 @@ class MultiStepCall(Stream):
 
     def lags(self) -> None:
         """End an observer. A waiter stays: deleting its key late could free a lock that is held."""
-        if self.streams and not self._gone:
+        if self.streams and not self._gone and self.context.admission.turns_away(self.meta):
             self.gone()
             self.context.node.out.error(self.id, errors.TIMEOUT())
 
@@ -184,12 +184,12 @@ class MultiStepCall(Stream):
         """Grant a lease for this call, and return its id."""
         lease = self.context.node.ports.rng.getrandbits(63) or 1
         request = rpc.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
-        yield self._proposed(op.LEASE_GRANT, request, request)
+        yield from self._propose(op.LEASE_GRANT, request, request)
         return lease
 
     def txn(self, request: Any) -> Generator[Step, Any, Any]:
         """Propose a transaction and return its TxnResponse."""
-        answer = yield self._proposed(op.TXN, request, plan_of(request), request.ByteSize())
+        answer = yield from self._propose(op.TXN, request, plan_of(request), request.ByteSize())
         return rpc.TxnResponse.FromString(answer)
 
     def delete(self, key: bytes) -> Generator[Step, Any, Any]:
@@ -197,7 +197,7 @@ class MultiStepCall(Stream):
         if not key:
             raise errors.EMPTY_KEY()
         request = rpc.DeleteRangeRequest(key=key)
-        answer = yield self._proposed(op.DELETE_RANGE, request, request)
+        answer = yield from self._propose(op.DELETE_RANGE, request, request)
         return rpc.DeleteRangeResponse.FromString(answer)
 
     def first(self, folder: bytes) -> Generator[Step, Any, Any]:
@@ -244,17 +244,23 @@ class MultiStepCall(Stream):
             waited = True
             yield from self.change(older.key, self.context.stores.kv.revision)
 
-    def _proposed(self, operation: int, message: Any, request: Any, cost_bytes: int = 0) -> Step:
-        """Authorize a request. Return a step that proposes it and resumes with its answer."""
+    def _propose(
+        self, operation: int, message: Any, request: Any, cost_bytes: int = 0
+    ) -> Generator[Step, Any, bytes]:
+        """Authorize and propose a request, and return its answer."""
         context, data = self.context, message.SerializeToString()
-        user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
+        try:
+            user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
+        except errors.AUTH_PERMISSION_DENIED:  # see `UnconfirmedDenial`
+            yield lambda call: context.reads.confirm(lambda: call.resume(None), call.resume)
+            user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
 
         def propose(call: MultiStepCall) -> None:
             context.proposals.add(
                 operation, data, request, call, lambda _, result: call.resume(result), user
             )
 
-        return propose
+        return (yield propose)
 
     def _one(self, folder: bytes, **more: Any) -> Any:
         asked = rpc.RangeRequest(

@@ -1,0 +1,141 @@
+"""A member that lags refuses nothing that the cluster would accept, and its backlog is bounded."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from corum import errors
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.pb import rpc
+from corum.raft import Entry, Message, MessageType
+from corum.server.core.proposals import APPLY_GAP_MAX
+from corum.server.drive import BACKLOG_MAX
+from corum.sim.environment.calls import META
+from corum.sim.environment.machines import Machine
+
+from .cluster_scenes import ClusterScene
+from .test_locks import LOCK, Call
+
+PUT = rpc.PutRequest(key=b"k")
+GRANT = rpc.AuthRoleGrantPermissionRequest(
+    name="r", perm={"permType": "READWRITE", "key": b"a", "range_end": b"z"}
+)
+
+
+def do(scene: ClusterScene, name: str, request: Any) -> Any:
+    answer = scene.ask(scene.leader, name, request)
+    assert answer.succeeded, answer
+    return answer.response
+
+
+def log_in(scene: ClusterScene, user: str, at: Machine) -> None:
+    """Get a token from the leader, and send it with all calls to a machine."""
+    token = do(scene, "Auth/Authenticate", rpc.AuthenticateRequest(name=user, password="p")).token
+    at.network.meta = (token, *META[1:])
+
+
+def with_users() -> tuple[ClusterScene, Machine]:
+    """Return a cluster, and a follower whose caller has the empty role r. Root calls the leader."""
+    scene = ClusterScene(segment_bytes=MIB, bcrypt_cost=4)
+    for machine in scene.cluster.machines:
+        machine.sync_ns = NS_PER_MS
+    do(scene, "Auth/RoleAdd", rpc.AuthRoleAddRequest(name="r"))
+    for user, role in (("root", "root"), ("u", "r")):
+        do(scene, "Auth/UserAdd", rpc.AuthUserAddRequest(name=user, password="p"))
+        do(scene, "Auth/UserGrantRole", rpc.AuthUserGrantRoleRequest(user=user, role=role))
+    do(scene, "Auth/AuthEnable", rpc.AuthEnableRequest())
+    follower = scene.followers[0]
+    log_in(scene, "u", follower)
+    log_in(scene, "root", scene.leader)
+    scene.wait(0.5)
+    return scene, follower
+
+
+@pytest.mark.parametrize(
+    ("name", "write"),
+    [
+        ("KV/Put", PUT),
+        ("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"k")),
+        ("KV/Txn", rpc.TxnRequest(success=[{"request_put": PUT}])),
+        ("Lease/LeaseRevoke", rpc.LeaseRevokeRequest(ID=1)),
+    ],
+)
+def test_a_permission_that_was_just_granted_holds_at_a_follower(name: str, write: Any) -> None:
+    scene, slow = with_users()
+    scene.grant(1, 60)
+    scene.put(b"k", b"", lease=1)
+    scene.wait(0.5)
+    assert scene.ask(slow, name, write, within_s=1).text == errors.AUTH_PERMISSION_DENIED.text
+    slow.sync_ns = NS_PER_S
+    do(scene, "Auth/RoleGrantPermission", GRANT)
+    assert scene.ask(slow, name, write).succeeded
+
+
+def test_a_permission_that_was_just_granted_holds_for_a_lock() -> None:
+    scene, slow = with_users()
+    assert Call(scene, slow, LOCK).ends == [errors.AUTH_PERMISSION_DENIED.text]
+    do(scene, "Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=1, TTL=60))
+    scene.wait(0.5)
+    slow.sync_ns = NS_PER_S
+    do(scene, "Auth/RoleGrantPermission", GRANT)
+    lock = Call(scene, slow, LOCK, 1)
+    scene.until(lambda: bool(lock.ends), "the call does not end")
+    assert lock.messages
+
+
+def test_a_deposed_leader_takes_a_token_of_its_successor() -> None:
+    scene, _ = with_users()
+    old = scene.leader
+    scene.cut_off(old)
+    old.pause(4 * NS_PER_S)
+    scene.wait(3.5)
+    log_in(scene, "root", old)
+    scene.world.after(NS_PER_S, scene.heal)
+    assert old.node.state.is_leader
+    assert scene.ask(old, "KV/Range", rpc.RangeRequest(key=b"k")).succeeded
+
+
+def with_hanging_follower() -> tuple[ClusterScene, Machine]:
+    scene = ClusterScene(segment_bytes=MIB)
+    follower = scene.followers[0]
+    follower.log_hangs_until_ns = scene.world.now_ns + 60 * NS_PER_S
+    return scene, follower
+
+
+def append(follower: Machine, count: int) -> None:
+    """Give a follower committed entries, as its leader would."""
+    node = follower.node
+    term, last = node.state.term, node.raft.raft.log.last_index
+    message = Message(
+        MessageType.APP,
+        to=node.members.local,
+        sender=node.state.leader,
+        term=term,
+        index=last,
+        log_term=term,
+        commit=last + count,
+        entries=[Entry(term, last + 1 + number) for number in range(count)],
+    )
+    node.inbox.receive([message])
+    node.loop.driver.pump(node.proposals)
+
+
+def test_entries_that_wait_for_a_hanging_log_do_not_count_as_overload() -> None:
+    """HTTP clients would get the status 429, and stay at this member."""
+    _, follower = with_hanging_follower()
+    append(follower, APPLY_GAP_MAX + 1)
+    state, admission = follower.node.state, follower.node.admission
+    assert state.committed - state.applied_index > APPLY_GAP_MAX
+    admission.begin_turn()
+    assert admission.authorize_put(b"", META, (b"k", b""), 1) == b""
+
+
+def test_a_follower_whose_log_hangs_stops_taking_entries() -> None:
+    _, follower = with_hanging_follower()
+    log = follower.node.raft.raft.log
+    before = log.last_index
+    for _ in range(BACKLOG_MAX + 10):
+        append(follower, 1)
+    assert log.last_index == before + BACKLOG_MAX
