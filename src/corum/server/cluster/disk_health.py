@@ -52,7 +52,7 @@ class StallTimer:
         self.pending_ns = 0
         self._writer = writer
         self._limit_ns = limit_ns
-        self._finished = writer.finished_total
+        self._finished: int = writer.finished_total
         self._is_timing = False
         self._recent_ns: deque[int] = deque([0], maxlen=RECENT_WRITES)
 
