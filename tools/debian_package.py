@@ -100,6 +100,7 @@ def _add_files(root: Path) -> None:
     """Add the service, its settings and the licence."""
     for source, target in (
         (SOURCES / "etcd.service", "usr/lib/systemd/system/etcd.service"),
+        (SOURCES / "corum.service", "usr/lib/systemd/system/corum.service"),
         (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
         (SOURCES / "default", "etc/default/etcd"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),

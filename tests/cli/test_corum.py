@@ -56,10 +56,14 @@ def test_bash_completes_commands():
 def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
     without = {("cluster",), ("version",), ("completion",), ("run",)}
     without |= {("backup", offline) for offline in ("list", "restore", "verify")}
+    at_home = {("member", "remove"), ("backup", "use")}
     for words, command in every_command():
         if isinstance(command, click.Group) and not command.invoke_without_command:
             continue  # only its commands do anything
         taken = {name for parameter in command.params for name in parameter.opts}
+        if words[0] in ("init", "invite", "join", "access", "authority") or words in at_home:
+            assert "--home" in taken, words  # they need the home's keys, not only a login
+            continue
         assert words in without or taken.issuperset(WAY_TO_A_CLUSTER), words
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -12,7 +13,7 @@ import click
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.times import format_time, parse_period, parse_time
-from corum.cli.connection import cluster_options, connection_of
+from corum.cli.connection import cluster_options, connection_of, home_backup, reads_home
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
 from corum.common.values import NS_PER_S
@@ -66,6 +67,15 @@ time_option = click.option(
 )
 
 
+def _store_or_own(context: click.Context, parameter: click.Parameter, store: str | None) -> str:
+    if (store := home_backup().get(STORE_VARIABLE) if store is None else store) is None:
+        raise click.MissingParameter(ctx=context, param=parameter)
+    return store
+
+
+store_argument = click.argument("store", required=False, callback=_store_or_own)
+
+
 @contextmanager
 def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
     """Open a backup store, and convert errors raised in the block to ClickException."""
@@ -73,6 +83,11 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
     from corum.apps.backup.log import Log
     from corum.apps.backup.stores import open_store
 
+    own = home_backup()
+    if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):
+        key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
+        if not any(name.startswith("AWS_") for name in os.environ):
+            os.environ.update(own)
     try:
         key = read_key(key_file) if key_file else None
         log = Log(open_store(store, create=create), key)
@@ -106,7 +121,7 @@ def check_output(path: Path, *, force: bool) -> None:
 def backup() -> None:
     """Save every change of a cluster, and restore any revision or time.
 
-    STORE is a directory or s3://bucket/prefix.
+    STORE is a directory or s3://bucket/prefix. On a member's machine it defaults to its own.
     """
 
 
@@ -178,9 +193,10 @@ async def _run_until_signal(agent: Agent, metrics_addr: str | None) -> None:
 
 
 @backup.command("list")
-@click.argument("store")
+@store_argument
 @click.option("--json", "as_json", is_flag=True, help="print a JSON array of the timelines")
 @key_file_option
+@reads_home
 def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     """Show the revisions and times that can be restored."""
     from corum.apps.backup import completeness, points
@@ -237,8 +253,9 @@ def print_warnings(warnings: Iterable[str]) -> None:
 
 
 @backup.command("verify")
-@click.argument("store")
+@store_argument
 @key_file_option
+@reads_home
 def verify_store(store: str, key_file: Path | None) -> None:
     """Check every file, and restore every timeline from its beginning to its end."""
     from corum.apps.backup import completeness, points
@@ -256,7 +273,7 @@ def verify_store(store: str, key_file: Path | None) -> None:
 
 
 @backup.command()
-@click.argument("store")
+@store_argument
 @click.option(
     "--output",
     "-o",
@@ -269,6 +286,7 @@ def verify_store(store: str, key_file: Path | None) -> None:
 @click.option("--force", is_flag=True, help="overwrite the output")
 @timeline_option
 @key_file_option
+@reads_home
 def restore(
     store: str, output: Path, force: bool, key_file: Path | None, **target: int | None
 ) -> None:

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import signal
 import sys
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 from urllib.parse import urlsplit
 
 import click
+from click.core import ParameterSource
 
 from corum.cli.secret import secret
 from corum.client.options import DEFAULT_ENDPOINT, FLAGS, LOGIN_ADVICE, Options
 from corum.common.addresses import BadAddress
 from corum.errors import USER_EMPTY
+from corum.home import layout
+from corum.home.layout import Home, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,16 +28,27 @@ if TYPE_CHECKING:
     from corum import AsyncClient
 
 F = TypeVar("F", bound="Callable[..., Any]")
+HOME_VARIABLE: Final = "CORUM_HOME"
 _file = click.Path(exists=True, dir_okay=False)
 
 
 def cluster_options(command: F) -> F:
-    """Add options for endpoints, user and TLS, each with an environment variable.
+    """Add `login_options`, which on a member's machine default to the login of its home."""
+
+    @wraps(command)
+    def at_home(*arguments: object, **options: object) -> object:
+        return command(*arguments, **options | _home_login())
+
+    return login_options(cast("F", at_home))
+
+
+def login_options(command: F) -> F:
+    """Add options for endpoints, user and TLS, each with an environment variable, and --home.
 
     `connection_of` turns their values into `Options`. If the command fails for lack of a login, the
     error names the flags.
     """
-    command = _with_login_advice(command)
+    command = reads_home(_with_login_advice(command))
     for option in reversed(
         (
             click.option(
@@ -71,6 +87,71 @@ def cluster_options(command: F) -> F:
     ):
         command = option(command)
     return command
+
+
+def _remember_home(context: click.Context, _: click.Parameter, path: str | None) -> None:
+    context.meta[HOME_VARIABLE] = path and Home(Path(path))
+
+
+reads_home = click.option(
+    "--home",
+    envvar=HOME_VARIABLE,
+    type=click.Path(file_okay=False),
+    expose_value=False,
+    is_eager=True,
+    callback=_remember_home,
+    help=f"use the settings of this member's home  [default: {layout.DEFAULT}, if it is one]",
+)
+
+
+def named_home() -> Home | None:
+    """Return the home that --home or its variable names."""
+    context = click.get_current_context(silent=True)
+    return (context and context.meta.get(HOME_VARIABLE)) or None
+
+
+def chosen_home() -> Home | None:
+    """Return the named home, or the default one if it is set up and this user may read it."""
+    is_there = os.access(layout.DEFAULT / layout.SETTINGS, os.R_OK)
+    return named_home() or (Home(layout.DEFAULT) if is_there else None)
+
+
+def home_variables(home: Home, name: str) -> dict[str, str]:
+    """Raises ClickException."""
+    try:
+        return home.variables(name)
+    except (Refused, OSError) as error:
+        raise click.ClickException(str(error)) from None
+
+
+def _home_login() -> dict[str, str | None]:
+    """Return the options that the home supplies.
+
+    Flags override a home, and so do variables unless --home was typed. The default home's login is
+    never sent to other endpoints.
+    """
+    context, home = click.get_current_context(), chosen_home()
+    stronger = [ParameterSource.COMMANDLINE]
+    if context.get_parameter_source("home") not in stronger:
+        stronger.append(ParameterSource.ENVIRONMENT)
+    names = ("endpoints", "cacert", "cert", "key", "user", "password")
+    given = {name for name in names if context.get_parameter_source(name) in stronger}
+    if home is None or ("endpoints" in given and not named_home()):
+        return {}
+    if given & {"cert", "key"}:
+        given |= {"cert", "key"}
+    login = home_variables(home, layout.LOGIN)
+    found = {name: login.get(f"ETCDCTL_{name.upper()}") for name in names if name not in given}
+    for name in filter(found.get, found):  # doctor's advice repeats the typed flags
+        context.set_parameter_source(name, ParameterSource.COMMANDLINE)
+    return found
+
+
+def home_backup() -> dict[str, str]:
+    """Return the variables of the home's backup agent; none if it has no backup."""
+    home = chosen_home()
+    has_backup = home and os.path.exists(home.file(layout.BACKUP_SETTINGS))
+    return home_variables(home, layout.BACKUP_SETTINGS) if home and has_backup else {}
 
 
 def _with_login_advice(command: F) -> F:

@@ -7,12 +7,14 @@ from typing import Final
 
 import click
 
+from corum.cli.access import access, authority
 from corum.cli.backup import backup
 from corum.cli.cluster import cluster
 from corum.cli.confd import confd
 from corum.cli.dns import dns
 from corum.cli.doctor import doctor
 from corum.cli.edits import export, history, import_keys, rollback, undo
+from corum.cli.homes import init, invite, join, remove_member, use_store
 from corum.cli.member import member
 from corum.cli.metadata import metadata
 from corum.cli.run import run
@@ -81,7 +83,11 @@ def version() -> None:
     click.echo("\n".join(f"{name:10}{text}" for name, text in rows.items()))
 
 
+member.add_command(remove_member)
+backup.add_command(use_store)
+
 SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
+    "Set up a secure cluster": (init, invite, join, access, authority),
     "Run members": (run, cluster, member, discovery),
     "Examine a cluster": (doctor, top, usage, history),
     "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),

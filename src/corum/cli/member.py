@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -12,12 +13,20 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.backup import moment
-from corum.cli.connection import cluster_options, connection_of
+from corum.cli.connection import (
+    chosen_home,
+    cluster_options,
+    connection_of,
+    login_options,
+    named_home,
+)
 from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system import rename_process
 
 if TYPE_CHECKING:
     from corum.daemon.rejoin.restoring import Request
+    from corum.daemon.rejoin.waiting import Connect
+    from corum.home.layout import Home
 
 
 @click.group()
@@ -57,7 +66,7 @@ def member() -> None:
     multiple=True,
     help="restore even though data of the cluster with this id exists",
 )
-@cluster_options
+@login_options
 @click.pass_context
 def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **options: Any) -> None:
     """Start a member, whatever state its data directory is in, and become `etcd`.
@@ -68,18 +77,37 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     With etcd's --read-replica, it never bootstraps and is not promoted.
     A member that finds damage while it runs begins this command again.
 
+    With --home, or without any settings on a machine that `corum init` or `corum join` has set up,
+    everything comes from the home. Its member never bootstraps, and renews its certificates.
+
     ETCD_* variables and --config-file work as they do for etcd. The options below log in to the
     cluster as root. --endpoints has no default here: the members of --initial-cluster are asked.
     """
     for number in (signal.SIGTERM, signal.SIGINT):  # PID 1 ignores signals without a handler
         signal.signal(number, lambda received, _: os._exit(128 + received))
     restore = _restore_request(options)
+    has_settings = flags or repair_only or any(name.startswith("ETCD_") for name in os.environ)
+    if home := named_home() if has_settings else chosen_home():
+        if restore is not None or repair_only:
+            raise click.UsageError("a home never founds or restores a cluster: see corum recover")
+        sys.exit(_start_at_home(home, flags))
     # The default address may belong to another cluster.
     is_default = context.get_parameter_source("endpoints") is ParameterSource.DEFAULT
     has_endpoints = bool(options["endpoints"]) and not is_default
     connection = connection_of(options | ({} if has_endpoints else {"endpoints": DEFAULT_ENDPOINT}))
     given = connection.endpoints if has_endpoints else ()
     sys.exit(_become_etcd(flags, connection, given, restore, repair_only))
+
+
+def _start_at_home(home: Home, flags: tuple[str, ...]) -> int:
+    from corum.home import running
+    from corum.home.layout import Refused
+
+    try:
+        connection, given = running.enter(home)
+    except (Refused, OSError) as error:
+        raise click.ClickException(str(error)) from None
+    return _become_etcd(flags, connection, given, None, False, partial(running.OwnPlace, home))
 
 
 def _restore_request(options: dict[str, Any]) -> Request | None:
@@ -102,6 +130,7 @@ def _become_etcd(
     given: tuple[str, ...],
     restore: Request | None,
     repair_only: bool,
+    network: Connect | None = None,
 ) -> int:
     """Prepare the data directory and run etcd, or return an exit status on failure."""
     from corum import config as configuration
@@ -122,7 +151,9 @@ def _become_etcd(
     except (configuration.HelpWanted, configuration.VersionWanted):
         return etcd.main(flags)
     try:
-        promotes = prepare(config, connection, given, restore, repair_only=repair_only)
+        promotes = prepare(
+            config, connection, given, restore, repair_only=repair_only, connect=network
+        )
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
         logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
         return 1

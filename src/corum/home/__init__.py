@@ -7,5 +7,6 @@ Decision 17 has the design. Read in this order:
 2. `steps`: `init` and `join`. `admissions`: the cluster's side of a join. Neither does I/O itself,
    so tests can interrupt them anywhere. `machine` gives them a real machine.
 3. `office`: reads and changes the roster in the cluster. `access` and `rotation` are its users.
-4. `running`: starts a member from a home. `steward` runs beside it, and does a voter's `duties`.
+4. `running`: starts a member from a home. `companions` run beside it: the backup agent, and the
+   `steward`, which on a voter does the `duties`.
 """

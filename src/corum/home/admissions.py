@@ -9,7 +9,7 @@ from typing import Final
 from corum.client.results import Member
 from corum.home import certificates, contents, keys
 from corum.home.layout import Refused
-from corum.home.roster import INVITED_USER, Invited, Place, Roster, Secrets, opened
+from corum.home.roster import INVITED_USER, PORTS, Invited, Place, Roster, Secrets, opened
 from corum.home.steps import Invitation, new_machine
 
 REPLICAS_MAX: Final = contents.LEARNERS_MAX - 2
@@ -21,11 +21,11 @@ def invite(roster: Roster, secrets: Secrets, place: Place, expires_s: float) -> 
     roster.invited = [one for one in roster.invited if one.place.peer_url != place.peer_url]
     others = {one.place for one in (*roster.machines, *roster.invited)} - {place}
     for other in others:
-        is_near = other.host == place.host and abs(other.port - place.port) < 3
+        is_near = other.host == place.host and abs(other.port - place.port) < PORTS
         if is_near or other.name == place.name:
             raise Refused(
                 f"the {'replica' if other.is_replica else 'voter'} {other.name} is at "
-                f"{other.client_url}, with the next two ports: choose another name and address, "
+                f"{other.client_url}, with the next three ports: choose another name and address, "
                 f"or run `corum member remove {other.name}`"
             )
     if place.is_replica and sum(other.is_replica for other in others) >= REPLICAS_MAX:

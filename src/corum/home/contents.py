@@ -130,8 +130,12 @@ def _install_backup(home: Home, roster: Roster, secrets: Secrets) -> None:
     if old not in (None, key):  # it may be the only key of the previous store
         home.write(f"{layout.BACKUP_KEY}.until-{roster.generation}", old or b"")
     home.write(layout.BACKUP_KEY, key)
-    key_file = home.file(layout.BACKUP_KEY)
-    variables = {"CORUM_BACKUP_STORE": roster.store, "CORUM_BACKUP_KEY_FILE": key_file}
+    place = own_machine(home, roster).place
+    variables = {
+        "CORUM_BACKUP_STORE": roster.store,
+        "CORUM_BACKUP_KEY_FILE": home.file(layout.BACKUP_KEY),
+        "CORUM_BACKUP_METRICS": place.url("http", 3, place.listen_host).removeprefix("http://"),
+    }
     home.write(layout.BACKUP_SETTINGS, lines_of(variables | secrets.backup_variables))
 
 

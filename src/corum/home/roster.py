@@ -20,6 +20,8 @@ FORMAT: Final = 1
 PREFIX: Final = "_corum/"
 KEY: Final = f"{PREFIX}roster"
 PORT: Final = 2379
+PORTS: Final = 4
+"""For clients, peers, the member's metrics and the backup agent's metrics."""
 MACHINE_USER: Final = "corum-machine-"
 INVITED_USER: Final = "corum-invited-"
 BACKUP: Final = "backup"
@@ -33,7 +35,7 @@ SIDES: Final[tuple[Side, ...]] = ("members", "clients")
 
 @value
 class Place:
-    """Where a member runs. Its peer port and its metrics port follow its client port."""
+    """Where a member runs. It uses `PORTS` ports in a row."""
 
     name: str
     host: str
@@ -48,8 +50,8 @@ class Place:
             is_valid, host = not (address.is_unspecified or "%" in host), str(address)
         except ValueError:
             is_valid = _HOST.fullmatch(host) is not None
-        if not is_valid or not 0 < port < 65_534:
-            raise Refused(f"other machines cannot reach {host}, port {port}: give their way to it")
+        if not is_valid or not 0 < port <= 65_536 - PORTS:
+            raise Refused(f"cannot connect to {host!r}, port {port}: give an IP address or a name")
         if name is None:
             name = host.replace(":", "-").strip("-")[:34] + f"-{port}" * (port != PORT)
         if not NAME.fullmatch(name):
@@ -207,10 +209,13 @@ class Roster:
 
     @staticmethod
     def decode(content: bytes, signers: Iterable[str] | None = None) -> Roster:
-        """Read a roster. Give `signers` unless its source is trusted. Raises ValueError."""
+        """Read a roster. Give `signers` unless its source is trusted.
+
+        Raises ValueError, Refused.
+        """
         found = opened("roster", content, signers)
         if found.pop("format") != FORMAT:
-            raise ValueError("a newer release has written the roster: upgrade corum")
+            raise Refused("a newer release has written the roster: upgrade corum")
         found["trust"] = {side: Trust(**one) for side, one in found["trust"].items()}
         found["machines"] = [Machine(**_with_place(one)) for one in found["machines"]]
         found["invited"] = [Invited(**_with_place(one)) for one in found["invited"]]

@@ -40,6 +40,7 @@ INVITATION: Final = "corum-invitation-1:"
 INVITATION_BYTES_MAX: Final = 100_000
 REFUSAL: Final = b"refused: "
 """Begins the answer with which a steward replaces a request."""
+TAKEN: Final = b"taken"
 SPENT: Final = "this invitation was used, has expired or was replaced: run `corum invite` again"
 REBUILT_AHEAD: Final = 1_000
 """Generations to skip after a restore, because a surviving home may be ahead of the backup."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +20,7 @@ from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.network import Network
 from corum.daemon.rejoin.start import Start
+from corum.daemon.settings import Settings
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
 from corum.telemetry import logs
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 REMIND_S: Final = 30.0
 LOGIN_PAUSE_S: Final = 5.0
 
+Connect = Callable[[Settings, Options, Sequence[str]], Network]
+
 _log = logs.get("member-run")
 
 
@@ -42,6 +45,7 @@ def prepare(
     restore: Request | None,
     *,
     repair_only: bool,
+    connect: Connect | None = None,
 ) -> bool:
     """Block until etcd can start, and return whether it should have itself promoted.
 
@@ -57,7 +61,7 @@ def prepare(
         return False  # create nothing: discovery may turn it into a proxy
     client_tls, peer_tls = tls.prepare(config, config.data_dir, _ignore)
     settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
-    network = Network(settings, connection, given)
+    network = (connect or Network)(settings, connection, given)
     directory.create()
     directory.lock()
     data = LocalData(directory, _log, sync=settings.sync)

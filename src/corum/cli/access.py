@@ -1,0 +1,165 @@
+"""`corum access` and `corum authority`: programs' certificates, and who signs them."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Literal
+
+import click
+
+from corum.cli.homes import (
+    WAIT_S,
+    home_option,
+    in_office,
+    pem_file,
+    plain_errors,
+    supplied_authority,
+)
+
+if TYPE_CHECKING:
+    from corum.home.layout import Home
+    from corum.home.roster import Side
+
+DAY_S: Final = 86_400
+EXIT_PAUSED: Final = 3
+
+
+@click.group()
+def access() -> None:
+    """Give programs access to a cluster of `corum init`, and end it."""
+
+
+@access.command()
+@click.argument("name")
+@click.option("--prefix", multiple=True, help="it may read and write the keys that begin so")
+@click.option("--read-prefix", multiple=True, help="it may read the keys that begin so")
+@click.option("--admin", is_flag=True, help="it may do everything: the role root")
+@click.option(
+    "--days",
+    type=click.IntRange(1, 36_500),
+    default=365,
+    show_default=True,
+    help="life of the certificate",
+)
+@click.option(
+    "--output",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="directory for its files  [default: NAME]",
+)
+@home_option
+def add(
+    name: str,
+    prefix: tuple[str, ...],
+    read_prefix: tuple[str, ...],
+    admin: bool,
+    days: int,
+    output: Path | None,
+    home: Home,
+) -> None:
+    """Make a user, a role and a certificate for the program NAME.
+
+    The files are ca.crt, client.crt, client.key, and env with the ETCDCTL_* variables. For a
+    program that exists, the command makes another certificate, and replaces the rights if you give
+    any. Earlier certificates last until they expire, or until `corum access remove`.
+    """
+    from corum.home import access as programs
+
+    prefixes: dict[str, Literal["read", "readwrite"]] = dict.fromkeys(read_prefix, "read")
+    prefixes |= dict.fromkeys(prefix, "readwrite")
+    rights = programs.Rights(prefixes, admin) if prefixes or admin else None
+    folder, until_s = Path(os.path.abspath(output or name)), time.time() + days * DAY_S
+    user = in_office(home, lambda office: programs.add(office, name, rights, until_s, folder))
+    click.echo(f"{name} logs in as the user {user} with the settings in {folder / 'env'}.")
+
+
+@access.command("list")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON array")
+@home_option
+def list_programs(as_json: bool, home: Home) -> None:
+    """Show each program's rights, and when its certificates expire."""
+    from corum.home.access import entries
+
+    found, now_s = in_office(home, entries), time.time()
+    if as_json:
+        listed = [
+            {"name": one.name, "user": one.user, "rights": one.rights}
+            | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in one.expires_s]}
+            for one in found
+        ]
+        click.echo(json.dumps(listed, indent=2))
+        return
+    rows = [("NAME", "USER", "EXPIRES", "RIGHTS")]
+    for one in found:
+        valid_s = [end_s for end_s in one.expires_s if end_s > now_s] or one.expires_s[-1:]
+        ends = [f"{_moment(end_s):%F}{' (expired)' * (end_s <= now_s)}" for end_s in valid_s]
+        expires = ", ".join(dict.fromkeys(ends)) or "no valid certificate"
+        rows.append((one.name, one.user, expires, ", ".join(one.rights) or "none"))
+    widths = [max(len(row[column]) for row in rows) for column in range(4)]
+    for row in rows:
+        click.echo("  ".join(map(str.ljust, row, widths)).rstrip())
+
+
+def _moment(time_s: float) -> datetime:
+    return datetime.fromtimestamp(time_s, UTC)
+
+
+@access.command()
+@click.argument("name")
+@home_option
+def remove(name: str, home: Home) -> None:
+    """End a program's access at once, also on its open connections.
+
+    Its certificates stay invalid even if the name is added again.
+    """
+    from corum.home import access as programs
+
+    in_office(home, lambda office: programs.remove(office, name))
+    click.echo(f"{name} has no access any more.")
+
+
+@click.group()
+def authority() -> None:
+    """Replace an authority of a cluster of `corum init`."""
+
+
+@authority.command()
+@click.argument("side", type=click.Choice(("members", "clients")))
+@click.option("--ca", type=pem_file, help="your own authority, and its issuers; default: a new one")
+@click.option("--ca-key", type=pem_file, help="key file for --ca")
+@click.option("--force", is_flag=True, help="do not wait for programs: they lose their access")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0),
+    default=WAIT_S,
+    show_default=True,
+    help="seconds to wait for all machines in each step",
+)
+@home_option
+def rotate(
+    side: Side, ca: Path | None, ca_key: Path | None, force: bool, timeout_s: float, home: Home
+) -> None:
+    """Replace the authority of the members or of the clients, without a restart.
+
+    All machines trust both authorities, then present new certificates, then refuse the old
+    authority. The command checks each step on every machine before the next. After an interruption,
+    run it again.
+
+    If programs need certificates of the new authority, it pauses after step 1 with exit status 3.
+    """
+    from corum.home.office import office_of
+    from corum.home.rotation import Rotation
+
+    supplied = supplied_authority(ca, ca_key, "--ca")
+    with plain_errors(), office_of(home) as office:
+        waiting = Rotation(office, side, click.echo, timeout_s).run(supplied, force=force)
+    if waiting:
+        click.echo("Give these programs new files, and when they use them, run this command again:")
+        for name in waiting:
+            click.echo(f"  corum access add {name}")
+        raise click.exceptions.Exit(EXIT_PAUSED)
+    click.echo(f"The {side}' authority is replaced.")

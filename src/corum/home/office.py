@@ -1,0 +1,201 @@
+"""Reads and changes the roster in a running cluster, and keeps the users that it names."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final, TypeVar
+
+from corum import Client, errors
+from corum.client.errors import DeadlineExceeded, Unavailable
+from corum.client.options import Options, Tls
+from corum.common.files import write_file
+from corum.daemon.rejoin.admin import Blocked
+from corum.home import contents, layout
+from corum.home.layout import Home, Refused
+from corum.home.roster import (
+    INVITED_USER,
+    KEY,
+    MACHINE_USER,
+    Roster,
+    Secrets,
+    applied_key,
+    request_key,
+)
+
+T = TypeVar("T")
+
+PAUSE_S: Final = 0.25
+WAIT_S: Final = 60.0
+TEMPORARY: Final = (Blocked, Unavailable, DeadlineExceeded)
+
+
+def persist(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: float) -> T:
+    """Repeat `attempt` while it meets temporary obstacles, and report those that last.
+
+    Raises Refused, ClientError.
+    """
+    start_s, reported = time.monotonic(), ""
+    while True:
+        try:
+            return attempt()
+        except TEMPORARY as error:
+            waited_s = time.monotonic() - start_s
+            if waited_s > timeout_s:
+                raise Refused(f"{error}. Run the command again when that is solved") from None
+            if waited_s > 4 and str(error) != reported:
+                report(f"Waiting: {(reported := str(error))}")
+        time.sleep(PAUSE_S)
+
+
+@contextmanager
+def passing_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
+    """Put PEM texts into private files until the block ends."""
+    with TemporaryDirectory(prefix="corum-") as folder:
+        paths = [Path(folder, name) for name in ("ca.crt", "login.crt", "login.key")]
+        for path, text in zip(paths, (ca, certificate, key), strict=True):
+            write_file(path, [text.encode()])
+        yield Tls(ca_file=paths[0], cert_file=paths[1], key_file=paths[2])
+
+
+class Keys:
+    """A `steps.Mailbox` on a client."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+
+    def get(self, key: str) -> bytes | None:
+        found = self.client.get(key)
+        return None if found is None else found.value
+
+    def swap(self, key: str, old: bytes | None, new: bytes) -> bool:
+        client = self.client
+        return client.put_if_absent(key, new) if old is None else client.replace(key, old, new)
+
+
+def verified(stored: bytes | None, own: Roster) -> Roster | None:
+    """Return the stored roster if it is authentic, and not older than the home's."""
+    with suppress(ValueError):
+        found = Roster.decode(stored or b"", own.authority_keys())
+        if found.cluster == own.cluster and found.generation >= own.generation:
+            return found
+    return None
+
+
+class Office(Keys):
+    """A keeper's access to its cluster. Methods raise Blocked, Refused, ClientError."""
+
+    def __init__(self, home: Home, client: Client) -> None:
+        super().__init__(client)
+        self.home = home
+
+    def roster(self) -> Roster:
+        return self._read()[1]
+
+    def _read(self) -> tuple[bytes | None, Roster]:
+        own = contents.own_roster(self.home)
+        try:
+            stored = self.get(KEY)
+        except errors.AUTH_PERMISSION_DENIED:
+            raise Blocked("the cluster does not know this machine's login") from None
+        if roster := verified(stored, own):
+            return stored, roster
+        raise Blocked(
+            f"the key {KEY} is missing or not authentic, and no voter has repaired it: they must "
+            "run with `corum member run --home`"
+        )
+
+    def secrets(self, roster: Roster) -> Secrets:
+        secrets = contents.own_secrets(self.home, roster)
+        if secrets is None:
+            raise Blocked("this machine's member does not vote yet")
+        return secrets
+
+    def change(self, edit: Callable[[Roster, Secrets], T]) -> T:
+        """Publish the next roster, unless `edit` changes nothing. After Blocked, try again."""
+        stored, roster = self._read()
+        secrets = self.secrets(roster)
+        before = asdict(roster), asdict(secrets)
+        result = edit(roster, secrets)
+        is_changed = (asdict(roster), asdict(secrets)) != before
+        if is_changed and not self.swap(KEY, stored, roster.sign_next(secrets)):
+            raise Blocked("another machine has changed the roster")
+        return result
+
+    def match_users(self) -> None:
+        """Give each machine and invitation its user and rights, and delete those that ended."""
+        auth = self.client.auth
+        # Users are made after their roster, so one that a later roster lacks has ended.
+        names = {*auth.users(), *auth.roles()}
+        roster = self.roster()
+        wanted = {one.user: one.is_keeper for one in roster.machines}
+        wanted |= {one.user: False for one in roster.invited}
+        for user in names - set(wanted):
+            if user.startswith((MACHINE_USER, INVITED_USER)):
+                self.client.delete(request_key(user))
+                self.client.delete(applied_key(user))
+                self.delete_user(user)
+        for user, is_keeper in wanted.items():
+            role, granted = "root" if is_keeper else user, []
+            with suppress(errors.USER_NOT_FOUND):
+                granted = auth.roles_of(user)
+            if role not in granted:
+                if not is_keeper:
+                    self._add_mailbox_role(user)
+                self.add_user(user, role)
+
+    def _add_mailbox_role(self, user: str) -> None:
+        auth = self.client.auth
+        with suppress(errors.ROLE_ALREADY_EXIST):
+            auth.add_role(user)
+        auth.permit(user, "read", KEY)
+        auth.permit(user, "readwrite", request_key(user))
+        if user.startswith(MACHINE_USER):
+            auth.permit(user, "readwrite", applied_key(user))
+
+    def add_user(self, user: str, role: str) -> None:
+        with suppress(errors.USER_ALREADY_EXIST):
+            self.client.auth.add_user(user, None)
+        self.client.auth.grant_role(user, role)
+
+    def delete_user(self, user: str) -> None:
+        """Delete a user, and the role of the same name."""
+        with suppress(errors.USER_NOT_FOUND):
+            self.client.auth.delete_user(user)
+        with suppress(errors.ROLE_NOT_FOUND):
+            self.client.auth.delete_role(user)
+
+    def require_applied(self, roster: Roster, users: Sequence[str] = ()) -> None:
+        """Raise Blocked until these machines, or all, have written this roster's files."""
+        for machine in roster.machines:
+            if machine.user in users or not users:
+                applied = self.get(applied_key(machine.user)) or b""
+                if not applied.isdigit() or int(applied[:20]) < roster.generation:
+                    name = machine.place.name
+                    raise Blocked(
+                        f"{name} has not taken the change: start it with `corum member run "
+                        f"--home`, or if it is lost, run `corum member remove {name}`"
+                    )
+
+
+def connection(home: Home, roster: Roster) -> Options:
+    """Return the machine's login for all machines: voters first, and itself before them."""
+    own = contents.own_machine(home, roster)
+    machines = sorted(roster.machines, key=lambda one: (not one.is_keeper, one is not own))
+    return home.connection().replace(endpoints=[one.place.client_url for one in machines])
+
+
+@contextmanager
+def office_of(home: Home) -> Generator[Office]:
+    """Connect for a command that only a voter may give. Raises Refused, OSError."""
+    if not home.has(layout.SETTINGS):
+        raise home.unused()
+    roster = contents.own_roster(home)
+    if contents.own_machine(home, roster).place.is_replica:
+        raise Refused("a replica cannot do this: run the command on a voter's machine")
+    with Client.from_options(connection(home, roster)) as client:
+        yield Office(home, client)

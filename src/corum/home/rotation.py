@@ -1,0 +1,146 @@
+"""Replaces an authority in three steps, and checks each on every machine before the next.
+
+The roster records the step, so the command continues where it was interrupted, on any voter.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from corum import _transport
+from corum.client.options import Tls
+from corum.client.sockets import handshake, reason
+from corum.daemon.blocking_http import ask_all
+from corum.daemon.rejoin.admin import Blocked
+from corum.home import certificates, keys
+from corum.home.admissions import member_at
+from corum.home.certificates import Authority
+from corum.home.layout import Refused
+from corum.home.office import Office, passing_login, persist
+from corum.home.roster import SIDES, Roster, Secrets, Side, Trust
+
+PROBE_LIFE_S: Final = 3_600
+PROBE_MS: Final = 3_000
+STEPS: Final = {
+    1: "every machine trusts both authorities",
+    2: "every machine presents certificates of the new authority",
+    3: "every machine refuses the old authority",
+}
+
+
+class Rotation:
+    """Methods raise Refused, ClientError, OSError."""
+
+    def __init__(
+        self, office: Office, side: Side, report: Callable[[str], None], timeout_s: float
+    ) -> None:
+        self._office = office
+        self._side: Side = side
+        self._report = report
+        self._persist = partial(persist, report=report, timeout_s=timeout_s)
+
+    def run(self, supplied: Authority | None, *, force: bool) -> list[str]:
+        """Go on as far as possible. Return the programs that need new certificates first."""
+        office = self._office
+        before = self._persist(office.roster)
+        if not before.trust[self._side].step:
+            self._persist(partial(self._require_all, before))
+            new = supplied or Authority.create(self._side, time.time())
+            self._persist(partial(office.change, partial(self._begin, new)))
+        elif supplied and supplied.chain != before.trust[self._side].newest:
+            raise Refused("a rotation to another authority is under way: finish it without --ca")
+        while step := (roster := self._persist(office.roster)).trust[self._side].step:
+            self._persist(self._check)
+            self._report(f"Step {step} of 3: {STEPS[step]}.")
+            if step == 1 and not force and (waiting := self._waiting_programs(roster)):
+                return waiting
+            self._persist(partial(office.change, partial(self._advance, step)))
+        return []
+
+    def _require_all(self, roster: Roster) -> None:
+        """Raise Blocked if a machine is down, and Refused if a member would be left behind."""
+        known = {machine.place.peer_url for machine in roster.machines}
+        for member in self._office.client.members():
+            if known.isdisjoint(member.peer_urls):
+                raise Refused(
+                    f"the member at {member.peer_urls[0]} has no home, so it would be cut off: "
+                    f"run `etcdctl member remove {member.member_id:x}`, and invite it"
+                )
+        self._office.require_applied(roster)
+
+    def _begin(self, new: Authority, roster: Roster, secrets: Secrets) -> None:
+        trust = roster.trust[self._side]
+        if trust.step:
+            return
+        taken = [chain for side in SIDES for chain in roster.trust[side].trusted]
+        if certificates.public_key(new.chain) in map(certificates.public_key, taken):
+            raise Refused("the cluster already uses this authority's key: supply a new one")
+        require_usable(new, {host for one in roster.machines for host in one.place.hosts})
+        roster.trust[self._side] = Trust(trust.current, secrets.keep(new), 1)
+        roster.invited = []  # they name the old authority
+
+    def _advance(self, step: int, roster: Roster, _: Secrets) -> None:
+        trust = roster.trust[self._side]
+        if trust.step == step == 1:
+            roster.trust[self._side] = Trust(trust.other, trust.current, 2)
+        elif trust.step == step == 2:
+            trust.step = 3
+        elif trust.step == step:
+            roster.trust[self._side] = Trust(trust.current)
+
+    def _waiting_programs(self, roster: Roster) -> list[str]:
+        new = certificates.fingerprint(roster.trust["clients"].newest)
+        programs = roster.programs.items() if self._side == "clients" else ()
+        return [
+            name
+            for name, program in sorted(programs)
+            if program.issued and all(one.authority != new for one in program.issued)
+        ]
+
+    def _check(self) -> None:
+        """Connect to each machine as this step must allow, and in the last as it must not."""
+        office = self._office
+        roster = office.roster()
+        trust, secrets = roster.trust[self._side], office.secrets(roster)
+        self._require_all(roster)
+        members = office.client.members()
+        ca = certificates.anchors(trust.trusted if trust.step == 1 else [trust.current])
+        for place in (machine.place for machine in roster.machines):
+            url = place.peer_url if self._side == "members" else place.client_url
+            if not member_at(members, place):
+                raise Blocked(f"{place.name} is no member: start it, or `corum member remove` it")
+            if not _answers(url, ca, secrets.authority(trust.newest)):
+                raise Blocked(f"{place.name} does not answer with the new authority at {url}")
+            if trust.step == 3 and _answers(url, ca, secrets.authority(trust.other)):
+                raise Blocked(f"{place.name} still accepts the old authority at {url}")
+
+
+def _answers(url: str, ca: str, authority: Authority) -> bool:
+    key = keys.new_key()
+    chain = authority.issue("corum-probe", keys.public_of(key), time.time() + PROBE_LIFE_S)
+    with passing_login(ca, chain, key) as tls:
+        dial = _transport.ClientTls(
+            ca_file=tls.ca_file, cert_file=tls.cert_file, key_file=tls.key_file
+        )
+        answers = list(ask_all([url], "/version", PROBE_MS, dial, None))
+    return any(answer.status == 200 for _, answer in answers)
+
+
+def require_usable(authority: Authority, hosts: Iterable[str]) -> None:
+    """Check with a handshake on loopback that an authority may sign for these addresses.
+
+    An organisation's may have name constraints. Raises Refused.
+    """
+    key, names = keys.new_key(), sorted(hosts)
+    chain = authority.issue("corum-probe", keys.public_of(key), time.time() + PROBE_LIFE_S, names)
+    with passing_login(authority.chain, chain, key) as tls, _transport.Transport() as transport:
+        server = _transport.ServerTls(cert_file=tls.cert_file or "", key_file=tls.key_file or "")
+        listener = transport.listen("https://127.0.0.1:0", tls=server, grpc=False)
+        try:
+            handshake(listener.address, Tls(ca_file=tls.ca_file, server_name=names[0])).close()
+        except OSError as error:
+            addresses = ", ".join(names)
+            raise Refused(f"this authority cannot sign for {addresses}: {reason(error)}") from None

@@ -1,0 +1,96 @@
+"""What `corum member run --home` adds to a start: fresh certificates, and a rejoin without root."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from corum import Client, errors
+from corum.client.options import Options
+from corum.client.results import Member
+from corum.daemon.rejoin.admin import Blocked, View
+from corum.daemon.rejoin.network import Network
+from corum.daemon.settings import Settings
+from corum.home import companions, contents, layout
+from corum.home.admissions import member_at
+from corum.home.layout import Home
+from corum.home.office import PAUSE_S, Keys, connection
+from corum.home.roster import request_key, signed
+from corum.home.steps import REFUSAL
+
+ANSWER_S: Final = 15.0
+
+
+def enter(home: Home) -> tuple[Options, tuple[str, ...]]:
+    """Put the home's settings into this process's environment, and start the companions.
+
+    Return the machine's login, and the other machines' client URLs. Raises Refused, OSError.
+    """
+    settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
+    home.remove(layout.FOUNDING)
+    contents.install(home, roster, time.time())
+    place = contents.own_machine(home, roster).place
+    os.environ.update(settings)
+    os.environ["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, place)
+    os.environ["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
+    companions.start(home)
+    login = connection(home, roster)
+    return login, tuple(url for url in login.endpoints if url != place.client_url)
+
+
+class OwnPlace(Network):
+    """Has the voters' stewards change the member list, at this machine's peer URL only."""
+
+    def __init__(
+        self, home: Home, settings: Settings, options: Options, given: Sequence[str]
+    ) -> None:
+        super().__init__(settings, options, given)
+        self._home = home
+
+    def remove(self, view: View, member: Member) -> None:
+        try:
+            self._have_changed(view, member.member_id)
+        except _KEYS_REFUSED:
+            super().remove(view, member)
+
+    def add_learner(self, view: View, peer_urls: Sequence[str]) -> Member:
+        try:
+            added = self._have_changed(view, 0)
+        except _KEYS_REFUSED:
+            return super().add_learner(view, peer_urls)
+        assert added is not None
+        return added
+
+    def _have_changed(self, view: View, old_id: int) -> Member | None:
+        """Have the member `old_id` removed, or with 0 a learner added. Return the new member."""
+        machine = contents.own_machine(self._home, contents.own_roster(self._home))
+        key = request_key(machine.user)
+        request = signed("rejoin", {"remove": old_id}, contents.own_key(self._home, "peer"))
+        serving = [view.endpoints[one.member_id] for one in view.voters if view.serves(one)]
+        options = self._options.replace(endpoints=serving or self._options.endpoints)
+        with Client.from_options(options) as client:
+            # A learner that appears after this has never been used, because this process has not.
+            if not old_id and member_at(client.members(), machine.place):
+                raise Blocked("the old member is still listed")
+            try:
+                client.put(key, request)
+            except errors.AUTH_PERMISSION_DENIED:
+                raise Blocked(
+                    "the cluster does not know this machine: if that lasts, invite it again"
+                ) from None
+            end_s = time.monotonic() + ANSWER_S
+            while time.monotonic() < end_s:
+                time.sleep(PAUSE_S)
+                found = member_at(client.members(), machine.place)
+                if (found.member_id if found else 0) != old_id:
+                    return found
+                if (answer := Keys(client).get(key) or b"").startswith(REFUSAL):
+                    raise Blocked(answer.removeprefix(REFUSAL).decode(errors="replace"))
+            client.delete(key)
+        raise Blocked("no voter has answered: they must run with `corum member run --home`")
+
+
+_KEYS_REFUSED: Final = (errors.NO_SPACE, errors.CORRUPT)
+"""Alarms that keep requests from being stored. A voter's own login then changes the list."""

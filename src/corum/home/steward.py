@@ -1,0 +1,173 @@
+"""Keeps a home in step with the cluster's roster, and its certificates fresh."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+from corum import Client, errors
+from corum.client.errors import ClientError
+from corum.client.options import Options
+from corum.client.sockets import connect_error
+from corum.daemon.rejoin.admin import Blocked
+from corum.home import certificates, contents, duties, keys, layout
+from corum.home.layout import Home, Refused
+from corum.home.office import Office, connection, passing_login, verified
+from corum.home.roster import KEY, PREFIX, Machine, Roster, Secrets, applied_key
+from corum.telemetry import logs
+
+ROUND_S: Final = 0.5
+RECHECK_S: Final = 60.0
+"""How far the clock may move before everything is checked again, though no key has changed."""
+QUIET_S: Final = 15.0
+"""Starts and elections cause shorter failures, which are not worth a log line."""
+REMIND_S: Final = 600.0
+REPAIR_LOGIN_S: Final = 300.0
+
+_log = logs.get("steward")
+
+
+class Steward:
+    """Call `round` again and again."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._clients: dict[tuple[str, ...], Client] = {}
+        self._checked_s = 0.0
+        self._roster: Roster | None = None
+        self._machine: Machine | None = None
+        self._seen: dict[str, bytes] | None = None
+        """The keys as they were in the last round that found nothing left to do."""
+
+    def close(self) -> None:
+        while self._clients:
+            self._clients.popitem()[1].close()
+
+    def round(self) -> None:
+        """Raises Blocked, Refused, ClientError, OSError."""
+        try:
+            self._round(time.time())
+        except BaseException:
+            self._seen = None
+            self.close()
+            raise
+
+    def _round(self, now_s: float) -> None:
+        if self._seen is None or abs(now_s - self._checked_s) > RECHECK_S:
+            self._checked_s, self._seen = now_s, None
+            self._install(now_s)
+        roster, machine = self._roster, self._machine
+        assert roster is not None
+        assert machine is not None
+        everyone = connection(self._home, roster)
+        # Only a member that serves proves that this home is not an outdated copy.
+        if machine.is_keeper and (self._seen or not connect_error(machine.place.client_url)):
+            own = everyone.replace(endpoints=[machine.place.client_url])
+            try:
+                return self._keep(Office(self._home, self._client(own)), roster, machine, now_s)
+            except errors.AUTH_PERMISSION_DENIED:
+                return self._repair_login(own, roster, machine, now_s)
+            except ClientError:
+                self._follow(self._client(everyone), roster, machine)
+                raise
+        return self._follow(self._client(everyone), roster, machine)
+
+    def _install(self, now_s: float) -> None:
+        self._roster = roster = contents.own_roster(self._home)
+        self._machine = contents.own_machine(self._home, roster)
+        for name in contents.install(self._home, roster, now_s):
+            _log.info("renewed a certificate", path=self._home.file(f"tls/{name}.crt"))
+
+    def _client(self, options: Options) -> Client:
+        if options.endpoints not in self._clients:
+            self._clients[options.endpoints] = Client.from_options(options)
+        return self._clients[options.endpoints]
+
+    def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
+        found = client.get(KEY)
+        stored = {KEY: found.value} if found else {}
+        if stored != self._seen:
+            if verified(stored.get(KEY), roster) is None:
+                raise Blocked(f"{KEY} is missing or not authentic. If that lasts, invite again")
+            if not self._adopt(stored[KEY]):
+                self._confirm(client, roster, machine)
+                self._seen = None if machine.is_keeper else stored
+
+    def _keep(self, office: Office, roster: Roster, machine: Machine, now_s: float) -> None:
+        found = office.client.range(PREFIX, prefix=True)
+        stored = {one.key.decode(errors="replace"): one.value for one in found}
+        if stored == self._seen:
+            return
+        self._seen = None
+        if verified(stored.get(KEY), roster) is None:
+            self._publish(office, stored.get(KEY))
+        elif not self._adopt(stored[KEY]):
+            duties.attend(office, roster, stored, now_s)
+            self._confirm(office.client, roster, machine)
+            # A new voter shows only in the member list.
+            awaited = {m.place.peer_url for m in roster.machines if _is_awaited(m)}
+            members = office.client.members() if awaited else ()
+            if awaited.isdisjoint(url for member in members for url in member.peer_urls):
+                self._seen = stored
+
+    def _publish(self, office: Office, stored: bytes | None) -> None:
+        if office.swap(KEY, stored, self._home.read(layout.ROSTER) or b""):
+            _log.info("stored this machine's roster in the cluster, which had no valid one")
+
+    def _adopt(self, document: bytes) -> bool:
+        """Store a verified roster, and return whether it is new."""
+        if document == self._home.read(layout.ROSTER):
+            return False
+        self._home.write(layout.ROSTER, document)
+        self._seen = None
+        self._install(time.time())
+        return True
+
+    def _confirm(self, client: Client, roster: Roster, machine: Machine) -> None:
+        key, generation = applied_key(machine.user), str(roster.generation)
+        if client.get_text(key) != generation:
+            client.put(key, generation)
+
+    def _repair_login(self, own: Options, roster: Roster, machine: Machine, now_s: float) -> None:
+        """Make the machines' users again: a restore or an administrator has deleted this one."""
+        secrets = contents.own_secrets(self._home, roster) or Secrets()
+        trust, key = roster.trust["clients"], keys.new_key()
+        authority = secrets.authority(trust.current)
+        root = authority.issue("root", keys.public_of(key), now_s + REPAIR_LOGIN_S)
+        _log.warn("this machine's login is refused; repairing it as root", user=machine.user)
+        with (
+            passing_login(certificates.anchors(trust.trusted), root, key) as tls,
+            Client.from_options(own.replace(tls=tls)) as client,
+        ):
+            office = Office(self._home, client)
+            stored = office.get(KEY)
+            if stored is None or verified(stored, roster) is None:
+                self._publish(office, stored)
+            else:
+                self._adopt(stored)
+            office.match_users()
+
+
+def _is_awaited(machine: Machine) -> bool:
+    return not machine.is_keeper and not machine.place.is_replica
+
+
+def main(home: Home) -> None:
+    """Make rounds as long as the parent process lives."""
+    steward, parent, report_s = Steward(home), os.getppid(), time.monotonic() + QUIET_S
+    while os.getppid() == parent:
+        try:
+            steward.round()
+            report_s = time.monotonic() + QUIET_S
+        except (Blocked, Refused, ClientError, OSError) as error:
+            if time.monotonic() > report_s:
+                _log.warn("cannot keep this home in step with the cluster", error=str(error))
+                report_s = time.monotonic() + REMIND_S
+        time.sleep(ROUND_S)
+
+
+if __name__ == "__main__":
+    main(Home(Path(sys.argv[1])))
