@@ -36,6 +36,8 @@ class Bucket(ThreadingHTTPServer):
         self.after: Fault = lambda *_: 0
         """Runs when a write has taken effect; an error stands for a lost response."""
         self.has_conditions = True
+        self.takes_checksums: bool | None = None
+        """True demands one with each upload, as Object Lock does, and False refuses it."""
         self.versions: Counter[str] = Counter()
         self.written_ns: dict[str, int] = {}
         self.parts: dict[str, dict[int, bytes]] = {}
@@ -79,8 +81,11 @@ class _Handler(BaseHTTPRequestHandler):
         query, body = dict(parse_qsl(url.query, keep_blank_values=True)), self.rfile.read(size)
         if len(body) < size:
             raise ConnectionError
+        has_checksum = "x-amz-checksum-sha256" in self.headers
         if status := self.server.before(self.command, name):
             self._fail(status)
+        elif self.command == "PUT" and self.server.takes_checksums == (not has_checksum):
+            self._answer(400, b"<Error><Code>InvalidRequest</Code></Error>")
         elif "list-type" in query:
             self._list(query["prefix"], query.get("start-after", ""))
         elif "delete" in query or self.command == "DELETE":

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
+import time
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -235,6 +237,7 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
                     f"To release it, start the agent with --forget-timeline {number}."
                 )
             _print_completeness(newest)
+            print_warnings(filter(None, [points.replacement(spans)]))
         _fail_if_damaged(log, missing_files(log, spans))
 
 
@@ -300,11 +303,15 @@ def restore(
     for path in (output, v2_output):
         check_output(path, force=force)
     with opened_log(store, key_file) as log:
-        point = points.find(log, **target, is_strict=False)
+        is_default = all(choice is None for choice in target.values())
+        point, spans = points.find(log, **target, is_strict=False), points.spans(log)
+        # Every cluster that has started empty is behind at first. Any other gets a warning below.
+        lost = points.replaced(spans) if is_default else ()
+        if any(span.last.revision > point.span.last.revision for span in lost):
+            raise BackupError(f"{points.replacement(spans)}. Choose one with --timeline")
         with progress_bar() as progress, restored(log, point, progress) as state:
             write_file(output, state.etcd_snapshot())
             keys = state.table.count()
-        is_default = all(choice is None for choice in target.values())
         print_warnings([*state.warnings, *(points.replaced_history(log) if is_default else ())])
         written = f"revision {state.revision} of timeline {point.span.last.timeline.number}"
         if target["revision"] is None:
@@ -317,3 +324,9 @@ def restore(
             write_file(v2_output, log.read(state.snapshot.v2_name))
             saved_at = format_time(state.snapshot.time_ns)
             click.echo(f"Wrote {v2_output}: the v2 keys of {saved_at}, for `corum import --v2`")
+        bump = points.unused_revision(spans, time.time_ns()) - state.revision
+        click.echo(
+            "So that no revision is used twice, give every member the same number:\n"
+            f"  etcdutl snapshot restore {shlex.quote(str(output))} "
+            f"--bump-revision={bump} --mark-compacted ITS-FLAGS"
+        )

@@ -36,7 +36,7 @@ _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
 @click.option(
     "--peer-cacert",
     type=click.Path(exists=True, dir_okay=False),
-    help="file with the authority of the peer certificates, to check when it expires",
+    help="file with the authority of the peer certificates, to check them against",
 )
 @click.option("--store", envvar=STORE_VARIABLE, metavar="STORE", help="examine this backup too")
 @key_file_option
@@ -61,12 +61,12 @@ def doctor(
     from corum.apps.doctor.rules import examine
 
     shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
+    backup = _read_backup(store, key_file) if store else None  # first: it must not be the newer
     try:
         cluster = collect(connection_of(options), metrics_port, peer_cacert)
     except (ValueError, click.ClickException) as error:
         raise click.UsageError(str(error)) from None
-    if store:
-        cluster = replace(cluster, backup=_read_backup(store, key_file))
+    cluster = replace(cluster, backup=backup)
     findings = examine(cluster, shell)
     if as_json:
         found = {
@@ -87,12 +87,14 @@ def doctor(
 
 
 def _read_backup(store: str, key_file: Path | None) -> Backup:
-    from corum.apps.backup.points import spans
+    from corum.apps.backup import points
     from corum.apps.doctor.facts import Backup
 
     try:
         with opened_log(store, key_file) as log:
-            return Backup(store, spans(log)[-1].last)
+            spans = points.spans(log)
+        remedy = points.replacement_remedy(spans)
+        return Backup(store, spans[-1].last, "", points.replacement(spans), remedy)
     except click.ClickException as error:
         return Backup(store, None, error.message)
 

@@ -34,6 +34,11 @@ from corum.wal.errors import DataDirLocked
 TERM: Final = 1
 """Term of all entries in the new log."""
 
+REUSED_REVISIONS: Final = (
+    "restart all clients, or restore with --mark-compacted --bump-revision=1000000000, and with "
+    "a billion more each time that the same file is restored again"
+)
+
 _TRAILER_BYTES: Final = 32
 _CHUNK_BYTES: Final = 4 * MIB
 
@@ -83,6 +88,8 @@ class Restore:
             shutil.rmtree(data.wal, ignore_errors=True)
             raise
         log.info("restored snapshot")
+        if not self.bump_revision:
+            logs.get().warn("watchers and caches may miss this restore", remedy=REUSED_REVISIONS)
 
     def _check_places(self, data: DataDir) -> None:
         try:

@@ -98,6 +98,45 @@ def test_the_end_of_a_wiped_cluster_outlives_the_retention(
     assert len(points.spans(log)) == 1
 
 
+def test_replaced_data_is_reported_until_it_is_restored(
+    our_server: Server, store: Path, log: Log, tmp_path: Path
+) -> None:
+    def begin_anew(snapshot: str = "") -> None:
+        number = log.head().timeline.number
+        our_server.kill()
+        shutil.rmtree(our_server.data_dir)
+        flags = [word for word in our_server.argv() if word.startswith(("--initial", "--data-dir"))]
+        etcdutl = Path(sys.executable).with_name("etcdutl")
+        if snapshot:
+            words = [etcdutl, "snapshot", "restore", tmp_path / snapshot, *flags]
+            assert b"may miss this restore" in subprocess.run(words, capture_output=True).stderr
+        our_server.start()
+        until(lambda: log.head().timeline.number > number)
+
+    with (
+        agent_thread(log, our_server.endpoint) as agent,
+        Client(our_server.endpoint, timeout_s=WAIT_S) as client,
+    ):
+        client.put("precious", "")
+        wait_saved(log, client)
+        begin_anew()
+        until(lambda: "data was replaced" in agent.metrics.problem())
+        doctor = ("doctor", "--endpoints", our_server.endpoint, "--store", store)
+        assert "--forget-timeline=1" in command(*doctor, status=4).output
+        restoring = ("backup", "restore", store, "-o", tmp_path / "db")
+        assert "Choose one with --timeline" in command(*restoring, status=1).output
+        assert "--bump-revision=100" in command(*restoring, "--timeline=1").output
+
+        begin_anew("db")
+        until(lambda: not agent.metrics.problem())
+        client.put("after the restore", "")
+        wait_saved(log, client)
+        begin_anew("db")  # an old copy of the restored cluster
+        until(lambda: "timeline 3 ends" in agent.metrics.problem())
+    with agent_thread(log, our_server.endpoint, forgotten_timelines=(3,)) as agent:
+        until(lambda: agent.metrics.newest and not agent.metrics.problem())
+
+
 def test_a_cluster_with_the_same_id_does_not_take_over_the_store(
     server: Server, client: Client, our_server: Server, log: Log
 ) -> None:

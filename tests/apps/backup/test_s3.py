@@ -194,6 +194,19 @@ def test_a_malformed_setting_ends_the_agent(
         pass
 
 
+def test_uploads_have_a_checksum_only_while_the_server_demands_one(bucket: Bucket) -> None:
+    store, large = open_store(buckets.STORE), [bytes(MIB)] * 6
+    for demands in (False, True, False):
+        bucket.takes_checksums = demands
+        assert store.create(f"log/{len(bucket.versions)}", [b"small"])
+        store.write("snapshot", large)
+    bucket.takes_checksums = True
+    with pytest.raises(StoreUnavailable):  # its chunks are used up, so the agent repeats it
+        store.write("snapshot", large)
+    store.write("snapshot", large)
+    assert bucket.versions["snapshot"] == 4
+
+
 def test_a_private_authority_is_trusted_on_request(
     address: str, store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

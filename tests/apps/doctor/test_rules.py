@@ -3,10 +3,12 @@
 import re
 import time
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from corum.apps.backup import log
+from corum.apps.doctor.certificates import Signature, read_file, signature
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import Answer, Backup, Cluster
 from corum.apps.doctor.findings import Finding, Shell
@@ -15,6 +17,7 @@ from corum.apps.doctor.rules import examine
 from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
 from corum.common.values import GIB
+from support.certificates import Authority
 
 QUIET = f"process_start_time_seconds {time.time() - 36_000}\n"
 
@@ -105,8 +108,43 @@ def with_backup(saved: Backup | None, *answers: Answer) -> dict[str, str]:
 def test_a_survivor_is_compared_with_the_backup() -> None:
     survivor = answer(1, leader=0)  # at revision 77
     assert "may have revisions after its 77" in with_backup(None, survivor)["quorum"]
-    assert "--restore-from s3://b" in with_backup(backup(80, 5), survivor)["quorum"]
-    assert "--restore-from" not in with_backup(backup(77, 5), survivor)["quorum"]
+    assert "survivor only up to 77" in with_backup(backup(80, 5), survivor)["quorum"]
+    assert "has all of that" in with_backup(backup(77, 5), survivor)["quorum"]
+
+
+def test_the_advice_for_a_lost_quorum_cannot_found_a_second_cluster() -> None:
+    steps = with_backup(backup(77, 5), answer(4, leader=0, learner=True))["quorum"]
+    assert "corum recover --store s3://b" in steps
+    assert "--endpoints=m4:2379 -- ITS-FLAGS --initial-cluster-state=existing" in steps
+
+
+def test_replaced_data_is_critical_with_or_without_a_running_agent() -> None:
+    healthy = answer(1), answer(2), answer(3)
+    assert "is at revision 77, but s3://b has 80" in with_backup(backup(80, 5), *healthy)["backup"]
+    assert with_backup(backup(80, 5), *healthy[1:]).get("backup") is None  # followers may lag
+    saved = replace(backup(77, 5), replacement="the data was replaced", remedy="Recover")
+    assert with_backup(saved, *healthy)["backup"] == "the data was replaced # Recover."
+
+
+def test_no_recovery_is_advised_to_a_client_that_a_certificate_keeps_out() -> None:
+    refused = Answer("m1:2379", None, (), Page(), "certificate expired")
+    cluster = Cluster((), (refused,), signatures=(Signature("client port", "m1", "CN=ca", True),))
+    assert [one.topic for one in examine(cluster, Shell({}, ()))] == ["reachability"]
+
+
+def test_a_half_finished_change_of_authority_is_reported(tmp_path: Path) -> None:
+    old, new = Authority(tmp_path, "old"), Authority(tmp_path, "new")
+    issued = {"m1": new.issue("m1", "m1")[0], "m2": old.issue("m2", "m2")[0]}
+
+    def found(*authorities: Authority) -> list[tuple[str, str]]:
+        trusted = [one for authority in authorities for one in read_file(authority.file)]
+        signatures = [signature("peer port", n, read_file(f), trusted) for n, f in issued.items()]
+        members, answers = tuple(map(member, (1, 2, 3))), tuple(map(answer, (1, 2, 3)))
+        cluster = Cluster(members, answers, signatures=tuple(signatures))
+        return [(one.severity, one.member) for one in examine(cluster, Shell({}, ()))]
+
+    assert found(new) == [("critical", "m2")]
+    assert found(old, new) == found() == [("note", "")]
 
 
 def test_the_backup_is_named_when_no_member_answers() -> None:

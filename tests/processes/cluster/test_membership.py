@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import time
@@ -16,7 +17,7 @@ import pytest
 from support.clusters import Cluster, call
 from support.moving import add, get, id_of, members, put, remove, replace, same_hash
 from support.servers import Program, Server
-from support.waiting import until
+from support.waiting import WAIT_S, until
 from support.writers import Writers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -137,6 +138,42 @@ def test_force_new_cluster_recovers_from_one_survivor(
         first.flags = first.flags[:-1]
         first.start()
         assert get(add(cluster, our_program, "d"), "key") == "value"
+
+
+def test_force_new_cluster_acts_once_and_calls_the_removed_members(
+    cluster: Cluster, our_program: Program
+) -> None:
+    first, lost = start(cluster, our_program, "ab")
+    for member in (first, lost):
+        member.kill()
+    del cluster.members["b"]
+    usual = first.flags
+    first.flags = forced = [*usual, "--force-new-cluster"]
+    first.start()
+    with socket.create_server(("127.0.0.1", int(lost.peer_url.rpartition(":")[2]))) as port:
+        port.settimeout(WAIT_S)
+
+        def is_called() -> bool:
+            with port.accept()[0] as call:
+                return b"/raft/probing" in (head := call.recv(4096)) and first.peer_url in str(head)
+
+        until(is_called)
+    second = add(cluster, our_program, "c")
+    until(lambda: not any(first.data_dir.glob("member/former-peers")))
+    for member in (first, second):
+        member.kill()
+    first.spawn()
+    until(lambda: "ignoring --force-new-cluster" in first.log(), complaint=first.tail)
+    second.start()
+    assert len(members(first)) == 2
+
+    first.kill()
+    first.flags = usual
+    first.start()
+    for member in (first, second):
+        member.kill()
+    first.flags = forced
+    assert len(members(first.start())) == 1
 
 
 def test_a_backup_becomes_a_new_cluster(cluster: Cluster, our_program: Program) -> None:

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from itertools import cycle
 from threading import Event
 
-from corum.apps.backup import retention
+from corum.apps.backup import points, retention
 from corum.apps.backup.errors import (
     BackupError,
     Damaged,
@@ -70,6 +70,7 @@ class Agent:
 
     def _record(self, member: Member) -> None:
         saved, reason = self._continued_or_begun(member)
+        self._report_replacement(saved)
         # Request fragments only when needed: Go etcd takes quadratic time to split a response.
         fragments, self._needs_fragments = self._needs_fragments, False
         try:
@@ -102,6 +103,17 @@ class Agent:
                 self._broken = saved.timeline, "gap: the cluster did not send its changes"
             self._last_stall = str(error)
             raise
+
+    def _report_replacement(self, saved: Header) -> None:
+        """Report that the cluster lacks saved data, until it is restored or that data forgotten."""
+        spans = points.spans(self._log) if saved.kept else []
+        if spans:  # the store does not know of --forget-timeline yet
+            spans[-1] = points.Span(spans[-1].first, saved)
+        found = points.replacement(spans) if spans else ""
+        if found and found != self.metrics.replacement:
+            remedy = points.replacement_remedy(spans)
+            logs.get().error("the cluster's data was replaced", reason=found, remedy=remedy)
+        self.metrics.replacement = found
 
     def _continued_or_begun(self, member: Member) -> tuple[Header, str]:
         """Return the header to continue from, and the reason if it begins a timeline."""

@@ -19,6 +19,8 @@ class Metrics:
         self._started_s = time.time()
         self._grace_s = 2 * interval_s
         self.newest: Header | None = None
+        self.replacement = ""
+        """See `points.replacement`."""
         age = registry.gauge(
             "corum_backup_age_seconds", "Time since the moment up to which the store is complete."
         )
@@ -31,6 +33,10 @@ class Metrics:
         incomplete.source = lambda: int(
             completeness.is_incomplete(self.newest) if self.newest else 0
         )
+        replaced = registry.gauge(
+            "corum_backup_data_replaced", "1 while the cluster lacks the data that the store had."
+        )
+        replaced.source = lambda: int(bool(self.replacement))
         self._kept = registry.gauge(
             "corum_backup_kept_timelines", "Replaced timelines whose end does not expire."
         )
@@ -60,7 +66,7 @@ class Metrics:
             return "nothing is saved yet"
         if completeness.is_behind(newest, self._grace_s):
             return "; ".join([completeness.summary(newest), *completeness.omissions(newest)])
-        return ""
+        return self.replacement
 
     async def answer(self, request: Request) -> Response:
         if request.path == "/metrics":

@@ -212,13 +212,22 @@ def replacement(every: list[Span]) -> str:
     """Return a sentence on the timelines that are `replaced`, or ""."""
     if not (lost := replaced(every)):
         return ""
-    ends = (
+    ends = ", ".join(
         f"timeline {span.last.timeline.number} ends with revision {span.last.revision}"
-        for span in (*lost, every[-1])
+        for span in lost
     )
     return (
-        f"the cluster's data was replaced after {format_time(lost[-1].last.time_ns)}, "
-        f"as when all members start empty: {', '.join(ends)}"
+        f"the cluster's data was replaced after {format_time(lost[-1].last.time_ns)}, as when all "
+        f"members start empty: {ends}, and timeline {every[-1].last.timeline.number} does not "
+        "continue that"
+    )
+
+
+def replacement_remedy(every: list[Span]) -> str:
+    flags = " ".join(f"--forget-timeline={span.last.timeline.number}" for span in replaced(every))
+    return (
+        "To bring the data back, stop the clients and all members, and run `corum recover`. "
+        f"If the replacement is intended, restart the agent with {flags}"
     )
 
 

@@ -230,7 +230,7 @@ class Recorder:
             self._log.append(header, batch.blocks())
         self._metrics.note(header)
         if time.monotonic() >= self._warn_at_s and (problem := self._metrics.problem()):
-            logs.get().warn("the backup is behind or incomplete", state=problem)
+            logs.get().warn("the backup is not healthy", state=problem)
             self._warn_at_s = time.monotonic() + _WARNING_INTERVAL_S
 
     def _check_progress(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import os
 import re
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from itertools import chain, islice
@@ -20,7 +20,7 @@ from corum.common.values import MIB, NS_PER_S
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
-    from obstore.store import ClientConfig
+    from obstore.store import ClientConfig, S3Config
 
 _PART_BYTES: Final = 5 * MIB  # S3's minimum; its 10,000 parts then hold 48 GiB
 _SMALL_CHUNKS_MAX: Final = 4
@@ -39,12 +39,35 @@ class S3:
         if not bucket:
             raise BackupError(f"{url} names no bucket: write s3://bucket/prefix")
         self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
+        self._name, self._has_checksums = bucket, False
+        self._bucket = self._connected()
+
+    def _connected(self) -> S3Store:
+        config: S3Config = {"checksum_algorithm": "SHA256"} if self._has_checksums else {}
         with self._translated():
-            self._bucket = S3Store(
-                bucket,
+            return S3Store(
+                self._name,
+                config=config,
                 client_options=_client_options(),
                 retry_config={"max_retries": _RETRIES_MAX, "retry_timeout": timedelta(seconds=60)},
             )
+
+    def _upload(self, put: Callable[[S3Store], object], *, is_repeatable: bool = True) -> None:
+        """Upload, and switch checksums on or off if the server calls the request invalid.
+
+        A bucket with Object Lock demands a checksum, and some other servers refuse one.
+        """
+        had_checksums = self._has_checksums
+        try:
+            put(self._bucket)
+        except BaseError as error:
+            if "InvalidRequest" not in str(error):
+                raise
+            self._has_checksums = not had_checksums
+            self._bucket = self._connected()
+            if not is_repeatable:
+                raise
+            put(self._bucket)
 
     def open(self, name: str) -> IO[bytes]:
         return io.BufferedReader(_Download(self._parts(name)))
@@ -76,10 +99,10 @@ class S3:
         return self.modified_ns(name) is not None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
-        data = b"".join(chunks)
+        path, data = self._prefix + name, b"".join(chunks)
         with self._translated():
             try:
-                self._bucket.put(self._prefix + name, data, mode="create", use_multipart=False)
+                self._upload(lambda to: to.put(path, data, mode="create", use_multipart=False))
             except AlreadyExistsError:
                 return False
             except BaseError as error:
@@ -95,7 +118,12 @@ class S3:
         first = list(islice(rest, _SMALL_CHUNKS_MAX + 1))
         body = b"".join(first) if len(first) <= _SMALL_CHUNKS_MAX else chain(first, rest)
         with self._translated():
-            self._bucket.put(self._prefix + name, body, chunk_size=_PART_BYTES, max_concurrency=2)
+            self._upload(
+                lambda to: to.put(
+                    self._prefix + name, body, chunk_size=_PART_BYTES, max_concurrency=2
+                ),
+                is_repeatable=isinstance(body, bytes),
+            )
 
     def names(self, folder: str, after: str = "") -> Iterator[str]:
         offset = self._prefix + after if after else None

@@ -135,13 +135,23 @@ class Timelines:
 
         Raises BackupError if that is another cluster, and nobody has allowed it.
         """
-        timelines = [span.last.timeline.id for span in points.spans(self._log)]
-        if timeline.follows_gap or copy.origin in timelines:
+        if timeline.follows_gap or self._is_restored(last, timeline, copy):
             return self.has_moved(last)  # elsewhere, it may be a copy for tests
         is_other = timeline.cluster_id != last.timeline.cluster_id
         if is_other and not self._settings.accepts_new_cluster:
             raise _other_cluster(last, timeline)
         return True
+
+    def _is_restored(self, last: Header, timeline: Timeline, copy: Copy) -> bool:
+        """Whether the cluster has just been restored from this store.
+
+        A database names its origin for good, so an old copy of a restored cluster does too.
+        """
+        spans = points.spans(self._log)
+        if timeline.cluster_id == last.timeline.cluster_id:
+            begun = [at for at, span in enumerate(spans) if not span.last.timeline.follows_gap]
+            spans = [*points.replaced(spans), *spans[max(begun, default=0) :]]
+        return any(span.last.timeline.id == copy.origin for span in spans)
 
 
 def _other_cluster(last: Header, timeline: Timeline) -> BackupError:

@@ -34,6 +34,18 @@ class Expiry:
     """Negative if the certificate has expired."""
 
 
+@value
+class Signature:
+    """The authority of a member's certificate."""
+
+    use: Use
+    owner: str
+    issuer: str
+    """Empty for a certificate that signs itself."""
+    is_trusted: bool | None
+    """None if this command was given no authority for that port."""
+
+
 def read_file(path: str | None) -> list[x509.Certificate]:
     """Return the certificates in a PEM file; none if it cannot be read."""
     with suppress(OSError, ValueError):
@@ -86,6 +98,18 @@ def expiries(
         current = max(issuers, key=_days_left)
         found.append(Expiry("authority", current.subject.rfc4514_string(), _days_left(current)))
     return found
+
+
+def signature(
+    use: Use, owner: str, chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
+) -> Signature:
+    """Follow a chain that is not empty up to one of the `trusted` certificates."""
+    path = [chain[0]]
+    for _ in range(CHAIN_MAX):
+        path += [one for one in chain if one not in path and any(_has_signed(one, p) for p in path)]
+    is_trusted = any(one == root or _has_signed(root, one) for one in path for root in trusted)
+    issuer = "" if chain[0].issuer == chain[0].subject else path[-1].issuer.rfc4514_string()
+    return Signature(use, owner, issuer, is_trusted if trusted else None)
 
 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:

@@ -85,6 +85,28 @@ def repairs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                 )  # fmt: skip
 
 
+def replaced(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a cluster that lacks data that the backup has, whether the agent runs or not."""
+    if not (saved := cluster.backup) or not saved.newest:
+        return
+    fact, step = saved.replacement, saved.remedy
+    # The store was read first, and no member is ahead of its leader.
+    leader = next((a.status for a in cluster.serving[:1] if a.status), None)
+    is_behind = leader and leader.header.revision < saved.newest.revision
+    if not fact and leader and is_behind and leader.leader == leader.header.member_id:
+        fact = (
+            f"the cluster's data was replaced: it is at revision {leader.header.revision}, but "
+            f"{saved.store} has {saved.newest.revision}"
+        )
+        step = (
+            "If this is the cluster's store, stop the clients and all members, and run "
+            f"`{recover_command(cluster)}`"
+        )
+    if fact:
+        meaning = "The members look healthy, but their clients have lost keys that the backup has."
+        yield Finding("critical", "backup", "", fact, meaning, (f"# {step}.",))
+
+
 def backup(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report a backup that cannot be read, is behind, or is of another cluster."""
     if (saved := cluster.backup) is None:
@@ -107,7 +129,10 @@ def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Name the backup and its age if no member answers."""
     if cluster.statuses or any(answer.is_refused for answer in cluster.answers):
         return
-    fact, steps = "no member answers", [NAME_STORE, restore_step(cluster)]
+    if any(one.use == "client port" for one in cluster.signatures):
+        return  # a member runs, and a certificate keeps this client out
+    recover = f"# Only if they are lost for good, run on one machine: {recover_command(cluster)}"
+    fact, steps = "no member answers", [NAME_STORE, recover]
     if (saved := cluster.backup) and saved.newest:
         fact += f"; the backup {saved.store} is {completeness.summary(saved.newest)}"
         steps[:1] = [f"# Note that {text}." for text in completeness.omissions(saved.newest)]
@@ -118,11 +143,11 @@ def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     )  # fmt: skip
 
 
-def restore_step(cluster: Cluster) -> str:
-    store = shlex.quote(cluster.backup.store) if cluster.backup else "STORE"
+def recover_command(cluster: Cluster) -> str:
     return (
-        "# To restore the backup, stop all members and run on each machine: "
-        f"corum member run --restore-from {store} -- ITS-FLAGS"
+        f"corum recover --store {shlex.quote(cluster.backup.store)}"
+        if cluster.backup
+        else "corum recover"
     )
 
 
@@ -132,5 +157,5 @@ def compared_with_backup(cluster: Cluster, revision: int) -> list[str]:
         return [f"# A continuous backup may have revisions after its {revision}.", NAME_STORE]
     fact = f"# The backup {saved.store} is {completeness.summary(saved.newest)}"
     if saved.newest.revision > revision:
-        return [f"{fact}, but the survivor only up to {revision}.", restore_step(cluster)]
+        return [f"{fact}, but the survivor only up to {revision}."]
     return [f"{fact}; the survivor, at {revision}, has all of that."]

@@ -15,7 +15,7 @@ from typing import Final
 from corum import Client
 from corum.apps.backup import log
 from corum.apps.doctor import certificates, live_data
-from corum.apps.doctor.certificates import Expiry, Use
+from corum.apps.doctor.certificates import Expiry, Signature, Use
 from corum.apps.doctor.pages import Page, read_page
 from corum.apps.doctor.samples import Samples
 from corum.client import methods, results, with_token
@@ -77,6 +77,9 @@ class Backup:
     store: str
     newest: log.Header | None
     error: str = ""
+    replacement: str = ""
+    """How the store shows that the cluster's data was replaced, if it does."""
+    remedy: str = ""
 
 
 @value
@@ -90,6 +93,7 @@ class Cluster:
     """Like `largest_prefix`, this is measured only if space is short."""
     largest_prefix: str = ""
     backup: Backup | None = None
+    signatures: tuple[Signature, ...] = ()
 
     @property
     def statuses(self) -> list[tuple[Answer, Status]]:
@@ -149,8 +153,7 @@ def collect(
     known = _reached(answers)
     answers = [one for one in answers if not (one.is_balancer and one.member_id in known)]
     cluster = Cluster(_best_list(answers), _ask_learners(answers, options, metrics_port))
-    expiries = _expiries(cluster, options.tls, peer_ca_file)
-    return _with_sizes(replace(cluster, expiries=expiries), options)
+    return _with_sizes(_with_certificates(cluster, options.tls, peer_ca_file), options)
 
 
 def _reached(answers: Sequence[Answer]) -> set[int]:
@@ -233,9 +236,10 @@ def _ask_learners(
     return tuple(map(again, answers))
 
 
-def _expiries(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> tuple[Expiry, ...]:
+def _with_certificates(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> Cluster:
     own = tls or Tls()
-    trusted = [*certificates.read_file(own.ca_file), *certificates.read_file(peer_ca_file)]
+    of_clients, of_peers = map(certificates.read_file, (own.ca_file, peer_ca_file))
+    trusted, signatures = [*of_clients, *of_peers], list[Signature]()
     ports: list[tuple[Use, str, str]] = []
     for answer in cluster.answers:
         name = cluster.name_of(answer)
@@ -249,8 +253,12 @@ def _expiries(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> tu
     found = certificates.expiries("client", own.cert_file or "", mine, trusted)
     for (use, name, _), chain in zip(ports, chains, strict=True):
         found += certificates.expiries(use, name, chain, trusted)
+        if chain:
+            authorities = of_peers if use == "peer port" else of_clients
+            signatures.append(certificates.signature(use, name, chain, authorities))
     found.sort(key=lambda expiry: -expiry.days)
-    return tuple({(expiry.use, expiry.owner): expiry for expiry in found}.values())
+    expiries = tuple({(expiry.use, expiry.owner): expiry for expiry in found}.values())
+    return replace(cluster, expiries=expiries, signatures=tuple(dict.fromkeys(signatures)))
 
 
 def _with_sizes(cluster: Cluster, options: Options) -> Cluster:

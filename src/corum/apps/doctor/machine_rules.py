@@ -109,6 +109,31 @@ def certificates(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         )  # fmt: skip
 
 
+def authorities(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a change of authority that has not reached every member."""
+    for one in cluster.signatures:
+        if one.is_trusted is False:
+            flag = "--peer-cacert" if one.use == "peer port" else "--cacert"
+            yield Finding(
+                "critical", "certificate", one.owner,
+                f"has a certificate on its {one.use} that no authority in {flag} has signed "
+                f"(it is by {one.issuer or 'itself'})",
+                "Open connections go on, but after a restart all that trust only this file "
+                "refuse the member.",
+                ("# Before anything restarts, add its authority to the trusted files again, "
+                 "or give it a certificate of the trusted one.", RENEWALS[one.use]),
+            )  # fmt: skip
+    peers = [one for one in cluster.signatures if one.use == "peer port" and one.issuer]
+    if len({one.issuer for one in peers}) > 1 and not any(one.is_trusted is False for one in peers):
+        shown = ", ".join(f"{one.owner}: {one.issuer}" for one in peers)
+        yield Finding(
+            "note", "certificate", "", f"the peer certificates have several authorities ({shown})",
+            "Every member must trust all of them until the change of authority is finished.",
+            ("# On each machine, run this command with its --peer-trusted-ca-file as "
+             "--peer-cacert.",),
+        )  # fmt: skip
+
+
 def _measured(cluster: Cluster) -> Iterator[tuple[Answer, str, Samples]]:
     """Yield the members that show metrics, with their names."""
     for answer in cluster.answers:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Final
 
-from corum.apps.doctor.data_rules import compared_with_backup
+from corum.apps.doctor.data_rules import compared_with_backup, recover_command
 from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 
@@ -95,13 +95,17 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         if any(s.raft_index == 0 for _, s in survivors):
             name = "the survivor with the highest Raft index"
         steps += (
-            "# Start the members that are down: that restores the quorum and loses nothing.",
+            "# Start the members that are down, if they have their data: that loses nothing.",
             f"# Only if they are lost for good, go on with {name}. It has the newest data of "
             "those that answer.",
             *compared_with_backup(cluster, revision),
-            f"# To keep the survivor's data, stop all members, copy the data directory of {name}, "
-            "and start it once with --force-new-cluster.",
-            f"# For each other member, {REJOIN}",
+            "# This compares all survivors and the backup, says what is lost, and asks first: "
+            + recover_command(cluster),
+            f"# For a survivor of Go's etcd instead: stop all members, copy the data directory of "
+            f"{name}, and start it once with --force-new-cluster.",
+            "# Then, for each other member, move its data directory aside, and start it with: "
+            f"corum member run --endpoints={newest.endpoint} -- ITS-FLAGS "
+            "--initial-cluster-state=existing",
         )
     meaning = "These members accept no writes and no linearizable reads."
     yield Finding("critical", "quorum", "", f"the quorum {fact}", meaning, tuple(steps))

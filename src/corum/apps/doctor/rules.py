@@ -13,7 +13,7 @@ from corum.apps.doctor.findings import Finding, Shell
 
 ALWAYS: Final = (
     *(members.unreachable, data.all_down, machines.certificates, machines.disks),
-    *(data.backup, data.scrubs, data.repairs),
+    *(machines.authorities, data.replaced, data.backup, data.scrubs, data.repairs),
 )
 FOR_ONE_CLUSTER: Final = (
     *(members.lost_quorum, members.cut_off, members.reserve, members.corruption, space.quota),

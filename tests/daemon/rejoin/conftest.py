@@ -1,0 +1,30 @@
+from __future__ import annotations
+
+import pytest
+
+import corum
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import open_store
+from corum.common import system
+from corum.daemon.rejoin.restoring import Request
+from support.backups import agent_thread, wait_saved
+
+
+@pytest.fixture
+def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(system, "sync", lambda _: None)
+    monkeypatch.setattr("corum.wal.segments.reserve", lambda *_: None)
+
+
+@pytest.fixture(scope="package")
+def backup(tmp_path_factory: pytest.TempPathFactory) -> tuple[Request, list[int]]:
+    """A store with the revisions 2 to 4, and a time at which each was the newest."""
+    store, times_ns = tmp_path_factory.mktemp("store"), []
+    log = Log(open_store(str(store)))
+    with corum.Member() as member, corum.Client(member.endpoint) as client:  # noqa: SIM117
+        with agent_thread(log, member.endpoint):
+            for number in range(3):
+                client.put(f"key{number}", "value")
+                wait_saved(log, client)
+                times_ns.append(log.newest().time_ns)
+    return Request(str(store)), times_ns

@@ -1,0 +1,138 @@
+"""Three machines that run the decisions of `corum member run` on real files.
+
+The network is a stand-in that returns the members' announcements.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, cast
+
+from corum import config
+from corum.apps.backup.points import BUMP
+from corum.backend import schema
+from corum.common.values import ClusterId
+from corum.daemon.joining import Running
+from corum.daemon.rejoin.admin import Blocked
+from corum.daemon.rejoin.beacon import Waiting
+from corum.daemon.rejoin.founding import Founding
+from corum.daemon.rejoin.local_data import LocalData
+from corum.daemon.rejoin.restoring import Request, Restoring
+from corum.daemon.rejoin.start import Start
+from corum.datadir.stopped import open_backend
+from corum.membership.members import Member
+from corum.mvcc.revision import main_of
+from corum.wal import DataDir
+
+URLS = {name: f"http://127.0.0.1:{port}" for port, name in enumerate(("m1", "m2", "m3"), 1)}
+LEFT_TO_ETCD = -1
+
+
+class Killed(BaseException):
+    pass
+
+
+class Machine:
+    """One `corum member run`. It is also that command's network and beacon."""
+
+    given = callers = ()
+    is_caller_running = True
+    repair_only = False
+
+    def __init__(self, folder: Path, name: str, every: list[Machine], *more: str) -> None:
+        listed = ",".join(map("=".join, URLS.items()))
+        flags = [f"--name={name}", f"--initial-advertise-peer-urls={URLS[name]}"]
+        self.config = config.parse([*flags, f"--initial-cluster={listed}", *more], {})
+        self.data = LocalData(DataDir(folder / name), self._log)
+        self.request: Request | None = None
+        self.start: Start | None = None
+        self.cluster = 0
+        """The id of the cluster in which it runs."""
+        self.members: list[Member] = []
+        """The member list that it shows while it runs."""
+        self.said = ""
+        self._every = every
+
+    def _log(self, level: str, message: str, /, **fields: object) -> None:
+        self.said += f"{message} {fields}\n"
+
+    def step(self) -> None:
+        me, data = cast(Any, self), self.data
+        try:
+            if self.start is None:
+                data.dir.create()
+                data.dir.lock()
+                parts = (self.config, data, self._log)
+                founding = Restoring(*parts, self.request) if self.request else Founding(*parts)
+                self.start = Start(self.config, data, me, founding, self._log)
+                if not self.start.is_ready(repair_only=self.repair_only):
+                    return
+            else:
+                self.start.attempt(me)
+            data.forget_agreements()
+            self.cluster = data.examine().cluster_id or LEFT_TO_ETCD
+        except Blocked as error:
+            self.said += f"{error}\n"
+        except Killed:
+            self.stop()
+
+    def stop(self) -> None:
+        self.start, self.cluster = None, 0
+        self.data.dir.unlock()
+
+    def ask(self, urls: Sequence[str]) -> dict[str, Running | Waiting]:
+        answers: dict[str, Running | Waiting] = {}
+        for url, other in zip(URLS.values(), self._every, strict=True):
+            if url in urls and other.cluster:
+                answers[url] = Running(ClusterId(other.cluster), other.members)
+            elif url in urls and other.start is not None:
+                state, cluster, offer = other.start.announcement()
+                answers[url] = Waiting(state, f"{cluster:x}", "", offer)
+        return answers
+
+    def view(self, endpoints: Sequence[str]) -> None:
+        raise Blocked("no quorum can be reached")
+
+    def connect_error(self, url: str) -> str:
+        return "connection refused"
+
+    def still_calls(self, caller: str) -> bool:
+        return self.is_caller_running
+
+    def has_listened(self) -> bool:
+        return True
+
+    def last_revisions(self) -> list[int]:
+        """Return the revisions of the last key and of the mark that raises the revision."""
+        with open_backend(self.data.dir) as saved:
+            (keys,) = (one for one in saved.buckets() if one.name == schema.KEY.encode())
+            return [main_of(key) for rows in keys.scan() for key, _ in rows][-2:]
+
+
+def machines(folder: Path, request: Request | None = None, *flags: str) -> list[Machine]:
+    every: list[Machine] = []
+    every += [Machine(folder, name, every, *flags) for name in URLS]
+    for machine in every:
+        machine.request = request
+    return every
+
+
+def run(every: Sequence[Machine]) -> set[int]:
+    """Let them take turns, stop them, and return the clusters in which they ran, or 0."""
+    try:
+        for machine in itertools.islice(itertools.cycle(every), 12 * len(every)):
+            if not machine.cluster:
+                machine.step()
+        return {machine.cluster for machine in every}
+    finally:
+        for machine in every:
+            machine.stop()
+
+
+def restored_revisions(every: Sequence[Machine]) -> tuple[int, int]:
+    """Return the restored revision and the new cluster's first, which all must have alike."""
+    ((restored, first),) = {tuple(machine.last_revisions()) for machine in every}
+    assert first >= 4 + BUMP
+    return restored, first

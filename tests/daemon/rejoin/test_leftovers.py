@@ -1,0 +1,212 @@
+"""Flags, files and members that are left from an earlier outage or installation do no harm."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import corum
+from corum.apps.backup import points
+from corum.apps.backup.log import Kept, Log
+from corum.apps.backup.stores import open_store
+from corum.apps.backup.times import format_time, is_relative
+from corum.common.values import NS_PER_S, MemberId
+from corum.daemon import forcing
+from corum.daemon.rejoin.restoring import Request
+from corum.membership.bootstrap import BootstrapError
+from corum.membership.members import Member
+
+from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run
+
+pytestmark = pytest.mark.usefixtures("no_syncs")
+REPLICA = "http://127.0.0.1:4"
+EVERY_MEMBER = [Member(MemberId(n), [url]) for n, url in enumerate(URLS.values(), 1)]
+
+
+def run_alone(folder: Path, writes: int) -> int:
+    """Run a lone member at another address, as a package does, and return its cluster."""
+    with corum.Member(name="host", data_dir=folder) as member:  # noqa: SIM117
+        with corum.Client(member.endpoint) as client:
+            for _ in range(writes):
+                client.put("key", "value")
+            return client.status().header.cluster_id
+
+
+def continued(backup: Any, folder: Path, **changes: Any) -> Request:
+    """Return a copy of the store with one more log file, whose header has these changes."""
+    shutil.copytree(backup[0].store, folder)
+    log = Log(open_store(str(folder)))
+    last = log.newest()
+    assert last is not None
+    log.append(replace(last, sequence=last.sequence + 1, **changes))
+    return Request(str(folder))
+
+
+def wait_once(machine: Machine) -> str:
+    machine.step()
+    machine.step()
+    machine.stop()
+    return machine.said
+
+
+@pytest.mark.parametrize("restores", [False, True])
+def test_the_unused_member_of_a_new_installation_is_set_aside(
+    tmp_path: Path, backup: Any, restores: bool
+) -> None:
+    installed = run_alone(tmp_path / "m1", writes=0)
+    (cluster,) = run(machines(tmp_path, backup[0] if restores else None))
+    assert cluster not in (0, installed)
+    assert any(tmp_path.glob("m1/member.replaced-*/wal/*.wal"))
+
+
+@pytest.mark.parametrize("restores", [False, True])
+def test_the_used_member_of_another_cluster_neither_starts_nor_is_set_aside(
+    tmp_path: Path, backup: Any, restores: bool
+) -> None:
+    run_alone(tmp_path / "m1", writes=1)
+    with pytest.raises(BootstrapError, match="whose only member is host"):
+        run(machines(tmp_path, backup[0] if restores else None))
+    assert not any(tmp_path.glob("m1/member.*"))
+
+
+def test_a_second_restore_begins_above_what_the_first_can_have_reached(
+    tmp_path: Path, backup: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run(every := machines(tmp_path / "first", backup[0]))
+    _, first = restored_revisions(every)
+    later_ns = time.time_ns() + 86_400 * NS_PER_S
+    monkeypatch.setattr(time, "time_ns", lambda: later_ns)
+    run(every := machines(tmp_path / "second", backup[0]))
+    assert restored_revisions(every)[1] > first + 86_400 * 50_000
+
+
+def test_a_relative_time_does_not_restore_a_restored_cluster(tmp_path: Path, backup: Any) -> None:
+    request = continued(backup, tmp_path / "store", revision=2 * points.BUMP)
+    request = replace(request, time="10 minutes ago", time_ns=backup[1][0])
+    with pytest.raises(BootstrapError, match="a relative --time may be left"):
+        run(machines(tmp_path, request))
+    (cluster,) = run(machines(tmp_path, replace(request, time=format_time(backup[1][0]))))
+    assert cluster
+
+
+def test_a_time_is_relative_unless_it_names_a_year() -> None:
+    relative = ("now", "1000 minutes ago", "3600s", "14:30 +0100", "yesterday 9:00", "Mar 1 14:30")
+    assert all(map(is_relative, relative))
+    dates = ("2026-03-01T14:30:00Z", "Sun Mar  1 14:30:00 UTC 2026", "@1772375400", "")
+    assert not any(map(is_relative, dates))
+
+
+def test_a_cluster_that_replaced_the_data_is_not_restored_unasked(
+    tmp_path: Path, backup: Any
+) -> None:
+    last = Log(open_store(backup[0].store)).newest()
+    assert last is not None
+    timeline = replace(last.timeline, number=2, sequence=last.sequence + 1, reason="wiped")
+    empty = {"timeline": timeline, "revision": 1, "time_ns": last.time_ns + NS_PER_S}
+    request = continued(backup, tmp_path / "store", **empty, kept=(Kept(1, 1, last.sequence),))
+    with pytest.raises(BootstrapError, match=f"--time={format_time(last.time_ns)} for timeline 1"):
+        run(machines(tmp_path, request))
+    run(every := machines(tmp_path, replace(request, time="2026", time_ns=last.time_ns)))
+    assert restored_revisions(every)[0] == 4
+
+
+@pytest.mark.parametrize("store", ["the same", "gone", ""])
+def test_a_forgotten_restore_leaves_a_damaged_member_waiting_for_the_others(
+    tmp_path: Path, backup: Any, store: str
+) -> None:
+    (cluster,) = run(machines(tmp_path, backup[0]))
+    shutil.rmtree(tmp_path / "m3/member/wal")
+    request = backup[0] if store == "the same" else Request(store, time="now", time_ns=1)
+    every = machines(tmp_path, request)
+    said = wait_once(every[2])
+    assert "m1 may have data" in said
+    assert "--discard-cluster" not in said
+    assert run(every[:2]) == {cluster}
+
+
+def test_a_forgotten_discard_does_not_cover_another_cluster(tmp_path: Path, backup: Any) -> None:
+    run_alone(tmp_path / "m1", writes=9)
+    shutil.rmtree(tmp_path / "m1/member/wal")
+    with pytest.raises(BootstrapError, match="newer than the backup"):
+        run(machines(tmp_path, replace(backup[0], discarded=(0xABC,))))
+
+
+def test_a_survivor_says_that_it_is_newer_before_and_when_it_is_discarded(
+    tmp_path: Path, backup: Any
+) -> None:
+    cluster = run_alone(tmp_path / "m1", writes=9)
+    survivor = machines(tmp_path, backup[0])[0]
+    survivor.data.known_members = list  # as if it were a member of --initial-cluster
+    assert run([survivor]) == {cluster}
+    every = machines(tmp_path, replace(backup[0], discarded=(cluster,)))
+    every[0].data.known_members = list
+    assert 0 not in run(every)
+    for said in (survivor.said, every[0].said):
+        assert "newer than the backup: the backup ends with revision 4" in said
+
+
+def test_a_restore_waits_for_a_replica_only_while_it_runs(tmp_path: Path, backup: Any) -> None:
+    every = machines(tmp_path, backup[0])
+    every[0].callers = (REPLICA,)
+    assert run(every) == {0}
+    assert "may be newer than the backup" in every[0].said
+    every[0].is_caller_running = False
+    assert 0 not in run(every)
+
+
+@pytest.mark.parametrize("repair_only", [False, True])
+def test_nothing_is_founded_after_a_survivor_has_called(tmp_path: Path, repair_only: bool) -> None:
+    every = machines(tmp_path)
+    for machine in every:
+        machine.callers, machine.is_caller_running = (REPLICA,), False
+        machine.repair_only = repair_only
+    assert run(every) == {0}
+    assert "in --endpoints" in every[0].said
+
+
+def test_a_member_that_a_forced_survivor_has_removed_is_not_left_to_etcd(tmp_path: Path) -> None:
+    survivor, member, _ = machines(tmp_path)
+    survivor.cluster, member.repair_only = 7, True
+    survivor.members = EVERY_MEMBER[:1]
+    assert run([member]) == {0}
+    survivor.members = EVERY_MEMBER
+    assert run([member]) == {LEFT_TO_ETCD}
+
+
+def test_no_recovery_is_advised_beside_a_running_majority(tmp_path: Path, backup: Any) -> None:
+    *others, member = machines(tmp_path, backup[0])
+    for other in others:
+        other.cluster, other.members = 7, EVERY_MEMBER
+    said = wait_once(member)
+    assert "Most members run: check this one's --cacert" in said
+    assert "--discard-cluster" not in said
+    assert "recover" not in said
+
+
+def test_no_recovery_is_advised_while_an_open_port_is_silent(tmp_path: Path) -> None:
+    member = machines(tmp_path, None, "--initial-cluster-state=existing")[0]
+    member.connect_error = lambda url: ""
+    said = wait_once(member)
+    assert "check the peer certificates" in said
+    assert "recover" not in said
+
+
+def test_a_spent_force_flag_does_not_keep_a_member_down(tmp_path: Path) -> None:
+    (cluster,) = run(machines(tmp_path))
+    every = machines(tmp_path, None, "--force-new-cluster")
+    every[1].cluster = cluster
+    with pytest.raises(BootstrapError, match="would start a second cluster"):
+        run(every[:1])
+    forcing.note_start(every[0].data.dir, has_flag=True)
+    assert run(every[:1]) == {cluster}
+
+
+def test_members_without_data_found_nothing_with_the_force_flag(tmp_path: Path) -> None:
+    every = machines(tmp_path, None, "--force-new-cluster")
+    assert run(every) == {0}
+    assert "--force-new-cluster, but no good data" in every[0].said
