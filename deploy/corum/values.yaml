@@ -6,8 +6,8 @@ replicas: 3
 readReplicas: 0
 maxLearners: 1
 
-# Set this to false once the cluster runs. If all volumes are lost after that, the pods wait for a
-# restore instead of starting an empty cluster.
+# Set this to false once the cluster runs; any upgrade that finds a ready member has that effect too.
+# If all volumes are lost after that, the pods wait for a restore instead of starting an empty cluster.
 bootstrap: true
 
 image:
@@ -76,4 +76,4 @@ backup:
 restore:
   enabled: false
   time: ""  # default: the newest point, otherwise such as 2026-03-01T12:00:00Z
-  discardCluster: ""  # the id of a cluster whose intact data the restore may replace
+  discardCluster: ""  # the ids, separated by spaces, of clusters whose data the restore may replace

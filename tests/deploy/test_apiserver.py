@@ -236,6 +236,21 @@ def test_an_upgrade_stops_no_member_while_another_is_missing(
         assert "OnDelete" in api.call("/apis/apps/v1/namespaces/store/statefulsets/corum")[1]
 
 
+def test_a_forgotten_bootstrap_ends_with_the_first_upgrade_of_a_running_cluster(
+    api: ApiServer,
+) -> None:
+    api.create("/api/v1/namespaces", {"metadata": {"name": "store"}})
+    states: list[str] = []
+    for ready in (0, 3, 0, 0):
+        done = helm("upgrade", "--install", "--no-hooks", "corum", CHART, kubeconfig=api.kubeconfig)
+        assert done.returncode == 0, done.stderr
+        settings = json.loads(api.call("/api/v1/namespaces/store/configmaps/corum")[1])["data"]
+        states.append(settings["ETCD_INITIAL_CLUSTER_STATE"])
+        status = {"status": {"replicas": 3, "readyReplicas": ready}}
+        api.call("/apis/apps/v1/namespaces/store/statefulsets/corum/status", status, "PATCH")
+    assert states == ["new", "new", "existing", "existing"]
+
+
 def test_a_restore_does_not_wait_for_the_backup_agent_and_its_job_ends_with_the_chart(
     api: ApiServer, tmp_path: Path
 ) -> None:

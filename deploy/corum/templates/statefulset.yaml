@@ -8,15 +8,22 @@
 {{- range until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $peer $name . $domain) }}
 {{- end }}
+{{- /* Once an upgrade has seen a ready member, bootstrap no longer founds a cluster. */}}
+{{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 }}
+{{- $noted := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "metadata" "annotations" "corum/founded" "" }}
+{{- $founded := and .Values.bootstrap (or $ready $noted) }}
 # The member list is kept out of the pod template, so that scaling restarts no member.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
   labels: {{- include "corum.memberLabels" . | nindent 4 }}
+  {{- if $founded }}
+  annotations: {corum/founded: "true"}
+  {{- end }}
 data:
   ETCD_INITIAL_CLUSTER: {{ join "," $members | quote }}
-  ETCD_INITIAL_CLUSTER_STATE: {{ ternary "new" "existing" .Values.bootstrap }}
+  ETCD_INITIAL_CLUSTER_STATE: {{ ternary "new" "existing" (and .Values.bootstrap (not $founded)) }}
 {{- /* One StatefulSet for the voting members, and one for the read replicas. */}}
 {{- range $isReplica := ternary (list false) (list false true) (empty .Values.readReplicas) }}
 {{- with $ }}
