@@ -37,7 +37,7 @@ def run_page(name: str) -> None:
                 getattr(end, "close", getattr(end, "stop", None))()
 
 
-@pytest.mark.parametrize("name", ["client.md", "recipes.md"])
+@pytest.mark.parametrize("name", ["client.md", "recipes.md", "tasks.md"])
 def test_every_example_runs(name: str) -> None:
     """Every block of the page."""
     run_page(name)
@@ -45,7 +45,7 @@ def test_every_example_runs(name: str) -> None:
 
 def test_every_recipe_is_in_the_guide() -> None:
     """Each public class that users construct is shown. Its asyncio version has the same name."""
-    text = (DOCS / "recipes.md").read_text()
+    text = (DOCS / "recipes.md").read_text() + (DOCS / "tasks.md").read_text()
     given = {"Change", "Changes", "Instance", "Leaders", "Task", "Transaction"}  # by others
     for name in corum.recipes.__all__:
         if not name.startswith("Async") and not name.endswith("_async") and name not in given:

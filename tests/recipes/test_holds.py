@@ -229,16 +229,13 @@ def test_a_late_deletion_spares_a_presence_that_was_announced_again(
         assert client.get_text(name) == "new"
 
 
-@pytest.mark.parametrize("recipe", ["presence", "task", "barrier"])
+@pytest.mark.parametrize("recipe", ["presence", "barrier"])
 def test_a_key_that_is_put_late_is_removed(
     client: Client, name: str, recipe: str, quick_sweeps: None
 ) -> None:
-    tasks = Tasks(client, name)
-    tasks.submit("work", "1")
     with Session(client) as session:
         begin = {
             "presence": Presence(session, f"{name}/here").announce,
-            "task": lambda: tasks.take(session),
             "barrier": DoubleBarrier(session, name, 2).enter,
         }[recipe]
         with delayed_writes(client) as late, pytest.raises(DeadlineExceeded):

@@ -7,7 +7,7 @@ it does not. The same names with `Async` in front are for asyncio. `tools/unasyn
 Reading order: `session`, `locks`, `election` (on the client's tenures and holds); `mirror` (a
 range kept current) and the recipes built on it: `config`, `discovery`, `liveness`; `standing`,
 `queues`, `tasks`, `signals`, `barriers`, `counter`, `stm`. Pure parts are here: `balance`,
-`stm_sets`, `range_state`.
+`stm_sets`, `range_state`, `task_keys`, `task_values`.
 """
 
 from __future__ import annotations
@@ -15,9 +15,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from corum.recipes.balance import Instance, LeastLoaded, RoundRobin, instance_of
-from corum.recipes.errors import AlreadyThere, NotHeld, RecipeError, SessionExpired, TooMany
+from corum.recipes.errors import (
+    AlreadyThere,
+    NotHeld,
+    RecipeError,
+    SessionExpired,
+    TaskFailed,
+    TooMany,
+)
 from corum.recipes.range_state import Change
 from corum.recipes.stm_sets import Isolation
+from corum.recipes.task_values import FailedTask
 
 if TYPE_CHECKING:
     from corum.recipes._async.barriers import AsyncBarrier, AsyncDoubleBarrier
@@ -61,12 +69,13 @@ __all__ = [
     "AsyncMonitor", "AsyncMutex", "AsyncObserver", "AsyncPresence", "AsyncPriorityQueue",
     "AsyncQueue", "AsyncReadWriteLock", "AsyncRegistration", "AsyncSemaphore", "AsyncServices",
     "AsyncSession", "AsyncSignal", "AsyncStanding", "AsyncTask", "AsyncTasks", "AsyncTransaction",
-    "Barrier", "Change", "Changes", "Config", "Counter", "DoubleBarrier", "Election", "Heartbeat",
+    "Barrier", "Change", "Changes", "Config", "Counter", "DoubleBarrier", "Election", "FailedTask",
+    "Heartbeat",
     "Instance", "Isolation", "Leaders", "LeastLoaded", "Mirror", "Monitor", "Mutex", "NotHeld",
     "Observer",
     "Presence", "PriorityQueue", "Queue", "ReadWriteLock", "RecipeError", "Registration",
     "RoundRobin", "Semaphore", "Services", "Session", "SessionExpired", "Signal", "Standing",
-    "Task", "Tasks", "TooMany", "Transaction",
+    "Task", "TaskFailed", "Tasks", "TooMany", "Transaction",
     "atomically", "atomically_async", "campaigning", "campaigning_async", "instance_of", "publish",
     "publish_async", "registered", "registered_async",
 ]  # fmt: skip

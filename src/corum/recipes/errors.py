@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from corum.client.errors import NotHeld, RecipeError, SessionExpired
 
-__all__ = ["AlreadyThere", "NotHeld", "RecipeError", "SessionExpired", "TooMany"]
+__all__ = ["AlreadyThere", "NotHeld", "RecipeError", "SessionExpired", "TaskFailed", "TooMany"]
 
 
 class AlreadyThere(RecipeError):
     """The thing to be created exists already."""
+
+
+class TaskFailed(RecipeError):
+    """The task has used up its attempts, and has no result."""
 
 
 class TooMany(RecipeError):

@@ -1,154 +1,264 @@
-"""Tasks for a group of workers. Each is done even if a worker dies, and has a result."""
+"""Tasks for a group of workers, with attempts, delays and results.
+
+`task_keys` describes the keys, `task_index` keeps them, `task_taking` finds a task for a worker,
+and `task_claims` holds it.
+"""
 
 from __future__ import annotations
 
-from contextlib import aclosing
-from functools import partial
-from time import time_ns
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from math import ceil, isfinite
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Generic, overload
 
-from corum.client._async.runtime import graced
+from corum.client._async.tenure import retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
-from corum.client.requests import (
-    create_revision,
-    delete,
-    get,
-    put,
-    to_bytes,
-    value,
-    version,
-)
-from corum.client.results import RangeResult
+from corum.client.options import seconds
+from corum.client.requests import create_revision, delete, get, mod_revision, put, version
 from corum.common.values import Seconds
+from corum.errors import LEASE_NOT_FOUND
+from corum.recipes._async.task_claims import AsyncClaim
+from corum.recipes._async.task_index import AsyncTaskIndex, now_ms, only
+from corum.recipes._async.task_taking import AsyncTaking
 from corum.recipes._async.waiting import wait_change
-from corum.recipes.errors import NotHeld
+from corum.recipes.errors import NotHeld, TaskFailed
+from corum.recipes.task_keys import DELAYED, Entry, TaskKeys
+from corum.recipes.task_values import FailedTask, decoded, encoded, failed_task, failure_record
 
 if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from typing_extensions import TypeVar
+
     from corum.client._async.client import AsyncClient
     from corum.client.requests import Bytes, Condition
-    from corum.client.results import Event, KeyValue
+    from corum.client.results import KeyValue
     from corum.recipes._async.session import AsyncSession
 
-AHEAD_KEYS = 100  # unclaimed tasks fetched per read
+    C = TypeVar("C", default=bytes)
+    R = TypeVar("R", default=bytes)
+else:  # `typing` has defaults from Python 3.13 on
+    from typing import TypeVar
+
+    C, R = TypeVar("C"), TypeVar("R")
+
+WAIT_MAX_S = 100 * 365 * 86_400
 
 
-class AsyncTasks:
-    """Tasks under a name: `<name>/todo/<id>`, `<name>/claims/<id>`, `<name>/done/<id>`.
+def _duration_s(name: str, given: Seconds) -> float:
+    found = seconds(given)
+    if not (isfinite(found) and 0 <= found <= WAIT_MAX_S):
+        raise ValueError(f"{name} must be between 0 seconds and 100 years, not {given}")
+    return found
 
-    Guarantees: a task is stored until it has a result. One live worker processes it at a time. If
-    that worker's session ends, another worker gets the task (at-least-once delivery), so the work
-    should be idempotent. It has exactly one result: a worker that has lost its claim cannot
-    `finish`. Tasks are begun in the order of their submission. The result stays until `forget`.
+
+def _attempts(given: int) -> int:
+    if given < 1:
+        raise ValueError(f"attempts must be at least 1, not {given}")
+    return given
+
+
+class AsyncTasks(Generic[C, R]):
+    """A queue of tasks under a name, for any number of producers and workers.
+
+    Guarantees: a task is stored until it has a result or has used up its attempts. One live worker
+    processes it at a time. If that worker's session ends, another worker gets the task
+    (at-least-once delivery), so the work should be idempotent. It has at most one result: a worker
+    that has lost its claim cannot `finish`. Tasks are begun in the order of their submission; after
+    a delay or a failure, a task joins the end of the queue.
     """
 
-    def __init__(self, client: AsyncClient, name: Bytes) -> None:
-        self.client = client
-        self._todo = to_bytes(name) + b"/todo/"
-        self._claims = to_bytes(name) + b"/claims/"
-        self._done = to_bytes(name) + b"/done/"
-        self._all = to_bytes(name) + b"/"
+    def __init__(
+        self,
+        client: AsyncClient,
+        name: Bytes,
+        *,
+        content: type[C] = bytes,
+        result: type[R] = bytes,
+        attempts: int = 10,
+        backoff_s: Seconds = 1,
+        backoff_max_s: Seconds = 600,
+        result_ttl_s: Seconds | None = None,
+    ) -> None:
+        """Types other than bytes are stored as JSON. The other options are those of a worker.
 
-    async def submit(self, content: Bytes, task_id: str) -> bool:
-        """Submit a task. Returns False if a task with this id exists.
-
-        The caller chooses the id, so it is safe to submit again after a lost response.
+        backoff_s: the pause after the first failure, which doubles up to `backoff_max_s`.
+        result_ttl_s: how long a result is kept at least. With None, it stays until `forget`.
         """
-        ident = task_id.encode()
-        absent = [version(self._todo + ident) == 0, version(self._done + ident) == 0]
-        make = put(self._todo + ident, content)
-        return (await self.client.txn(absent, [make])).succeeded
+        self.client = client
+        self._keys = TaskKeys(name)
+        self._index = AsyncTaskIndex(client, self._keys)
+        self._content, self._result = content, result
+        self._attempts = _attempts(attempts)
+        self._backoff_s = _duration_s("backoff_s", backoff_s)
+        self._backoff_max_s = _duration_s("backoff_max_s", backoff_max_s)
+        self._ttl_s = None if result_ttl_s is None else _duration_s("result_ttl_s", result_ttl_s)
+        self._lease = 0, 0.0  # for results: its id, and until when it is used
 
-    async def wait(self, task_id: str, timeout_s: Seconds | None = None) -> bytes:
-        """Wait for a task to finish and return its result. Raises TimeoutError."""
+    @overload
+    async def submit(
+        self: AsyncTasks[bytes, Any],
+        content: Bytes,
+        task_id: str,
+        *,
+        delay_s: Seconds = 0,
+        attempts: int | None = None,
+    ) -> bool: ...
+    @overload
+    async def submit(
+        self, content: C, task_id: str, *, delay_s: Seconds = 0, attempts: int | None = None
+    ) -> bool: ...
+    async def submit(
+        self, content: Any, task_id: str, *, delay_s: Seconds = 0, attempts: int | None = None
+    ) -> bool:
+        """Submit a task. Returns False if this id is unfinished, has a result or has failed.
+
+        The caller chooses the id, so it is safe to submit again after a lost response. `attempts`
+        overrides the workers' setting.
+        """
+        keys, index, ident, deadline = self._keys, self._index, task_id.encode(), Deadline(None)
+        entry = Entry(ident, limit=0 if attempts is None else _attempts(attempts))
+        absent = [version(prefix + ident) == 0 for prefix in (keys.todo, keys.done, keys.failed)]
+        changes = [put(keys.todo + ident, encoded(content, self._content))]
+        if delay_ms := ceil(1000 * _duration_s("delay_s", delay_s)):
+            changes += [put(keys.claims + ident, DELAYED), put(keys.delayed + ident)]
+            changes += keys.postpone(entry, now_ms() + 1 + delay_ms)
+            return (await self.client.txn(absent, changes)).succeeded
+        if not any(await index.tail(deadline)):  # tasks of an earlier release go first
+            with suppress(Compacted):
+                await index.adopt(deadline)
+        return bool(await index.append(absent, changes, [entry], deadline))
+
+    async def wait(self, task_id: str, timeout_s: Seconds | None = None) -> R:
+        """Wait for a task to finish and return its result. Raises TaskFailed, TimeoutError."""
         deadline = Deadline(timeout_s, f"the result of task {task_id}")
-        key = self._done + task_id.encode()
+        keys, ident, revision = self._keys, task_id.encode(), 0
         while True:
-            found = await self.client.range(key, timeout_s=deadline.call_s(self.client))
-            if found.kvs:
-                return found.kvs[0].value
-            events = await wait_change(
-                self.client, key, found.header.revision, deadline, deletes=False
-            )
-            if events:
-                return events[0].value
+            reads = [get(prefix + ident, revision=revision) for prefix in (keys.done, keys.errors)]
+            try:
+                done, errors = await self._index.read(reads, deadline)
+            except Compacted:
+                revision = 0
+                continue
+            if done.kvs:
+                return decoded(done.kvs[0].value, self._result)
+            if errors.kvs:
+                failed = failed_task(ident, b"", errors.kvs[0].value)
+                raise TaskFailed(
+                    f"task {task_id} has failed in attempt {failed.attempts}: {failed.error}"
+                )
+            after = revision or done.header.revision
+            ends = await wait_change(self.client, keys.todo + ident, after, deadline, puts=False)
+            revision = ends[0].kv.mod_revision if ends else 0  # the result may be gone by now
 
     async def forget(self, task_id: str) -> None:
-        """Delete a result; the id may then be used again."""
-        await self.client.delete(self._done + task_id.encode())
+        """Delete a result or a failed task; the id may then be used again."""
+        prefixes = self._keys.done, self._keys.failed, self._keys.errors
+        await self.client.txn([], [delete(prefix + task_id.encode()) for prefix in prefixes])
 
-    async def take(self, session: AsyncSession, timeout_s: Seconds | None = None) -> AsyncTask:
+    async def take(
+        self, session: AsyncSession, timeout_s: Seconds | None = None
+    ) -> AsyncTask[C, R]:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
-        Use the task as a context manager: leaving the block without `finish` releases the claim.
+        Use the task as a context manager. An exception in the block is a failed attempt, and
+        leaving it otherwise without `finish` gives the task back.
         """
-        deadline = Deadline(timeout_s, f"a task of {shown(self._all)}")
+        deadline = Deadline(timeout_s, f"a task of {shown(self._keys.all)}")
         while True:
             session.check()
-            task, revision = await self._try_take(session, deadline)
-            if task is not None:
-                return task
-            watch = await session.watch(self._all, prefix=True, revision=revision + 1)
-            async with aclosing(watch.follows_read()):
-                try:
-                    while not any(map(self._may_free, await session.events_of(watch, deadline))):
-                        pass
-                except Compacted:
-                    continue
-
-    def _may_free(self, event: Event) -> bool:
-        """Whether a task may have become available: it is new, or its claim has ended."""
-        return event.key.startswith(self._claims if event.deleted else self._todo)
+            claim = await AsyncTaking(self._index, session, deadline).run()
+            if claim.entry.attempts >= (claim.entry.limit or self._attempts):
+                error = "the worker's session ended before the task did"
+                await self._fail(claim, error, claim.entry.attempts, is_final=True)
+                continue
+            try:
+                return AsyncTask(self, session, claim)
+            except Exception as error:
+                await self._fail(claim, error, claim.entry.attempts + 1, is_final=False)
 
     async def size(self) -> tuple[int, int]:
         """Return the number of unfinished tasks, and how many of them are claimed."""
-        todo = await self.client.range(self._todo, prefix=True, count_only=True)
-        claimed = await self.client.range(self._claims, prefix=True, count_only=True)
-        return todo.count, claimed.count
+        prefixes = self._keys.todo, self._keys.claims, self._keys.delayed
+        reads = [get(prefix, prefix=True, count_only=True) for prefix in prefixes]
+        todo, claims, delayed = await self._index.read(reads, Deadline(None))
+        return todo.count, max(claims.count - delayed.count, 0)
 
-    async def _try_take(
-        self, session: AsyncSession, deadline: Deadline
-    ) -> tuple[AsyncTask | None, int]:
-        """Return a claimed task, or None and the revision to watch from."""
+    async def failed(self) -> AsyncIterator[FailedTask]:
+        """Yield the tasks without attempts left, by id. They stay until `retry` or `forget`."""
+        async for record in self.client.scan(self._keys.errors, prefix=True):
+            ident = record.key.removeprefix(self._keys.errors)
+            if content := await self.client.get(self._keys.failed + ident):
+                yield failed_task(ident, content.value, record.value)
+
+    async def retry(self, task_id: str) -> bool:
+        """Submit a failed task again, with all attempts. Returns False if there is none."""
+        keys, ident = self._keys, task_id.encode()
+        failed = await self.client.get(keys.failed + ident)
+        if failed is None:
+            return False
+        is_same = [mod_revision(failed.key) == failed.mod_revision, version(keys.todo + ident) == 0]
+        changes = [put(keys.todo + ident, failed.value)]
+        changes += [delete(failed.key), delete(keys.errors + ident)]
+        return bool(await self._index.append(is_same, changes, [Entry(ident)], Deadline(None)))
+
+    async def _finish(self, claim: AsyncClaim, result: bytes) -> bool:
+        keys, ident = self._keys, claim.entry.ident
+        changes = [*claim.out_of_line(), delete(keys.todo + ident)]
         while True:
-            call_s = deadline.call_s(self.client)
-            claims = await self.client.range(
-                self._claims, prefix=True, keys_only=True, timeout_s=call_s
-            )
-            revision = claims.header.revision
-            claimed = {kv.key.removeprefix(self._claims) for kv in claims}
-            todo = await self.client.range(
-                self._todo,
-                prefix=True,
-                order="ascend",
-                sort_by="create",
-                limit=len(claimed) + AHEAD_KEYS,
-                timeout_s=call_s,
-            )
-            free = [kv for kv in todo if kv.key.removeprefix(self._todo) not in claimed]
-            if not free:
-                return None, revision
-            for kv in free:
-                task = AsyncTask(self, session, kv)
-                if await task.claim():
-                    return task, 0
+            lease = await self._result_lease()
+            try:
+                return await claim.settle([*changes, put(keys.done + ident, result, lease=lease)])
+            except LEASE_NOT_FOUND:
+                if not lease:
+                    raise
+                self._lease = 0, 0.0  # someone has revoked it
+
+    async def _result_lease(self) -> int:
+        """Return a lease for a result. The results of a tenth of the TTL share one."""
+        if self._ttl_s is None:
+            return 0
+        if monotonic() >= self._lease[1]:
+            shared_s = max(self._ttl_s / 10, 1)
+            until_s, ttl_s = monotonic() + shared_s, self._ttl_s + shared_s
+            self._lease = (await retrying(lambda: self.client.lease(ttl_s))).lease_id, until_s
+        return self._lease[0]
+
+    async def _fail(
+        self, claim: AsyncClaim, error: BaseException | str, attempts: int, *, is_final: bool
+    ) -> None:
+        keys, entry, changes = self._keys, claim.entry, claim.out_of_line()
+        if is_final or attempts >= (entry.limit or self._attempts):
+            changes.append(delete(keys.todo + entry.ident))
+            changes.append(put(keys.failed + entry.ident, claim.content))
+            changes.append(put(keys.errors + entry.ident, failure_record(error, attempts)))
+        else:
+            pause_s = min(self._backoff_s * 2 ** min(attempts - 1, 64), self._backoff_max_s)
+            due_ms = now_ms() + ceil(1000 * pause_s)
+            changes += keys.postpone(entry._replace(attempts=attempts), due_ms)
+        await claim.leave(changes)
 
 
-class AsyncTask:
+class AsyncTask(Generic[C, R]):
     """A claimed task. Process its `content`, then call `finish` with the result."""
 
-    def __init__(self, tasks: AsyncTasks, session: AsyncSession, kv: KeyValue) -> None:
+    def __init__(
+        self, tasks: AsyncTasks[C, R], session: AsyncSession, kv: KeyValue | AsyncClaim
+    ) -> None:
+        """`take` makes tasks. One that is made from a key below `todo/` needs `claim`."""
+        if isinstance(kv, AsyncClaim):
+            self._claim, entry, content = kv, kv.entry, kv.content
+        else:
+            entry = Entry(kv.key.removeprefix(tasks._keys.todo), kv.create_revision)
+            self._claim, content = None, kv.value
         self.session = session
-        self.content = kv.value
-        self.ident = kv.key.removeprefix(tasks._todo)
-        self._created = kv.create_revision
-        self._tenure = session.tenure
-        self._is_wanted = False
-        self._claimed = 0
-        self._mark = b"%x/%d" % (session.lease_id, time_ns())
-        self._todo = kv.key
-        self._claim = tasks._claims + self.ident
-        self._done = tasks._done + self.ident
+        self.content: C = decoded(content, tasks._content)
+        self.ident = entry.ident
+        self.attempt = entry.attempts + 1
+        """The number of this attempt, from 1."""
+        self._tasks = tasks
+        self._entry = entry._replace(kv=None)
 
     @property
     def task_id(self) -> str:
@@ -157,59 +267,56 @@ class AsyncTask:
     @property
     def fence(self) -> int:
         """The fencing token, which increases each time a worker claims the task; see `locks`."""
-        return self._claimed
+        return self._claim.fence if self._claim else 0
 
     def condition(self) -> Condition:
         """Return a transaction condition that holds while this worker has the claim."""
-        return create_revision(self._claim) == self._claimed
+        return create_revision(self._tasks._keys.claims + self.ident) == (self.fence or -1)
 
-    async def __aenter__(self) -> AsyncTask:
+    async def __aenter__(self) -> AsyncTask[C, R]:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.give_back()
+    async def __aexit__(self, _kind: object = None, error: object = None, *_: object) -> None:
+        if isinstance(error, Exception):
+            await self.fail(error)
+        else:  # a cancellation or Ctrl-C is not the task's fault
+            await self.give_back()
 
-    async def finish(self, result: Bytes = b"") -> None:
+    @overload
+    async def finish(self: AsyncTask[Any, bytes], result: Bytes = b"") -> None: ...
+    @overload
+    async def finish(self, result: R) -> None: ...
+    async def finish(self, result: Any = b"") -> None:
         """Finish the task and deliver its result. Raises NotHeld if the claim was lost."""
-        client = self.session.client
-        change = [delete(self._todo), delete(self._claim), put(self._done, result)]
-        if not self._claimed or not await client.txn([self.condition()], change):
+        tasks, claim = self._tasks, self._claim
+        data = encoded(result, tasks._result)
+        if not (claim and claim.fence and await tasks._finish(claim, data)):
             raise NotHeld("another worker has the task")
-        self._is_wanted, self._claimed = False, 0
+
+    async def fail(self, error: BaseException | str, *, retry: bool = True) -> None:
+        """End this attempt as a failure. Without `retry`, it was the last one.
+
+        Does nothing if the task is finished or the claim is lost.
+        """
+        if self._claim:
+            await self._tasks._fail(self._claim, error, self.attempt, is_final=not retry)
 
     async def give_back(self) -> None:
-        """Release the claim. Does nothing if the task is finished or the claim is lost."""
-        if self._claimed:
-            self._is_wanted, self._claimed = False, 0
-            await self._tenure.undo(self._claim, self._repair)
+        """Release the claim without using up an attempt.
+
+        Does nothing if the task is finished or the claim is lost.
+        """
+        if self._claim:
+            await self._claim.leave()
 
     async def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
-        self._is_wanted = True
+        if self.fence:
+            return (await self.session.client.txn([self.condition()])).succeeded
+        self._claim = claim = AsyncClaim(self.session, self._tasks._keys)
         try:
-            self._is_wanted = await graced(self._put_claim)
-        except BaseException:
-            self._is_wanted, self._claimed = False, 0
-            await self._tenure.undo(self._claim, self._repair, is_hurried=True)
-            raise
-        return self._is_wanted
-
-    async def _put_claim(self) -> bool:
-        free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
-        make = put(self._claim, self._mark, lease=self._tenure.lease)
-        # It is safe to retry: a repeat recognizes this worker's own claim.
-        claim = partial(self.session.client.txn, free, [make], [get(self._claim)])
-        done = await self._tenure.write(self._claim, self._repair, claim, Deadline(None))
-        if done.succeeded:
-            self._claimed = done.header.revision
-            return True
-        found = done.results[0]
-        assert isinstance(found, RangeResult), "a range answers a range"
-        if found.kvs and found.kvs[0].value == self._mark:
-            self._claimed = found.kvs[0].create_revision
-        return bool(self._claimed)
-
-    async def _repair(self, timeout_s: float | None) -> None:
-        if not self._is_wanted:
-            ours = value(self._claim) == self._mark
-            await self.session.client.txn([ours], [delete(self._claim)], timeout_s=timeout_s)
+            worker = only(await self.session.client.range(claim.worker))
+            seen = worker.mod_revision if worker else 0
+            return await claim.acquire([self._entry], seen, [], Deadline(None))
+        finally:
+            claim.close()

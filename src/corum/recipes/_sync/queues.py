@@ -12,25 +12,28 @@ the same as in Go's recipes.Queue and PriorityQueue.
 from __future__ import annotations
 
 from collections import deque
+from itertools import islice
 from time import time_ns
 from typing import TYPE_CHECKING
 
 from corum.client._sync.runtime import Guard, shielded
 from corum.client.deadline import Deadline, shown
 from corum.client.options import DEFAULT
-from corum.client.requests import delete, get, mod_revision, put, to_bytes, version
-from corum.client.results import RangeResult
+from corum.client.requests import delete, get, mod_revision, put, to_bytes, txn, version
+from corum.client.results import DeleteResult, RangeResult, TxnResult
 from corum.common.values import Seconds
 from corum.recipes._sync.waiting import wait_change
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from corum.client._sync.client import Client
-    from corum.client.requests import Bytes
+    from corum.client.requests import Bytes, Operation
     from corum.client.results import KeyValue
 
-AHEAD_KEYS = 32  # oldest items read at once
+AHEAD_KEYS = 32  # oldest keys read at once, at least
+AHEAD_SHARE = 8  # the member sorts the whole queue for that read, so it fetches an eighth of it
+CANDIDATES_MAX = 24  # nested transactions of one claim
 PRIORITY_MAX = 65_535
 
 
@@ -40,6 +43,7 @@ class _Takable:
     def __init__(self, client: Client, name: Bytes) -> None:
         self.client = client
         self._prefix = to_bytes(name) + b"/"
+        self._candidates = 1  # keys offered in one claim; grows with the competition
 
     def get(self, timeout_s: Seconds | None = None) -> bytes:
         """Remove and return the next item, waiting for one if necessary. Raises TimeoutError."""
@@ -66,6 +70,14 @@ class _Takable:
         """Take the next item. If the queue is empty, return None and the revision of the read."""
         raise NotImplementedError
 
+    def _claim(self, front: Sequence[KeyValue]) -> tuple[KeyValue, bytes] | None:
+        item = claim(self.client, front)
+        if item is None:
+            self._candidates = min(4 * self._candidates, CANDIDATES_MAX)
+        elif item[0] is front[0]:
+            self._candidates = max(self._candidates - 1, 1)
+        return item
+
 
 class Queue(_Takable):
     """A FIFO queue, ordered by when the cluster committed each item.
@@ -81,6 +93,7 @@ class Queue(_Takable):
         self._guard = Guard()
         # Caches the front of the queue. Later items have higher revisions and cannot overtake it.
         self._ahead: deque[KeyValue] = deque()
+        self._ahead_keys = AHEAD_KEYS
 
     def put(self, item: Bytes) -> int:
         """Append an item and return its revision."""
@@ -98,27 +111,53 @@ class Queue(_Takable):
     def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         while True:
             with self._guard:
-                found = self._ahead.popleft() if self._ahead else None
-            if found is None:
-                front = self._first(AHEAD_KEYS, call_s)
-                if not front.kvs:
-                    return None, front.header.revision
+                front = list(islice(self._ahead, self._candidates))
+            if not front:
+                found = self._first(self._ahead_keys, call_s, keys_only=True)
+                if not found.kvs:
+                    return None, found.header.revision
                 with self._guard:
-                    self._ahead = deque(front.kvs)
-            elif self._claim(found):
-                return found.value, 0
-
-    def _claim(self, found: KeyValue) -> bool:
-        try:
-            return claim(self.client, found)
-        except BaseException:
+                    self._ahead = deque(found.kvs)
+                    self._ahead_keys = max(AHEAD_KEYS, found.count // AHEAD_SHARE)
+                continue
+            item = self._claim(front)
+            gone = set(front if item is None else front[: front.index(item[0]) + 1])
             with self._guard:
-                self._ahead.clear()  # the popped item may still be first in the queue
-            raise
+                while self._ahead and self._ahead[0] in gone:
+                    self._ahead.popleft()
+            if item is not None:
+                return item[1], 0
+            self._skip_taken(call_s)
 
-    def _first(self, limit: int, call_s: float | None) -> RangeResult:
+    def _skip_taken(self, call_s: float | None) -> None:
+        """Drop cached keys that other consumers have taken. A read costs less than a claim."""
+        while True:
+            with self._guard:
+                front = list(islice(self._ahead, AHEAD_KEYS))
+            if not front:
+                return
+            reads = [get(kv.key, count_only=True) for kv in front]
+            found = (self.client.txn([], reads, timeout_s=call_s)).results
+            gone = {
+                kv
+                for kv, now in zip(front, found, strict=True)
+                if isinstance(now, RangeResult) and not now.count
+            }
+            with self._guard:
+                while self._ahead and self._ahead[0] in gone:
+                    self._ahead.popleft()
+            if len(gone) < len(front):
+                return
+
+    def _first(self, limit: int, call_s: float | None, *, keys_only: bool = False) -> RangeResult:
         return self.client.range(
-            self._prefix, prefix=True, limit=limit, order="ascend", sort_by="mod", timeout_s=call_s
+            self._prefix,
+            prefix=True,
+            limit=limit,
+            order="ascend",
+            sort_by="mod",
+            keys_only=keys_only,
+            timeout_s=call_s,
         )
 
 
@@ -138,44 +177,56 @@ class PriorityQueue(_Takable):
         rank = self._prefix + b"%05d" % priority
         base = b"__" + rank
         while True:
-            last = self.client.range(
-                rank + b"/", prefix=True, limit=1, order="descend", keys_only=True
-            )
-            number = int(last.kvs[0].key.rpartition(b"/")[2]) + 1 if last.kvs else 0
+            last = self.client.range(base)
+            if last.kvs and last.kvs[0].value.isdigit():
+                number = int(last.kvs[0].value) + 1
+            else:  # Go leaves no number there, and the member has to sort all items
+                last = self.client.range(
+                    rank + b"/", prefix=True, limit=1, order="descend", keys_only=True
+                )
+                number = int(last.kvs[0].key.rpartition(b"/")[2]) + 1 if last.kvs else 0
             key = b"%b/%016d" % (rank, number)
             unmoved = mod_revision(base) < last.header.revision + 1
-            done = self.client.txn([unmoved], [put(base), put(key, item)])
+            done = self.client.txn([unmoved], [put(base, b"%d" % number), put(key, item)])
             if done.succeeded:
                 return done.header.revision
 
     def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         while True:
-            found = self.client.range(self._prefix, prefix=True, limit=1, timeout_s=call_s)
+            found = self.client.range(
+                self._prefix, prefix=True, limit=self._candidates, keys_only=True, timeout_s=call_s
+            )
             if not found.kvs:
                 return None, found.header.revision
-            if claim(self.client, found.kvs[0]):
-                return found.kvs[0].value, 0
+            if item := self._claim(found.kvs):
+                return item[1], 0
 
 
-def claim(client: Client, found: KeyValue) -> bool:
-    """Claim an item by deleting its key. Returns False if another consumer was faster.
+def claim(client: Client, front: Sequence[KeyValue]) -> tuple[KeyValue, bytes] | None:
+    """Delete the first of these keys that no other consumer has taken. Returns it and its value.
 
     If the call is cancelled after the deletion, it puts the item back.
     """
-    taken = False
+    taken: list[KeyValue] = []
+    choice: list[Operation] = []
+    for kv in reversed(front):
+        unmoved = mod_revision(kv.key) == kv.mod_revision
+        choice = [txn([unmoved], [delete(kv.key, prev_kv=True)], choice)]
 
     def take() -> None:
-        nonlocal taken
-        unmoved = mod_revision(found.key) == found.mod_revision
-        taken = (client.txn([unmoved], [delete(found.key)])).succeeded
+        done: object = client.txn([], choice)
+        while isinstance(done, TxnResult) and done.results:
+            done = done.results[0]
+        if isinstance(done, DeleteResult):
+            taken.extend(done.previous)
 
     try:
         shielded(take)
     except BaseException:
         if taken:
-            shielded(lambda: client.put(found.key, found.value))
+            shielded(lambda: client.put(taken[0].key, taken[0].value))
         raise
-    return taken
+    return next(((kv, item.value) for item in taken for kv in front if kv.key == item.key), None)
 
 
 def wait_size(

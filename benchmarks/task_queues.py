@@ -1,0 +1,157 @@
+"""Measure `corum.recipes.Tasks` beside RQ on a Redis that syncs every write.
+
+    python benchmarks/task_queues.py            needs redis-server and `pip install rq`
+    python benchmarks/task_queues.py --quick    only checks that it works
+
+The first form writes its table into docs/benchmarks.md.
+"""
+
+import argparse
+import multiprocessing
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from importlib.metadata import version
+from multiprocessing.synchronize import Barrier
+from pathlib import Path
+from typing import Any, Protocol
+
+import corum
+import sections
+from corum.recipes import Session, Tasks
+from large_store import FOLDER
+from loads import OURS
+from run import machine, programs
+from support import servers
+from support.waiting import until
+
+PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
+CONTENT = bytes(1_000)
+RESULT_TTL_S = 500  # RQ's default
+POLL_S = 0.1
+
+
+class System(Protocol):
+    def submit(self, queue: str, count: int) -> None: ...
+    def work(self, queue: str, start: Barrier) -> None: ...
+    def finished(self, queue: str) -> int: ...
+
+
+class CorumTasks:
+    def __init__(self, endpoint: str) -> None:
+        self._client = corum.Client(endpoint, timeout_s=60)
+
+    def submit(self, queue: str, count: int) -> None:
+        tasks = Tasks(self._client, queue)
+        for number in range(count):
+            tasks.submit(CONTENT, f"{number:036}")  # as long as RQ's ids
+
+    def work(self, queue: str, start: Barrier) -> None:
+        tasks = Tasks(self._client, queue, result_ttl_s=RESULT_TTL_S)
+        with Session(self._client) as session, suppress(TimeoutError):
+            start.wait()
+            while True:
+                with tasks.take(session, timeout_s=1) as task:
+                    task.finish(str(len(task.content)))
+
+    def finished(self, queue: str) -> int:
+        return self._client.range(f"{queue}/done/", prefix=True, count_only=True).count
+
+
+class Rq:
+    def __init__(self, port: int, worker: str) -> None:
+        self._rq: Any = __import__("rq")
+        self._redis: Any = __import__("redis").Redis(port=port)
+        self._worker = getattr(self._rq, worker)
+
+    def submit(self, queue: str, count: int) -> None:
+        jobs = self._rq.Queue(queue, connection=self._redis)
+        for _ in range(count):
+            jobs.enqueue("builtins.len", CONTENT)
+
+    def work(self, queue: str, start: Barrier) -> None:
+        worker = self._worker([queue], connection=self._redis)
+        start.wait()
+        worker.work(burst=True, logging_level="WARNING")
+
+    def finished(self, queue: str) -> int:
+        return self._redis.zcard(f"rq:finished:{queue}")
+
+
+@contextmanager
+def redis(binary: str, folder: Path) -> Generator[int]:
+    """Run a Redis that answers a write only after its sync, and yield its port."""
+    port = servers.free_port()
+    flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(folder), "--save", ""]
+    flags += ["--appendonly", "yes", "--appendfsync", "always"]
+    with subprocess.Popen([binary, *flags], stdout=subprocess.DEVNULL) as process:
+        try:
+            client: Any = __import__("redis").Redis(port=port)
+            until(client.ping, tolerating=(Exception,))
+            yield port
+        finally:
+            process.kill()
+
+
+def measure(system: System, workers: int, count: int, seconds: float) -> tuple[float, float]:
+    """Return the tasks that one caller submits in a second, and that the workers finish."""
+    queue, began_s = f"bench-{time.time_ns()}", time.monotonic()
+    system.submit(queue, count)
+    submitted = count / (time.monotonic() - began_s)
+    context = multiprocessing.get_context("fork")
+    start = context.Barrier(workers + 1, timeout=60)
+    pool = [context.Process(target=system.work, args=(queue, start)) for _ in range(workers)]
+    for process in pool:
+        process.start()
+    try:
+        start.wait()
+        until(lambda: system.finished(queue), complaint="the workers finish no task")
+        first, began_s = system.finished(queue), time.monotonic()
+        while (done := system.finished(queue)) < count and time.monotonic() < began_s + seconds:
+            time.sleep(POLL_S)
+        return submitted, (done - first) / (time.monotonic() - began_s)
+    finally:
+        for process in pool:
+            process.kill()
+            process.join()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--redis-server", default=shutil.which("redis-server"))
+    parser.add_argument("--quick", action="store_true")
+    given = parser.parse_args()
+    if not given.redis_server:
+        sys.exit("install Redis, or name its program with --redis-server")
+    count, seconds, pools = (60, 1, (1, 2)) if given.quick else (4_000, 5, (1, 16))
+    heads = "".join(f" finished per second, workers: {workers} |" for workers in pools)
+    lines = [f"| queue | server | submitted per second |{heads}", "|---" * (3 + len(pools)) + "|"]
+
+    def add_row(queue: str, server: str, system: System) -> None:
+        found = [measure(system, workers, count, seconds) for workers in pools]
+        rates = [found[0][0], *(finished for _, finished in found)]
+        lines.append(f"| {queue} | {server} |" + "".join(f" {rate:,.0f} |" for rate in rates))
+        print(lines[-1], flush=True)
+
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
+        for program in programs([OURS, "go-newest"]):
+            name = "corum" if program.name == OURS else f"etcd {program.version()}"
+            with servers.running(program, Path(folder) / program.name) as server:
+                add_row("`Tasks`", name, CorumTasks(server.endpoint))
+        shown = subprocess.check_output([given.redis_server, "--version"], text=True)
+        name = f"Redis {shown.partition('v=')[2].split()[0]}"
+        for worker in ("SimpleWorker", "Worker"):
+            with redis(given.redis_server, Path(tempfile.mkdtemp(dir=folder))) as port:
+                add_row(f"RQ {version('rq')}, `{worker}`", name, Rq(port, worker))
+    if not given.quick:
+        about = "{cpu}, {memory}, Python {python}, {date}.".format(**machine())
+        sections.write(PAGE, "task queues", [*lines, "", about])
+
+
+if __name__ == "__main__":
+    main()

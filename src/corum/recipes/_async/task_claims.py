@@ -1,0 +1,208 @@
+"""A worker's claim on a task, from the transaction that makes it to the one that ends it.
+
+    open --(acquire)--> held --(settle, leave)--> closed
+      +--(close, or an acquire without an answer)--> closed
+
+Each of these transactions also writes the worker's own key, and depends on it. A repeated one
+therefore recognises its earlier success, and a single write of that key disarms a request that a
+paused member may still apply.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import count
+from time import time_ns
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
+
+from corum.client._async.runtime import graced
+from corum.client._async.tenure import retrying
+from corum.client.errors import SessionExpired
+from corum.client.options import DEFAULT
+from corum.client.requests import (
+    create_revision,
+    delete,
+    get,
+    mod_revision,
+    put,
+    txn,
+    value,
+    version,
+)
+from corum.client.results import TxnResult
+from corum.errors import LEASE_NOT_FOUND
+from corum.recipes._async.task_index import now_ms, only, ranges
+from corum.recipes.task_keys import Entry, TaskKeys, task_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from corum.client._async.tenure import Tenure
+    from corum.client.deadline import Deadline
+    from corum.client.requests import Operation
+    from corum.client.results import KeyValue
+    from corum.recipes._async.session import AsyncSession
+
+CANDIDATES_MAX = 24  # each is a nested transaction, which uses 4 of etcd's 128 operations
+_in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
+
+
+class AsyncClaim:
+    def __init__(self, session: AsyncSession, keys: TaskKeys) -> None:
+        self._client = session.client
+        self._tenure = tenure = session.tenure
+        self._keys = keys
+        self._mark = b"%x/%d" % (tenure.lease.lease_id, time_ns())
+        self._in_use, self._token = _in_use.setdefault(tenure, {}), object()
+        names = (b"%b%x.%d" % (keys.workers, tenure.lease.lease_id, n) for n in count())
+        self.worker = next(
+            key for key in names if self._in_use.setdefault(key, self._token) is self._token
+        )
+        """The worker's key. It stays until the session ends, and later claims use it again."""
+        self.entry = Entry(b"")
+        self.content = b""
+        self.fence = 0
+        self._is_leaving = False
+
+    def close(self) -> None:
+        """Free the worker's key for another claim, unless this one still needs it."""
+        if not (self.fence or self._is_leaving) and self._in_use.get(self.worker) is self._token:
+            del self._in_use[self.worker]
+
+    async def announce(self, deadline: Deadline) -> None:
+        """Create the worker's key, which gives it a rank among the idle workers."""
+        await self._write([txn([version(self.worker) == 0], [self._note(b"")])], deadline)
+
+    async def acquire(
+        self, entries: Sequence[Entry], seen: int, others: list[Operation], deadline: Deadline
+    ) -> bool:
+        """Claim the first of `entries` that is still free, and run `others` in the same write.
+
+        The member chooses, so workers that have read the same entries all succeed at once. `seen`
+        is the revision of the worker's key. Raises SessionExpired, ClientError.
+        """
+
+        async def abandon(timeout_s: float | None) -> None:
+            with suppress(LEASE_NOT_FOUND):
+                done = await self._client.txn(
+                    [is_unchanged], [self._note(b"")], [get(self.worker)], timeout_s=timeout_s
+                )
+                if not done and (fence := self._recognise(only(ranges(done)[0]), entries)):
+                    await self._end(fence, self._unused(), b"left", timeout_s)
+            self._is_leaving = False
+            self.close()
+
+        is_unchanged = mod_revision(self.worker) == seen
+        choice = [self._note(b"")]
+        for entry in reversed(entries):
+            choice = [self._claim_or(entry, choice)]
+        changes = [txn([is_unchanged], choice), get(self.worker), *others]
+        try:
+            done = await graced(lambda: self._write(changes, deadline))
+            self.fence = self._recognise(only(ranges(done)[0]), entries)
+            if self.fence:
+                await self._read_content(done, deadline)
+        except BaseException:
+            self.fence, self._is_leaving = 0, True
+            await self._tenure.undo(self.worker, abandon, is_hurried=True)
+            raise
+        return bool(self.fence)
+
+    def _claim_or(self, entry: Entry, otherwise: list[Operation]) -> Operation:
+        claim, todo = self._keys.claims + entry.ident, self._keys.todo + entry.ident
+        is_free = [version(claim) == 0, create_revision(todo) == entry.created]
+        changes = [get(todo), put(claim, self._mark, lease=self._tenure.lease)]
+        changes.append(self._note(self._mark + b" " + entry.ident))
+        if entry.kv:  # the attempt is counted now, because it may kill the worker
+            is_free.append(mod_revision(entry.kv.key) == entry.kv.mod_revision)
+            changes.append(put(entry.kv.key, entry._replace(attempts=entry.attempts + 1).encoded()))
+        return txn(is_free, changes, otherwise)
+
+    def _note(self, state: bytes) -> Operation:
+        return put(self.worker, state, lease=self._tenure.lease)
+
+    async def _write(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
+        client = self._client
+        try:
+            return await retrying(
+                lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
+            )
+        except LEASE_NOT_FOUND:
+            await self._tenure.end()
+            raise SessionExpired("the session has ended") from None
+
+    def _recognise(self, worker: KeyValue | None, entries: Sequence[Entry]) -> int:
+        """If the worker's key shows this claim, note its entry and return its revision."""
+        if worker is None or not worker.value.startswith(self._mark + b" "):
+            return 0
+        # Of two entries with one id, the older belongs to a task that has ended.
+        named = [entry for entry in entries if entry.ident == task_of(worker)]
+        self.entry = max(named, key=lambda entry: entry.created)
+        return worker.mod_revision
+
+    async def _read_content(self, done: TxnResult, deadline: Deadline) -> None:
+        while done.results and isinstance(inner := done.results[0], TxnResult):
+            done = inner
+        if found := ranges(done):
+            self.content = found[0].kvs[0].value
+        else:  # the answer that had it was lost
+            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self._client)
+            todo = await self._client.range(key, revision=self.fence, timeout_s=call_s)
+            self.content = todo.kvs[0].value
+
+    # Ending ----------------------------------------------------------------------------------
+
+    def out_of_line(self) -> list[Operation]:
+        return [delete(self.entry.kv.key)] if self.entry.kv else []
+
+    async def settle(self, changes: list[Operation]) -> bool:
+        """End the claim together with `changes`. Returns False if it was lost.
+
+        After a ClientError the claim counts as held, and the call can be repeated.
+        """
+        fence = self.fence
+        was_held = await retrying(lambda: self._end(fence, changes, b"done", DEFAULT))
+        self.fence = 0
+        self.close()
+        return was_held
+
+    async def leave(self, changes: list[Operation] | None = None) -> None:
+        """End the claim with `changes`, or as if it had never been made.
+
+        In an outage this goes on in the background.
+        """
+
+        async def end(timeout_s: float | None) -> None:
+            await self._end(fence, changes or self._unused(), b"left", timeout_s)
+            self._is_leaving = False
+            self.close()
+
+        if fence := self.fence:
+            self.fence, self._is_leaving = 0, True
+            await self._tenure.undo(self.worker, end)
+
+    def _unused(self) -> list[Operation]:
+        """Return the changes that take back the attempt.
+
+        A task that was taken before goes to the end of the line, or it could block the others.
+        """
+        entry = self.entry
+        if entry.kv is None:
+            return []
+        if entry.kv.version == 1:
+            return [put(entry.kv.key, entry.encoded())]
+        return self.out_of_line() + self._keys.postpone(entry, now_ms())
+
+    async def _end(
+        self, fence: int, changes: list[Operation], how: bytes, timeout_s: float | None
+    ) -> bool:
+        claim, receipt = self._keys.claims + self.entry.ident, self._mark + b"/" + how
+        is_busy = value(self.worker) == self._mark + b" " + self.entry.ident
+        done = await self._client.txn(
+            [create_revision(claim) == fence],
+            [delete(claim), self._note(receipt), *changes],
+            [txn([is_busy], [self._note(b"")]), get(self.worker)],
+            timeout_s=timeout_s,
+        )
+        return done.succeeded or [kv.value for kv in ranges(done)[0]] == [receipt]

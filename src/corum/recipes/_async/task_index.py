@@ -1,0 +1,250 @@
+"""Reads and extends the index of a task queue. `task_keys` describes its keys."""
+
+from __future__ import annotations
+
+from time import monotonic, time_ns
+from typing import TYPE_CHECKING
+
+from corum.client.requests import delete, get, mod_revision, prefix_end, put, txn, version
+from corum.client.results import RangeResult
+from corum.recipes.task_keys import PAGE_APPENDS, Entry, Front, Head, Tail, TaskKeys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from corum.client._async.client import AsyncClient
+    from corum.client.deadline import Deadline
+    from corum.client.requests import Condition, Operation
+    from corum.client.results import KeyValue, TxnResult
+
+# etcd allows 128 operations in a transaction, nested ones included.
+BATCH_ENTRIES = 32
+READS_MAX = 96
+SMALL_ENTRIES = 4  # a larger addition ends its page
+DUE_ENTRIES_MAX = 1_024  # moved to the line by one take
+SOON_MS = 10_000
+TAIL_FRESH_S = 1.0  # an older guess is checked by a read, because a wrong one costs a write
+SEARCH_PAGE_KEYS = 10_000
+SEARCH_PAUSE_PAGES = 4
+
+
+def now_ms() -> int:
+    return time_ns() // 1_000_000
+
+
+def ranges(done: TxnResult) -> list[RangeResult]:
+    return [found for found in done.results if isinstance(found, RangeResult)]
+
+
+def only(found: RangeResult) -> KeyValue | None:
+    return found.kvs[0] if found.kvs else None
+
+
+class AsyncTaskIndex:
+    """Remembers only guesses, which each transaction checks. Threads (tasks) may share it."""
+
+    def __init__(self, client: AsyncClient, keys: TaskKeys) -> None:
+        self.client = client
+        self.keys = keys
+        self._head = Head()
+        self._tail = Tail(0, 0)
+        self._tail_fresh_until_s = 0.0
+        self._get_tail = [get(keys.appends), get(keys.batches)]
+        self._get_state = [get(keys.head), get(keys.alarm), get(keys.workers, prefix=True)]
+        self.is_misleading = False
+        """Whether claims have to be read one by one, since the workers' keys do not show all."""
+        self.next_search_s = 0.0
+        """When an idle worker may search for tasks without an entry again."""
+        self._searched_revision = 0
+
+    async def read(self, reads: Sequence[Operation], deadline: Deadline) -> list[RangeResult]:
+        found: list[RangeResult] = []
+        for at in range(0, len(reads), READS_MAX):
+            some, call_s = reads[at : at + READS_MAX], deadline.call_s(self.client)
+            found += ranges(await self.client.txn([], some, timeout_s=call_s))
+        return found
+
+    # The front -------------------------------------------------------------------------------
+
+    async def front(self, deadline: Deadline) -> Front:
+        """Read enough pages to have a free entry for every worker, or all pages."""
+        keys, pages = self.keys, 2
+        while True:
+            guess = self._head
+            end, step = guess.front + pages, len(guess.held) // (READS_MAX - 6) + 1
+            groups = [guess.held[at : at + step] for at in range(0, len(guess.held), step)]
+            reads = [*self._get_tail, *self._get_state, get(keys.page(guess.front), keys.page(end))]
+            reads += [get(keys.page(group[0]), keys.page(group[-1] + 1)) for group in groups]
+            done = await self.client.txn([], reads, timeout_s=deadline.call_s(self.client))
+            appends, batches, head, alarm, workers, *found = ranges(done)
+            entries = [keys.entry(kv) for page in found for kv in page]
+            tail, revision = self._note_tail(appends, batches), done.header.revision
+            front = Front(revision, only(head), only(alarm), tail, workers.kvs, entries, end)
+            self._head = front.head
+            if front.head.front != guess.front or not set(front.head.held) <= set(guess.held):
+                continue
+            if end > tail.page or len(front.free) > len(front.workers):
+                return front
+            pages *= 2
+
+    async def verify(self, front: Front, deadline: Deadline) -> list[Entry]:
+        """Correct `front.free` by reading the claims. Returns the entries whose task is gone.
+
+        Raises Compacted.
+        """
+        reads = [
+            get(prefix + entry.ident, keys_only=True, revision=front.revision)
+            for entry in front.entries
+            for prefix in (self.keys.todo, self.keys.claims)
+        ]
+        found = await self.read(reads, deadline)
+        free: list[Entry] = []
+        stale: list[Entry] = []
+        for entry, todo, claim in zip(front.entries, found[::2], found[1::2], strict=True):
+            if not todo.kvs or todo.kvs[0].create_revision != entry.created:
+                stale.append(entry)
+            elif not claim.kvs:
+                free.append(entry)
+        self.is_misleading = free != front.free
+        front.free = free
+        return stale
+
+    def advance(self, front: Front) -> list[Operation]:
+        """Return the operations that move the head, to be sent along with another write."""
+        head = front.advanced()
+        if head == front.head:
+            return []
+        is_same = mod_revision(self.keys.head) == front.head_revision
+        return [txn([is_same], [put(self.keys.head, head.encoded())])]
+
+    async def remove(self, front: Front, stale: list[Entry], deadline: Deadline) -> None:
+        """Delete entries of tasks that an earlier release has finished, or a user has deleted."""
+        changes = [
+            txn([mod_revision(entry.kv.key) == entry.kv.mod_revision], [delete(entry.kv.key)])
+            for entry in stale[:READS_MAX]
+            if entry.kv
+        ]
+        call_s = deadline.call_s(self.client)
+        await self.client.txn([], changes + self.advance(front), timeout_s=call_s)
+
+    # The tail --------------------------------------------------------------------------------
+
+    async def tail(self, deadline: Deadline) -> Tail:
+        if monotonic() > self._tail_fresh_until_s:
+            return self._note_tail(*await self.read(self._get_tail, deadline))
+        return self._tail
+
+    def _note_tail(self, *counters: RangeResult) -> Tail:
+        self._tail = tail = Tail(*(found.kvs[0].version if found.kvs else 0 for found in counters))
+        self._tail_fresh_until_s = monotonic() + TAIL_FRESH_S
+        return tail
+
+    async def append(
+        self,
+        conditions: list[Condition],
+        changes: list[Operation],
+        entries: Sequence[Entry],
+        deadline: Deadline,
+    ) -> int:
+        """Make `changes` and append `entries` if the conditions hold. Returns the revision or 0."""
+        keys = self.keys
+        count = put(keys.appends if len(entries) <= SMALL_ENTRIES else keys.batches)
+        while True:
+            tail = await self.tail(deadline)
+            appends, first = version(keys.appends), tail.appends // PAGE_APPENDS * PAGE_APPENDS
+            # The member picks one of two pages, so that producers rarely make each other retry.
+            is_near = [appends > first - 1, appends < first + 2 * PAGE_APPENDS]
+            is_near.append(version(keys.batches) == tail.batches)
+            this, following = (
+                [put(keys.page(page) + entry.ident, entry.encoded()) for entry in entries]
+                for page in (tail.page, tail.page + 1)
+            )
+            place = txn([appends < first + PAGE_APPENDS], this, following)
+            done = await self.client.txn(
+                is_near,
+                [txn(conditions, [*changes, place, count]), *self._get_tail],
+                self._get_tail,
+                timeout_s=deadline.call_s(self.client),
+            )
+            self._note_tail(*ranges(done))
+            if done:
+                return done.header.revision if done.results[0] else 0
+
+    # Tasks that join the line later ----------------------------------------------------------
+
+    async def append_due(self, alarm: KeyValue, deadline: Deadline) -> None:
+        """Move the entries whose time has come to the line, and set the alarm for the next."""
+        keys, begin_ms, end_ms = self.keys, int(alarm.value), now_ms() + 1
+        end, soon = prefix_end(keys.until), keys.at(end_ms + SOON_MS)
+        reads = [get(keys.at(begin_ms), keys.at(end_ms), limit=DUE_ENTRIES_MAX + 1)]
+        due, later = await self.read([*reads, get(keys.at(end_ms), soon, limit=1)], deadline)
+        if not later.kvs:  # not asked at once, because etcd would count all of them
+            (later,) = await self.read([get(soon, end, limit=1)], deadline)
+        entries = [keys.entry(kv) for kv in (*due, *later)]
+        due_count, revision = min(len(due), DUE_ENTRIES_MAX), alarm.mod_revision
+        for at in range(0, max(due_count, 1), BATCH_ENTRIES):
+            stop = min(at + BATCH_ENTRIES, due_count)
+            next_ms = entries[stop].place if stop < len(entries) else None
+            passed = mod_revision(keys.at(begin_ms), end if next_ms is None else keys.at(next_ms))
+            is_same = [mod_revision(keys.alarm) == revision, passed < due.header.revision + 1]
+            changes = [delete(kv.key) for kv in due.kvs[at:stop]]
+            changes += [keys.end_delay(entry.ident) for entry in entries[at:stop]]
+            changes += [put(keys.alarm, b"%016d" % next_ms) if next_ms else delete(keys.alarm)]
+            revision = await self.append(is_same, changes, entries[at:stop], deadline)
+            if not revision or next_ms is None or deadline.left_s() == 0:
+                return
+            begin_ms = next_ms
+
+    async def search_in_turn(self, front: Front, deadline: Deadline) -> None:
+        """Search once for each pass through the line, which adds a constant cost to a task."""
+        head = front.head._replace(search_at=front.tail.page + SEARCH_PAUSE_PAGES)
+        is_same = mod_revision(self.keys.head) == front.head_revision
+        change, call_s = put(self.keys.head, head.encoded()), deadline.call_s(self.client)
+        if await self.client.txn([is_same], [change], timeout_s=call_s):
+            await self.search(front.revision, deadline)
+
+    async def search(self, revision: int, deadline: Deadline) -> bool:
+        """Adopt tasks if there are more of them than entries. Returns whether there were.
+
+        This walks all keys of the queue, so `next_search_s` keeps it to 1% of the time.
+        """
+        if revision == self._searched_revision:
+            return False
+        prefixes, began_s = (self.keys.todo, self.keys.waiting, self.keys.until), monotonic()
+        reads = [get(prefix, prefix=True, count_only=True) for prefix in prefixes]
+        todo, waiting, until = await self.read(reads, deadline)
+        self.next_search_s = began_s + min(100 * (monotonic() - began_s), 10)
+        if todo.count <= waiting.count + until.count:
+            self._searched_revision = todo.header.revision
+            return False
+        await self.adopt(deadline)
+        return True
+
+    async def adopt(self, deadline: Deadline) -> None:
+        """Append an entry for each task that an earlier release has submitted, oldest first."""
+        keys = self.keys
+        (adopted,) = await self.read([get(keys.adopted)], deadline)
+        revision = adopted.header.revision
+        known = {
+            keys.entry(kv)[:2]
+            for prefix in (keys.waiting, keys.until)
+            for kv in await self._scan(prefix, revision, keys_only=False)
+        }
+        tasks = await self._scan(keys.todo, revision, keys_only=True)
+        entries = [Entry(kv.key.removeprefix(keys.todo), kv.create_revision) for kv in tasks]
+        entries = sorted((one for one in entries if one[:2] not in known), key=lambda e: e.created)
+        revision = adopted.kvs[0].mod_revision if adopted.kvs else 0
+        for at in range(0, len(entries), BATCH_ENTRIES):
+            is_alone, some = (
+                mod_revision(keys.adopted) == revision,
+                entries[at : at + BATCH_ENTRIES],
+            )
+            revision = await self.append([is_alone], [put(keys.adopted)], some, deadline)
+            if not revision or deadline.left_s() == 0:
+                return  # another client goes on with it, or the next search
+
+    async def _scan(self, prefix: bytes, revision: int, *, keys_only: bool) -> Iterable[KeyValue]:
+        found = self.client.scan(
+            prefix, prefix=True, revision=revision, keys_only=keys_only, page=SEARCH_PAGE_KEYS
+        )
+        return [kv async for kv in found]

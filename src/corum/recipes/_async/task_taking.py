@@ -1,0 +1,190 @@
+"""One call of `Tasks.take`: looks at the front of the queue, and claims a task or waits.
+
+Idle workers have ranks (`Front.rank`). A worker acts at once if there are tasks for all before it
+and one more. Otherwise it gives those workers time, so that a new task causes one write and not one
+for each idle worker. The ranks only save writes: the claim alone decides who has a task.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING
+
+from corum.client.deadline import Deadline
+from corum.client.errors import ClientError, Compacted
+from corum.client.requests import prefix_end
+from corum.recipes._async.task_claims import CANDIDATES_MAX, AsyncClaim
+from corum.recipes._async.task_index import now_ms
+from corum.recipes.task_keys import task_of
+
+if TYPE_CHECKING:
+    from corum.client._async.watch import AsyncWatch
+    from corum.client.results import Event
+    from corum.recipes._async.session import AsyncSession
+    from corum.recipes._async.task_index import AsyncTaskIndex
+    from corum.recipes.task_keys import Front
+
+PATIENCE_S = 0.05  # for each worker of a better rank
+PATIENCE_MAX_S = 2.0
+CLAIMS_POLL_S = 1.0  # the watch misses the end of a claim that has no key below `workers/`
+
+
+class AsyncTaking:
+    def __init__(self, index: AsyncTaskIndex, session: AsyncSession, deadline: Deadline) -> None:
+        self._index = index
+        self._keys = index.keys
+        self._session = session
+        self._deadline = deadline
+        self._claim = AsyncClaim(session, index.keys)
+        self._watch: AsyncWatch | None = None
+        self._rank = 0
+        self._misses = 0
+        self._has_searched = False
+        self._has_appended = False
+        self._unindexed: set[bytes] = set()  # tasks that the watch has seen without an entry
+        self._left_to_others: dict[str, tuple[object, float]] = {}  # by kind: what, since when
+        self._wake_s = inf
+
+    async def run(self) -> AsyncClaim:
+        """Return a held claim. Raises TimeoutError, SessionExpired, ClientError."""
+        try:
+            while not self._claim.fence:
+                self._session.check()
+                try:
+                    await self._step()
+                except Compacted:
+                    await self._end_watch()
+            await self._end_watch()
+        except BaseException:
+            await self._claim.leave()
+            self._claim.close()
+            await self._end_watch()
+            raise
+        return self._claim
+
+    async def _end_watch(self) -> None:
+        watch, self._watch, self._has_searched = self._watch, None, False
+        if watch is not None:
+            await watch.aclose()
+
+    async def _step(self) -> None:
+        index, deadline = self._index, self._deadline
+        is_last = deadline.left_s() == 0
+        front = await index.front(deadline)
+        self._rank, self._wake_s = 0 if is_last else front.rank(self._claim.worker), inf
+        if await self._tidy(front):
+            return
+        free = front.free
+        if len(free) > self._rank or (free and self._is_turn("claim", free[0])):
+            await self._acquire(front)
+        elif free or not await self._search(front, is_last=is_last):
+            if is_last:
+                raise deadline.passed()
+            await self._wait(front)
+
+    @property
+    def _patience_s(self) -> float:
+        return min(self._rank * PATIENCE_S, PATIENCE_MAX_S)
+
+    def _wake_in(self, wait_s: float) -> None:
+        self._wake_s = min(self._wake_s, monotonic() + wait_s)
+
+    def _is_turn(self, kind: str, work: object) -> bool:
+        """Whether the workers of better ranks have had their time for this piece of work."""
+        known, since_s = self._left_to_others.get(kind, (None, 0.0))
+        if known != work:
+            since_s = monotonic()
+            self._left_to_others[kind] = work, since_s
+        left_s = since_s + self._patience_s - monotonic()
+        if left_s > 0:
+            self._wake_in(left_s)
+        return left_s <= 0
+
+    async def _tidy(self, front: Front) -> bool:
+        """Bring the index up to date. Returns whether it has to be read again."""
+        index, deadline = self._index, self._deadline
+        if front.alarm is not None:
+            wait_s = (int(front.alarm.value) - now_ms()) / 1000 + self._patience_s
+            if wait_s <= 0 and not (front.free and self._has_appended):
+                self._has_appended = True  # once is enough, even if more keep falling due
+                await index.append_due(front.alarm, deadline)
+                return True
+            self._wake_in(wait_s)
+        if self._unindexed and self._is_turn("adopt", min(self._unindexed)):
+            self._unindexed.clear()
+            await index.adopt(deadline)
+            return True
+        if front.head.front >= front.head.search_at and self._rank == 0:
+            await index.search_in_turn(front, deadline)
+            return True
+        if front.entries and (index.is_misleading or not front.free):
+            stale = await index.verify(front, deadline)
+            if stale and self._is_turn("remove", stale[0]):
+                await index.remove(front, stale, deadline)
+                self._has_searched = False  # these entries have distorted its counts
+                return True
+        return False
+
+    async def _acquire(self, front: Front) -> None:
+        # Each other worker may take a candidate first. Those beyond one list's length skip a list.
+        wanted = min((len(front.workers) + 1) << self._misses, CANDIDATES_MAX)
+        skipped = self._rank // CANDIDATES_MAX * CANDIDATES_MAX
+        entries = front.free[skipped : skipped + wanted] or front.free[:wanted]
+        seen, advance = front.revision_of(self._claim.worker), self._index.advance(front)
+        if not await self._claim.acquire(entries, seen, advance, self._deadline):
+            self._misses = min(self._misses + 1, 5)
+            self._index.is_misleading = True
+
+    async def _search(self, front: Front, *, is_last: bool) -> bool:
+        """Look once for tasks that earlier releases submitted before the watch began."""
+        if self._has_searched:
+            return False
+        wait_s = self._index.next_search_s - monotonic()
+        if wait_s > 0 and not is_last:
+            self._wake_in(wait_s)
+            return False
+        self._has_searched = not await self._index.search(front.revision, self._deadline)
+        return not self._has_searched
+
+    async def _wait(self, front: Front) -> None:
+        """Wait until there may be work for this worker."""
+        keys, left_s = self._keys, self._deadline.left_s()
+        self._wake_in(inf if left_s is None else left_s)
+        if front.entries:
+            self._wake_in(CLAIMS_POLL_S * (self._rank + 1))
+        if self._watch is None:
+            end, revision = prefix_end(keys.workers), front.revision + 1
+            self._watch = await self._session.watch(keys.todo, end=end, revision=revision)
+            self._watch.follows_read()
+        if not front.revision_of(self._claim.worker):
+            await self._claim.announce(self._deadline)
+        tasks = len(front.free)
+        while (wait_s := self._wake_s - monotonic()) > 0:
+            try:
+                pause = Deadline(None if wait_s == inf else wait_s)
+                events = await self._session.events_of(self._watch, pause)
+            except ClientError:
+                raise
+            except TimeoutError:
+                return
+            if news := self._count_news(events, front.revision):
+                tasks += news
+                self._wake_in(0 if tasks > self._rank else self._patience_s)
+
+    def _count_news(self, events: tuple[Event, ...], known_revision: int) -> int:
+        """Return for how many tasks the events may mean work."""
+        keys = self._keys
+        workers = [event for event in events if event.key.startswith(keys.workers)]
+        claims = {event.kv.mod_revision for event in workers if task_of(event.kv) is not None}
+        revisions = [event.kv.mod_revision for event in workers if event.deleted]
+        for event in events:
+            if event.key.startswith(keys.todo):
+                note = self._unindexed.discard if event.deleted else self._unindexed.add
+                note(event.key.removeprefix(keys.todo))
+            elif event.key.startswith((keys.waiting, keys.until)) and not event.deleted:
+                self._unindexed.discard(keys.entry(event.kv).ident)
+                revisions.append(event.kv.mod_revision)
+        if self._unindexed:
+            self._wake_in(self._patience_s)
+        return sum(revision > known_revision and revision not in claims for revision in revisions)

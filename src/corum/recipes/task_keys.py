@@ -1,0 +1,179 @@
+"""The keys of a task queue, and what a worker concludes from one read of them. Pure.
+
+Three prefixes below the queue's name hold the truth, and every release of corum uses them:
+
+    todo/<id>       the content
+    claims/<id>     attached to the lease of the worker that has the task
+    done/<id>       the result
+
+etcd walks all keys of a range, even with a limit, and also those deleted since the last compaction.
+A take therefore reads none of these ranges, but an index that is cut into small pages:
+
+    waiting/<page>/<id>   an `Entry`, until the task ends
+    appends, batches      their versions count additions, which gives the last page (`Tail`)
+    head                  the first pages that still have entries (`Head`)
+    until/<ms>/<id>       an `Entry` that joins the last page at that Unix time
+    alarm                 no key below `until/` has an earlier time
+    workers/<lease>.<n>   one for each concurrent caller of `take`; names the task that it has
+    adopted               written with entries for tasks that earlier releases submitted
+
+A delayed task has `delayed/<id>`, and a claim without a lease that keeps earlier releases away. A
+task without attempts left has `failed/<id>` (its content) and `errors/<id>`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from corum.client.requests import Bytes, delete, put, to_bytes, txn, value
+
+if TYPE_CHECKING:
+    from corum.client.requests import Operation
+    from corum.client.results import KeyValue
+
+PAGE_APPENDS = 32
+DELAYED = b"delayed"
+
+
+class TaskKeys:
+    def __init__(self, name: Bytes) -> None:
+        self.all = prefix = to_bytes(name) + b"/"
+        self.todo = prefix + b"todo/"
+        self.claims = prefix + b"claims/"
+        self.done = prefix + b"done/"
+        self.delayed = prefix + b"delayed/"
+        self.failed = prefix + b"failed/"
+        self.errors = prefix + b"errors/"
+        self.appends = prefix + b"appends"
+        self.batches = prefix + b"batches"
+        self.head = prefix + b"head"
+        self.alarm = prefix + b"alarm"
+        self.adopted = prefix + b"adopted"
+        # These three sort after `todo`, so that one watch covers all four and no results.
+        self.until = prefix + b"until/"
+        self.waiting = prefix + b"waiting/"
+        self.workers = prefix + b"workers/"
+
+    def page(self, number: int) -> bytes:
+        return b"%b%012d/" % (self.waiting, number)
+
+    def at(self, time_ms: int) -> bytes:
+        return b"%b%016d/" % (self.until, time_ms)
+
+    def entry(self, kv: KeyValue) -> Entry:
+        """Decode a key below `waiting/` or `until/`."""
+        place, ident = kv.key[len(self.all) :].split(b"/", 2)[1:]
+        created, attempts, limit = map(int, kv.value.split())
+        return Entry(ident, created or kv.mod_revision, attempts, limit, int(place), kv)
+
+    def postpone(self, entry: Entry, time_ms: int) -> list[Operation]:
+        """Return the operations that make `entry` join the line at a Unix time."""
+        is_early_enough = value(self.alarm) < b"%016d" % (time_ms + 1)
+        return [
+            put(self.at(time_ms) + entry.ident, entry.encoded()),
+            txn([is_early_enough], [], [put(self.alarm, b"%016d" % time_ms)]),
+        ]
+
+    def end_delay(self, ident: bytes) -> Operation:
+        claim = self.claims + ident
+        return txn([value(claim) == DELAYED], [delete(claim), delete(self.delayed + ident)])
+
+
+class Entry(NamedTuple):
+    """A task's place in the index."""
+
+    ident: bytes
+    created: int = 0  # the create revision of the task; 0 if it is written with this entry
+    attempts: int = 0  # begun so far
+    limit: int = 0  # of attempts; 0 leaves it to the worker
+    place: int = 0  # the page, or the time in ms
+    kv: KeyValue | None = None  # as it was read
+
+    def encoded(self) -> bytes:
+        return b"%d %d %d" % (self.created, self.attempts, self.limit)
+
+    @property
+    def order(self) -> tuple[int, int, int]:
+        return self.place, self.kv.create_revision if self.kv else 0, self.created
+
+
+class Tail(NamedTuple):
+    """The end of the line. A page ends after `PAGE_APPENDS` small additions, or a large one."""
+
+    appends: int
+    batches: int
+
+    @property
+    def page(self) -> int:
+        return self.appends // PAGE_APPENDS + self.batches
+
+
+class Head(NamedTuple):
+    """The start of the line. Before the page `front`, only the pages `held` have entries.
+
+    A task that runs for hours holds its own page, and none of those after it.
+    """
+
+    front: int = 0
+    search_at: int = 4  # the page at which busy workers next look for tasks without an entry
+    held: tuple[int, ...] = ()
+
+    @classmethod
+    def decoded(cls, kv: KeyValue | None) -> Head:
+        if kv is None:
+            return cls()
+        front, search_at, *held = map(int, kv.value.split())
+        return cls(front, search_at, tuple(held))
+
+    def encoded(self) -> bytes:
+        return b" ".join(b"%d" % number for number in (self.front, self.search_at, *self.held))
+
+
+def task_of(worker: KeyValue) -> bytes | None:
+    """Return the id of the task that a key below `workers/` names, or None if it is idle."""
+    _, space, ident = worker.value.partition(b" ")
+    return ident if space else None
+
+
+class Front:
+    """The first entries of a queue and all its workers, at one revision."""
+
+    def __init__(
+        self,
+        revision: int,
+        head: KeyValue | None,
+        alarm: KeyValue | None,
+        tail: Tail,
+        workers: tuple[KeyValue, ...],
+        entries: list[Entry],
+        end: int,
+    ) -> None:
+        self.revision = revision
+        self.head = Head.decoded(head)
+        self.head_revision = head.mod_revision if head else 0
+        self.alarm = alarm
+        self.tail = tail
+        self.workers = workers
+        self.entries = sorted(entries, key=lambda entry: entry.order)
+        self.end = end  # the first page that was not read
+        taken = set(map(task_of, workers))
+        self.free = [entry for entry in self.entries if entry.ident not in taken]
+        """The entries that seem unclaimed. Workers of earlier releases leave no trace here."""
+
+    def rank(self, key: bytes) -> int:
+        """Return how many idle workers go before the one with this key.
+
+        The most recently active goes first, so one that has hung or left soon holds up nobody.
+        """
+        own = self.revision_of(key) or self.revision
+        return sum(kv.mod_revision > own and task_of(kv) is None for kv in self.workers)
+
+    def revision_of(self, key: bytes) -> int:
+        return next((kv.mod_revision for kv in self.workers if kv.key == key), 0)
+
+    def advanced(self) -> Head:
+        """Return the head without the pages that have become empty."""
+        unclaimed = [entry.place for entry in self.free if entry.place >= self.head.front]
+        front = min(self.end, self.tail.page, *unclaimed[:1])
+        held = sorted({entry.place for entry in self.entries if entry.place < front})
+        return Head(front, self.head.search_at, tuple(held))

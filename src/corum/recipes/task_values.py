@@ -1,0 +1,55 @@
+"""The contents, results and failures of tasks, as programs see them. Pure."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any
+
+from corum.client.requests import to_bytes
+from corum.common.values import value
+
+ERROR_CHARS_MAX = 2_000
+
+
+@value
+class FailedTask:
+    """A task without attempts left. `error` describes the last one; `content` is undecoded."""
+
+    task_id: str
+    content: bytes
+    attempts: int
+    error: str
+    failed_at: datetime
+
+
+def encoded(content: Any, kind: Any) -> bytes:
+    """Encode a content or a result. Raises TypeError or ValueError if it is no `kind`."""
+    if kind is bytes:
+        return to_bytes(content)
+    from corum.client.codec import to_json
+
+    data = to_bytes(to_json(content))
+    decoded(data, kind)  # the sender can correct a mistake, and the reader cannot
+    return data
+
+
+def decoded(data: bytes, kind: Any) -> Any:
+    """Raises ValueError."""
+    if kind is bytes:
+        return data
+    from corum.client.codec import from_json
+
+    return from_json(data, kind)
+
+
+def failure_record(error: BaseException | str, attempts: int) -> str:
+    text = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
+    now = datetime.now(UTC).isoformat(timespec="seconds")
+    return json.dumps({"attempts": attempts, "error": text[:ERROR_CHARS_MAX], "at": now})
+
+
+def failed_task(ident: bytes, content: bytes, record: bytes) -> FailedTask:
+    found = json.loads(record)
+    failed_at = datetime.fromisoformat(found["at"])
+    return FailedTask(ident.decode(), content, found["attempts"], found["error"], failed_at)

@@ -1,0 +1,394 @@
+"""Task queues: attempts, delays, types, lost answers, and earlier releases in the same queue."""
+
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from corum import Client
+from corum.client.errors import DeadlineExceeded, Unavailable
+from corum.client.requests import delete, put, version
+from corum.recipes import NotHeld, Session, Task, TaskFailed, Tasks
+from support.releases import released
+from support.waiting import WAIT_S, beside, keys, until
+
+
+@pytest.fixture
+def session(client: Client) -> Iterator[Session]:
+    with Session(client, 600) as session:
+        yield session
+
+
+class Clock:
+    ms = 1_700_000_000_000
+
+
+@pytest.fixture
+def clock(patch_io: pytest.MonkeyPatch) -> Clock:
+    """The wall clock of task queues, which stands still."""
+    clock = Clock()
+    patch_io.setattr("corum.recipes._sync.task_index.time_ns", lambda: clock.ms * 1_000_000)
+    return clock
+
+
+def drain(tasks: Tasks[Any, bytes], session: Session) -> list[str]:
+    """Finish the tasks that are due, and return their ids."""
+    done: list[str] = []
+    with suppress(TimeoutError):
+        while True:
+            with tasks.take(session, 0) as task:
+                task.finish()
+                done.append(task.task_id)
+    return done
+
+
+def fail_next(tasks: Tasks, session: Session) -> Task:
+    with pytest.raises(KeyError), tasks.take(session, 0) as task:
+        raise KeyError("poison")
+    return task
+
+
+def test_a_failing_task_pauses_longer_each_time_and_then_has_failed(
+    client: Client, name: str, session: Session, clock: Clock
+) -> None:
+    tasks = Tasks(client, name, attempts=4, backoff_s=10, backoff_max_s=25)
+    tasks.submit("bad", "a")
+    tasks.submit("good", "b")
+    waiting = beside(tasks.wait, "a", WAIT_S)
+    assert fail_next(tasks, session).attempt == 1
+    assert drain(tasks, session) == ["b"]
+    for attempt, pause_s in ((2, 10), (3, 20), (4, 25)):
+        assert tasks.size() == (1, 0)
+        clock.ms += 1000 * pause_s - 1
+        assert drain(tasks, session) == []
+        clock.ms += 1
+        assert fail_next(tasks, session).attempt == attempt
+    with pytest.raises(TaskFailed, match="attempt 4: KeyError: 'poison'"):
+        waiting.result(WAIT_S)
+    assert [(one.task_id, one.content, one.attempts) for one in tasks.failed()] == [
+        ("a", b"bad", 4)
+    ]
+    assert tasks.size() == (0, 0)
+    assert not tasks.submit("again", "a")
+    assert [tasks.retry("a"), tasks.retry("a")] == [True, False]
+    task = tasks.take(session, 0)
+    assert (task.content, task.attempt, list(tasks.failed())) == (b"bad", 1, [])
+    task.fail("hopeless", retry=False)
+    assert [one.error for one in tasks.failed()] == ["hopeless"]
+    tasks.forget("a")
+    assert tasks.submit("again", "a")
+
+
+def test_a_task_that_kills_its_workers_has_failed(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("bad", "a", attempts=2)
+    tasks.submit("good", "b")
+    for attempt in (1, 2):
+        with Session(client) as dying:
+            task = tasks.take(dying, 0)
+            assert (task.task_id, task.attempt) == ("a", attempt)
+    assert drain(tasks, session) == ["b"]
+    with pytest.raises(TaskFailed, match="attempt 2: the worker's session ended"):
+        tasks.wait("a")
+
+
+def test_giving_back_uses_no_attempt_and_cannot_block_the_queue(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name, attempts=1)
+    for task_id in "ab":
+        tasks.submit("", task_id)
+    with pytest.raises(KeyboardInterrupt), tasks.take(session, 0):
+        raise KeyboardInterrupt
+    with tasks.take(session, 0) as task:
+        assert (task.task_id, task.attempt) == ("a", 1)
+    assert drain(tasks, session) == ["b", "a"]
+
+
+def test_delayed_tasks_join_the_queue_at_their_time(
+    client: Client, name: str, session: Session, clock: Clock
+) -> None:
+    tasks, many = Tasks(client, name), [f"m/{number:02}" for number in range(70)]
+    tasks.submit("", "year", delay_s=365 * 86_400)
+    for task_id in many:
+        tasks.submit("", task_id, delay_s=60)
+    tasks.submit("", "soon", delay_s=1)
+    assert not tasks.submit("", "soon")
+    assert (tasks.size(), drain(tasks, session)) == ((72, 0), [])
+    assert client.get(f"{name}/claims/soon"), "workers of earlier releases would take it"
+    for pause_s, due in ((2, ["soon"]), (60, many), (86_400, []), (365 * 86_400, ["year"])):
+        clock.ms += 1000 * pause_s
+        assert drain(tasks, session) == due
+    assert tasks.size() == (0, 0)
+
+
+def test_a_waiting_worker_wakes_for_a_delayed_task(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("", "late", delay_s=3600)
+    waiting = beside(tasks.take, session, 2 * WAIT_S)
+    until(lambda: keys(client, f"{name}/workers/"))
+    tasks.submit("", "early", delay_s=0.05)
+    assert waiting.result(WAIT_S).task_id == "early"
+
+
+@dataclass
+class Resize:
+    image: str
+    width: int
+
+
+def test_contents_and_results_have_types(client: Client, name: str, session: Session) -> None:
+    tasks = Tasks(client, name, content=Resize, result=list[int], attempts=1)
+    Tasks(client, name).submit("no JSON", "bad")
+    with pytest.raises(ValueError, match="int"):
+        tasks.submit(Resize("cat", "wide"), "wrong")
+    tasks.submit(Resize("cat", 4), "good")
+    with tasks.take(session, 0) as task:
+        assert task.content == Resize("cat", 4)
+        with pytest.raises(ValueError, match="int"):
+            task.finish(["four"])
+        task.finish([4, 3])
+    assert tasks.wait("good") == [4, 3]
+    assert [one.content for one in tasks.failed()] == [b"no JSON"]
+
+
+@pytest.mark.parametrize(
+    "options", [{"attempts": 0}, {"backoff_s": -1}, {"result_ttl_s": float("inf")}]
+)
+def test_a_wrong_option_is_named(client: Client, options: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match=next(iter(options))):
+        Tasks(client, "tasks", **options)
+
+
+def test_results_share_a_lease_that_outlasts_their_ttl(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name, result_ttl_s=3600)
+    for task_id in "ab":
+        tasks.submit("", task_id)
+    drain(tasks, session)
+    (lease,) = {kv.lease for kv in client.range(f"{name}/done/", prefix=True)}
+    assert client.time_to_live(lease).granted_s == 3960
+    client.revoke(lease)
+    assert tasks.submit("", "a")
+    assert drain(tasks, session) == ["a"]
+    assert tasks.wait("a") == b""
+
+
+def test_order_holds_across_pages_and_past_long_tasks(
+    client: Client, name: str, session: Session
+) -> None:
+    """The ids sort backwards, and every object starts without knowledge of the queue."""
+    ids = [str(999 - number) for number in range(140)]
+    for task_id in ids:
+        Tasks(client, name).submit("", task_id)
+    with Session(client) as slow:
+        for number, task_id in enumerate(ids):
+            task = Tasks(client, name).take(session if number % 50 else slow, 0)
+            assert task.task_id == task_id
+            if number % 50:
+                task.finish()
+    assert drain(Tasks(client, name), session) == ids[::50]
+    assert keys(client, f"{name}/waiting/") == []
+
+
+def test_a_queue_can_be_emptied_by_deleting_keys(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    for prefix in ("/todo/", "/"):
+        for number in range(70):
+            tasks.submit("", str(number))
+        client.delete(name + prefix, prefix=True)
+        tasks.submit("", "69")
+        assert drain(tasks, session) == ["69"]
+        tasks.forget("69")
+
+
+def test_a_worker_that_has_left_does_not_hold_up_the_others(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    waiting = beside(tasks.take, session, 2 * WAIT_S)
+    until(lambda: keys(client, f"{name}/workers/"))
+    with Session(client) as gone:
+        client.put(f"{name}/workers/first", lease=gone.lease_id)
+        tasks.submit("", "a")
+        assert waiting.result(WAIT_S).task_id == "a"
+
+
+# Lost answers ----------------------------------------------------------------------------------
+
+
+def intercept_write(
+    client: Client, patch: pytest.MonkeyPatch, instead: Callable[[Callable[[], object]], bytes]
+) -> None:
+    """Give the next write to `instead`, as a function that sends it."""
+    send = client.session.call_bytes
+
+    def call(method: Any, request: bytes, timeout_s: Any = None) -> bytes:
+        if method.repeatable:
+            return send(method, request, timeout_s)
+        patch.undo()
+        return instead(lambda: send(method, request))
+
+    patch.setattr(client.session, "call_bytes", call)
+
+
+def test_a_claim_and_a_result_whose_answers_were_lost_count_once(
+    client: Client, name: str, session: Session, patch_io: pytest.MonkeyPatch
+) -> None:
+    def lose_answer(send: Callable[[], object]) -> bytes:
+        send()
+        raise Unavailable("the connection broke")
+
+    tasks = Tasks(client, name)
+    for task_id in "ab":
+        tasks.submit(task_id * 3, task_id)
+    intercept_write(client, patch_io, lose_answer)
+    task = tasks.take(session, WAIT_S)
+    assert (task.content, task.attempt, tasks.size()) == (b"aaa", 1, (2, 1))
+    assert client.txn([task.condition()])
+    intercept_write(client, patch_io, lose_answer)
+    task.finish("done")
+    assert (tasks.wait("a"), tasks.size()) == (b"done", (1, 0))
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_claim_that_timed_out_leaves_the_task_to_others(
+    client: Client, name: str, session: Session, patch_io: pytest.MonkeyPatch, is_late: bool
+) -> None:
+    """A paused member applies it before the worker gives up, or afterwards."""
+    late: list[Callable[[], object]] = []
+
+    def time_out(send: Callable[[], object]) -> bytes:
+        late.append(send if is_late else lambda: None)
+        if not is_late:
+            send()
+        raise DeadlineExceeded("no answer")
+
+    tasks = Tasks(client, name)
+    tasks.submit("", "a")
+    intercept_write(client, patch_io, time_out)
+    with pytest.raises(DeadlineExceeded):
+        tasks.take(session)
+    until(lambda: [kv for kv in client.range(f"{name}/workers/", prefix=True)])
+    late[0]()
+    until(lambda: tasks.size() == (1, 0))
+    assert tasks.take(session, 0).attempt == 1
+
+
+def test_a_deleted_claim_frees_the_task(client: Client, name: str, session: Session) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("", "a")
+    task = tasks.take(session, 0)
+    waiting = beside(tasks.take, session, 2 * WAIT_S)
+    client.delete(f"{name}/claims/a")
+    again = waiting.result(WAIT_S)
+    task.fail("too late", retry=False)
+    with pytest.raises(NotHeld):
+        task.finish()
+    again.finish("done")
+    assert tasks.wait("a") == b"done"
+
+
+# Earlier releases, which know only `todo/`, `claims/` and `done/` --------------------------------
+
+
+def test_tasks_of_an_earlier_release_keep_their_order(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks, ids = Tasks(client, name), [str(999 - number) for number in range(70)]
+    for task_id in ids:
+        client.put(f"{name}/todo/{task_id}")
+    tasks.submit("", "new")
+    assert drain(tasks, session) == [*ids, "new"]
+    client.put(f"{name}/todo/unwatched")
+    assert drain(tasks, session) == ["unwatched"]
+    waiting = beside(tasks.take, session, 2 * WAIT_S)
+    client.put(f"{name}/todo/watched", "content")
+    assert waiting.result(WAIT_S).content == b"content"
+
+
+def test_workers_that_are_never_idle_find_a_task_of_an_earlier_producer(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks, taken = Tasks(client, name), set[str]()
+    tasks.submit("", "first")
+    client.put(f"{name}/todo/old")
+    for number in range(140):
+        tasks.submit("", str(number))
+        with tasks.take(session, 0) as task:
+            task.finish()
+            taken.add(task.task_id)
+    assert "old" in taken
+
+
+def test_claims_and_results_of_earlier_workers_are_respected(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    for task_id in ("done", "held", "free"):
+        tasks.submit("", task_id)
+    client.txn([], [delete(f"{name}/todo/done"), put(f"{name}/done/done", "old")])
+    with Session(client) as old:
+        claim = f"{name}/claims/held"
+        assert client.txn([version(claim) == 0], [put(claim, lease=old.lease_id)])
+        assert drain(tasks, session) == ["free"]
+        waiting = beside(tasks.take, session, 2 * WAIT_S)
+    waiting.result(WAIT_S).finish()
+    assert tasks.wait("done") == b"old"
+    assert keys(client, f"{name}/waiting/") == []
+
+
+def test_a_task_can_be_made_from_its_key(client: Client, name: str, session: Session) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("work", "a")
+    one, other = (Task(tasks, session, client.get(f"{name}/todo/a")) for _ in range(2))
+    assert [one.claim(), other.claim(), one.claim()] == [True, False, True]
+    one.finish(one.content)
+    assert (tasks.wait("a"), drain(tasks, session)) == (b"work", [])
+
+
+EARLIER = """
+import sys, corum
+from corum.recipes import Session, Tasks
+with corum.Client(sys.argv[1], timeout_s=60) as client, Session(client) as session:
+    tasks = Tasks(client, sys.argv[2])
+    for number in range(60):
+        tasks.submit(f"old{number}", f"old{number}")
+        with tasks.take(session, 60) as task:
+            task.finish(task.content)
+    for number in range(60):
+        assert tasks.wait(f"new{number}", 60) == b"new%d" % number
+"""
+
+
+@pytest.mark.long  # it needs builds of the earlier releases
+@pytest.mark.parametrize("commit", ["f8ca777", "758bc3a", "3ecc3da", "de1b92e"])
+def test_an_earlier_release_shares_a_queue(
+    client: Client, endpoint: str, name: str, session: Session, commit: str
+) -> None:
+    python, tasks = Path(released(commit).argv[0]).with_name("python"), Tasks(client, name)
+    tasks.submit("first", "first")
+    with subprocess.Popen([python, "-c", EARLIER, endpoint, name]) as earlier:
+        until(lambda: client.get(f"{name}/done/first"))
+        for number in range(61):
+            if number < 60:
+                tasks.submit(f"new{number}", f"new{number}")
+            with tasks.take(session, WAIT_S) as task:
+                task.finish(task.content)
+        assert earlier.wait(WAIT_S) == 0
+    done = client.range(f"{name}/done/", prefix=True)
+    assert [(kv.key.rpartition(b"/")[2], kv.version) for kv in done] == [
+        (kv.value, 1) for kv in done
+    ]
+    assert (len(done), tasks.size()) == (121, (0, 0))
