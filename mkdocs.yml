@@ -40,6 +40,7 @@ nav:
   - Python:
       - docs/client.md
       - docs/recipes.md
+      - docs/tasks.md
       - Testing: docs/testing.md
   - Operate:
       - docs/operating/install.md

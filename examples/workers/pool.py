@@ -63,7 +63,7 @@ def work(session: Session, stop: threading.Event) -> None:
 def run_pool(threads: int) -> None:
     stop = threading.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: stop.set())
+        signal.signal(number, lambda _number, _frame: stop.set())
     with Session(client, TTL_S) as session:
         pool = [threading.Thread(target=work, args=(session, stop)) for _ in range(threads)]
         for thread in pool:

@@ -23,7 +23,6 @@ from corum.recipes import (
     RecipeError,
     Semaphore,
     Session,
-    Tasks,
     campaigning,
     registered,
 )

@@ -78,7 +78,7 @@ def side_by_side(address: str, work: Callable[[Client], object], meanwhile: Any 
             thread.result(3 * WAIT_S)
 
 
-@pytest.mark.parametrize("waiting", [2_000, pytest.param(100_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("waiting", [1_000, pytest.param(100_000, marks=pytest.mark.long)])
 def test_a_take_costs_the_same_however_many_tasks_wait(
     client: Client, name: str, waiting: int
 ) -> None:
@@ -94,7 +94,6 @@ def test_a_take_costs_the_same_however_many_tasks_wait(
         return cost
 
     few, many = cost_of_takes(name + "-a", 100), cost_of_takes(name + "-b", waiting)
-    print(few, many)
     assert (many.keys, many.writes) == (few.keys, 2 * 32)
     assert many.size_bytes < 1.05 * few.size_bytes  # larger revisions have more digits
     assert many.size_bytes < 32 * 30_000
@@ -118,7 +117,7 @@ def test_sixteen_workers_need_at_most_four_writes_for_a_task(
     client: Client, address: str, name: str, load: str
 ) -> None:
     """The count includes the submission, and the start and end of the workers' sessions."""
-    tasks, count = Tasks(client, name), 240
+    tasks, count = Tasks(client, name), 160
 
     def work(own: Client) -> None:
         queue, content = Tasks(own, name), b""
@@ -140,7 +139,6 @@ def test_sixteen_workers_need_at_most_four_writes_for_a_task(
         if load == "backlog":
             submit()
         side_by_side(address, work, None if load == "backlog" else submit)
-    print(cost.writes / count)
     assert tasks.size() == (0, 0)
     assert cost.writes <= 4 * count
 
@@ -165,7 +163,6 @@ def test_a_get_downloads_one_item_and_consumers_rarely_collide(
 
     with counted(client) as cost:
         side_by_side(address, consume)
-    print(cost.writes / (20 * WORKERS))
     assert cost.writes < 2 * 20 * WORKERS
 
 

@@ -280,7 +280,7 @@ def test_a_claim_that_timed_out_leaves_the_task_to_others(
     intercept_write(client, patch_io, time_out)
     with pytest.raises(DeadlineExceeded):
         tasks.take(session)
-    until(lambda: [kv for kv in client.range(f"{name}/workers/", prefix=True)])
+    until(lambda: keys(client, f"{name}/workers/"))
     late[0]()
     until(lambda: tasks.size() == (1, 0))
     assert tasks.take(session, 0).attempt == 1

@@ -99,7 +99,8 @@ class AsyncClaim:
             choice = [self._claim_or(entry, choice)]
         changes = [txn([is_unchanged], choice), get(self.worker), *others]
         try:
-            done = await graced(lambda: self._write(changes, deadline))
+            with self._tenure.unless_closed(abandon):
+                done = await graced(lambda: self._write(changes, deadline))
             self.fence = self._recognise(only(ranges(done)[0]), entries)
             if self.fence:
                 await self._read_content(done, deadline)

@@ -247,4 +247,4 @@ class AsyncTaskIndex:
         found = self.client.scan(
             prefix, prefix=True, revision=revision, keys_only=keys_only, page=SEARCH_PAGE_KEYS
         )
-        return [kv async for kv in found]
+        return [kv async for kv in found]  # noqa: C416 (only the generated version could)

@@ -29,7 +29,7 @@ from corum.recipes.task_values import FailedTask, decoded, encoded, failed_task,
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from typing_extensions import TypeVar
+    from typing_extensions import TypeForm, TypeVar
 
     from corum.client._async.client import AsyncClient
     from corum.client.requests import Bytes, Condition
@@ -74,8 +74,8 @@ class AsyncTasks(Generic[C, R]):
         client: AsyncClient,
         name: Bytes,
         *,
-        content: type[C] = bytes,
-        result: type[R] = bytes,
+        content: TypeForm[C] = bytes,
+        result: TypeForm[R] = bytes,
         attempts: int = 10,
         backoff_s: Seconds = 1,
         backoff_max_s: Seconds = 600,

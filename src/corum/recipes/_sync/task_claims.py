@@ -100,7 +100,8 @@ class Claim:
             choice = [self._claim_or(entry, choice)]
         changes = [txn([is_unchanged], choice), get(self.worker), *others]
         try:
-            done = graced(lambda: self._write(changes, deadline))
+            with self._tenure.unless_closed(abandon):
+                done = graced(lambda: self._write(changes, deadline))
             self.fence = self._recognise(only(ranges(done)[0]), entries)
             if self.fence:
                 self._read_content(done, deadline)

@@ -248,4 +248,4 @@ class TaskIndex:
         found = self.client.scan(
             prefix, prefix=True, revision=revision, keys_only=keys_only, page=SEARCH_PAGE_KEYS
         )
-        return [kv for kv in found]
+        return [kv for kv in found]  # noqa: C416 (only the generated version could)

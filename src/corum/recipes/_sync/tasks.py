@@ -30,7 +30,7 @@ from corum.recipes.task_values import FailedTask, decoded, encoded, failed_task,
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from typing_extensions import TypeVar
+    from typing_extensions import TypeForm, TypeVar
 
     from corum.client._sync.client import Client
     from corum.client.requests import Bytes, Condition
@@ -75,8 +75,8 @@ class Tasks(Generic[C, R]):
         client: Client,
         name: Bytes,
         *,
-        content: type[C] = bytes,
-        result: type[R] = bytes,
+        content: TypeForm[C] = bytes,
+        result: TypeForm[R] = bytes,
         attempts: int = 10,
         backoff_s: Seconds = 1,
         backoff_max_s: Seconds = 600,
