@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from time import monotonic, time_ns
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ from corum.client.results import RangeResult
 from corum.recipes.task_keys import PAGE_APPENDS, Entry, Front, Head, Tail, TaskKeys
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
 
     from corum.client._sync.client import Client
     from corum.client.deadline import Deadline
@@ -226,13 +227,14 @@ class TaskIndex:
         keys = self.keys
         (adopted,) = self.read([get(keys.adopted)], deadline)
         revision = adopted.header.revision
-        known = {
-            keys.entry(kv)[:2]
-            for prefix in (keys.waiting, keys.until)
-            for kv in self._scan(prefix, revision, keys_only=False)
-        }
-        tasks = self._scan(keys.todo, revision, keys_only=True)
-        entries = [Entry(kv.key.removeprefix(keys.todo), kv.create_revision) for kv in tasks]
+        scan = partial(self.client.scan, prefix=True, revision=revision, page=SEARCH_PAGE_KEYS)
+        known: set[tuple[bytes, int]] = set()
+        for prefix in (keys.waiting, keys.until):
+            known |= {keys.entry(kv)[:2] for kv in scan(prefix)}
+        entries = [
+            Entry(kv.key.removeprefix(keys.todo), kv.create_revision)
+            for kv in scan(keys.todo, keys_only=True)
+        ]
         entries = sorted((one for one in entries if one[:2] not in known), key=lambda e: e.created)
         revision = adopted.kvs[0].mod_revision if adopted.kvs else 0
         for at in range(0, len(entries), BATCH_ENTRIES):
@@ -243,9 +245,3 @@ class TaskIndex:
             revision = self.append([is_alone], [put(keys.adopted)], some, deadline)
             if not revision or deadline.left_s() == 0:
                 return  # another client goes on with it, or the next search
-
-    def _scan(self, prefix: bytes, revision: int, *, keys_only: bool) -> Iterable[KeyValue]:
-        found = self.client.scan(
-            prefix, prefix=True, revision=revision, keys_only=keys_only, page=SEARCH_PAGE_KEYS
-        )
-        return [kv for kv in found]  # noqa: C416 (only the generated version could)
