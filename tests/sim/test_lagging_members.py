@@ -13,7 +13,7 @@ from corum.raft import Entry, Message, MessageType
 from corum.server.core.proposals import APPLY_GAP_MAX
 from corum.server.drive import BACKLOG_MAX
 from corum.sim.environment.calls import META
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.machines import Machine, url_of
 
 from .cluster_scenes import ClusterScene
 from .test_locks import LOCK, Call
@@ -95,6 +95,22 @@ def test_a_deposed_leader_takes_a_token_of_its_successor() -> None:
     scene.world.after(NS_PER_S, scene.heal)
     assert old.node.state.is_leader
     assert scene.ask(old, "KV/Range", rpc.RangeRequest(key=b"k")).succeeded
+
+
+def test_a_follower_changes_a_member_that_was_just_added_or_removed_elsewhere() -> None:
+    scene = ClusterScene(segment_bytes=MIB)
+    slow = scene.followers[0]
+    slow.sync_ns = NS_PER_S
+    add = "Cluster/MemberAdd", rpc.MemberAddRequest(peerURLs=[url_of("x")], isLearner=True)
+    member = do(scene, *add).member.ID
+    assert scene.ask(slow, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=member)).succeeded
+    member = do(scene, *add).member.ID
+    update = rpc.MemberUpdateRequest(ID=member, peerURLs=[url_of("y")])
+    assert scene.ask(slow, "Cluster/MemberUpdate", update).succeeded
+    do(scene, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=member))
+    assert scene.ask(slow, *add).succeeded
+    refused = scene.ask(slow, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=member))
+    assert refused.text == errors.MEMBER_NOT_FOUND.text
 
 
 def with_hanging_follower() -> tuple[ClusterScene, Machine]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -61,13 +61,21 @@ class ClusterService:
         return Member(member_id(peer_urls, "", now_s), peer_urls, is_learner)
 
     def add(self, member: Member, call: Call, answer: Answer) -> None:
-        self._reconfiguration.check_add(member)
         kind = raftpb.ConfChangeAddLearnerNode if member.is_learner else raftpb.ConfChangeAddNode
-        self._reconfiguration.propose(kind, member.id, member.to_json(promote=False), call, answer)
+        context = member.to_json(promote=False)
+
+        def change() -> None:
+            self._reconfiguration.check_add(member)
+            self._reconfiguration.propose(kind, member.id, context, call, answer)
+
+        self._change(partial(self._members.check_add, member), change, call)
 
     def remove(self, member: int, call: Call, answer: Answer) -> None:
-        self._reconfiguration.check_remove(member)
-        self._reconfiguration.propose(raftpb.ConfChangeRemoveNode, member, b"", call, answer)
+        def change() -> None:
+            self._reconfiguration.check_remove(member)
+            self._reconfiguration.propose(raftpb.ConfChangeRemoveNode, member, b"", call, answer)
+
+        self._change(partial(self._members.get, member), change, call)
 
     def update(self, member: Member, call: Call, answer: Answer) -> None:
         """Replace a member's peer URLs.
@@ -75,11 +83,35 @@ class ClusterService:
         As in etcd, a lone member may have any URLs. In a larger cluster invalid ones are refused,
         because Go's members crash when they apply them.
         """
-        self._members.check_update(member)
-        if len(self._members) > 1:
-            member.peer_urls = checked_urls(member.peer_urls)
-        kind = raftpb.ConfChangeUpdateNode
-        self._reconfiguration.propose(kind, member.id, member.to_json(), call, answer)
+
+        def change() -> None:
+            self._members.check_update(member)
+            if len(self._members) > 1:
+                member.peer_urls = checked_urls(member.peer_urls)
+            kind = raftpb.ConfChangeUpdateNode
+            self._reconfiguration.propose(kind, member.id, member.to_json(), call, answer)
+
+        self._change(partial(self._members.check_update, member), change, call)
+
+    def _change(self, check: Callable[[], object], change: Callable[[], None], call: Call) -> None:
+        """Run `change`, after a read index if the member list fails `check`.
+
+        That list may lack a change made through another member. etcd checks at apply time.
+        """
+
+        def caught_up(*_: object) -> None:
+            try:
+                change()
+            except errors.EtcdError as error:
+                self._out.refuse(call, error)
+
+        try:
+            check()
+        except errors.EtcdError:
+            if not self._state.votes_alone:
+                self._reads.add(caught_up, call, None)
+                return
+        change()
 
     def member_list(self, call: Rpc) -> None:
         answer = partial(self._answer, rpc.MemberListResponse())
@@ -102,7 +134,9 @@ class ClusterService:
 
     def member_promote(self, call: Rpc) -> None:
         done = partial(self._answer, rpc.MemberPromoteResponse(), call.id)
-        self._reconfiguration.promote(call.request.ID, done, token_of(call.meta))
+        member = call.request.ID
+        change = partial(self._reconfiguration.promote, member, done, token_of(call.meta))
+        self._change(partial(self._members.check_promote, member), change, call.id)
 
     def _answer(self, response: Any, call: int, result: object) -> None:
         """Send the response with the current member list, unless `result` is an error."""
