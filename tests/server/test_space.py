@@ -217,3 +217,14 @@ def test_entries_raise_the_alarm_only_after_the_member_has_caught_up(has_caught_
     member.propose(op.PUT, put(b"old", 100))
     member.turn()
     assert node.stores.alarms.no_space == has_caught_up
+
+
+def test_the_alarm_ends_although_a_commit_is_always_under_way() -> None:
+    member = Lone(recovers_space=True)
+    node = member.node
+    alarm = rpc.AlarmRequest(action="ACTIVATE", memberID=node.members.local, alarm="NOSPACE")
+    member.propose(op.ALARM, alarm)
+    node.loop.upkeep.commits.in_flight = True
+    for _ in range(40):
+        member.turn(200)
+    assert not node.stores.alarms.no_space

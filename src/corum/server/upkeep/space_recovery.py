@@ -96,6 +96,6 @@ class SpaceRecovery:
         return (
             state.leader != 0
             and not (state.log_full or state.backend_full or state.stopping)
-            and self._commits.resting
+            and not self._commits.is_full
             and self._network.peers.runs_corum_only()
         )

@@ -47,6 +47,8 @@ class Commits:
         self.in_flight = False
         """A transaction is being written."""
         self.finished_total = 0
+        self.is_full = False
+        """The last transaction did not fit on the disk."""
         self.paused = False
         """True while the file is being rewritten (defragment)."""
         self._waiting: list[Callable[[], None]] = []
@@ -109,6 +111,7 @@ class Commits:
         def done(result: object) -> None:
             self.in_flight = False
             self.finished_total += 1
+            self.is_full = isinstance(result, BackendFull)
             if isinstance(result, BackendFull):
                 self._stuck, self._stuck_waiting = batch, waiting
                 self._next_ns = now_ns + RETRY_NS
