@@ -94,7 +94,7 @@ def test_a_deposed_leader_takes_a_token_of_its_successor() -> None:
     log_in(scene, "root", old)
     scene.world.after(NS_PER_S, scene.heal)
     assert old.node.state.is_leader
-    assert scene.ask(old, "KV/Range", rpc.RangeRequest(key=b"k")).succeeded
+    assert scene.ask(old, "KV/Put", PUT).succeeded
 
 
 def test_a_follower_changes_a_member_that_was_just_added_or_removed_elsewhere() -> None:
