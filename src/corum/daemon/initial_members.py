@@ -5,6 +5,7 @@ A member that already has a log skips this step.
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -30,6 +31,11 @@ def of_flags(settings: Settings, config: Config, logger: Logger) -> Settings:
     mine = list(settings.initial_advertise_peer_urls)
     token = settings.initial_cluster_token
     joins = config.initial_cluster_state == "existing"
+    if not joins and os.environ.get("CORUM_RESTORE_FROM"):
+        raise BootstrapError(
+            "CORUM_RESTORE_FROM is set, but etcd would start an empty cluster: "
+            "start this member with `corum member run`, or remove the variable"
+        )
     if joins and (config.discovery or config.discovery_endpoints):
         raise BootstrapError(
             "discovery URL should not be set when joining existing initial cluster"

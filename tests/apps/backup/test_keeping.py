@@ -4,6 +4,7 @@ import shutil
 import subprocess
 import sys
 import time
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,7 +15,12 @@ from corum.apps.backup import points
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Log, log_name
 from corum.apps.backup.stores import Directory
+from corum.backend import schema
+from corum.backend.bbolt import commit
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_S
+from corum.daemon.received_databases import consistent_index
+from corum.wal import DataDir
 from support.backups import add_snapshot, agent_thread, cluster_keys, command, restore, wait_saved
 from support.servers import REPOSITORY, Server
 from support.waiting import WAIT_S, until
@@ -135,6 +141,21 @@ def test_replaced_data_is_reported_until_it_is_restored(
         until(lambda: "timeline 3 ends" in agent.metrics.problem())
     with agent_thread(log, our_server.endpoint, forgotten_timelines=(3,)) as agent:
         until(lambda: agent.metrics.newest and not agent.metrics.problem())
+
+
+def test_the_agent_follows_a_cluster_that_a_recovery_has_made(our_server: Server, log: Log) -> None:
+    with agent_thread(log, our_server.endpoint), Client(our_server.endpoint) as client:
+        wait_saved(log, client)
+    our_server.stop()
+    last = log.head()
+    timeline = replace(last.timeline, cluster_id="abc")
+    log.append(replace(last, sequence=last.sequence + 1, timeline=timeline))
+    with closing(LmdbBackend(DataDir(our_server.data_dir).backend)) as backend:
+        backend.put(schema.META, schema.REPLACES, b"abc")
+        commit(backend, consistent_index(backend), 2)
+    with agent_thread(log, our_server.start().endpoint):
+        until(lambda: log.head().timeline.number == 2)
+    assert not log.head().kept
 
 
 def test_a_cluster_with_the_same_id_does_not_take_over_the_store(

@@ -15,11 +15,16 @@ from corum.apps.backup import points
 from corum.apps.backup.log import Kept, Log
 from corum.apps.backup.stores import open_store
 from corum.apps.backup.times import format_time, is_relative
+from corum.client.options import Options, Tls
 from corum.common.values import NS_PER_S, MemberId
 from corum.daemon import forcing
+from corum.daemon.from_flags import settings_of
+from corum.daemon.initial_members import of_flags
+from corum.daemon.rejoin.admin import Admin
 from corum.daemon.rejoin.restoring import Request
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
+from support.certificates import Authority
 
 from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run
 
@@ -194,6 +199,27 @@ def test_no_recovery_is_advised_while_an_open_port_is_silent(tmp_path: Path) -> 
     said = wait_once(member)
     assert "check the peer certificates" in said
     assert "recover" not in said
+
+
+def test_an_expired_login_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    cert, key = Authority(tmp_path, "ca").issue("root", "root")
+    monkeypatch.setattr(time, "time", lambda: 2.0**33)
+    options = Options(tls=Tls(cert_file=str(cert), key_file=str(key)))
+    member = machines(tmp_path)[0]
+    member.given, member.connect_error = ("https://127.0.0.1:1",), lambda url: ""
+    member.view = Admin(options, []).view
+    said = wait_once(member)
+    assert f"the certificate {cert} has expired" in said
+    assert "recover" not in said
+
+
+def test_plain_etcd_founds_no_empty_cluster_in_place_of_a_restore(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CORUM_RESTORE_FROM", "store")
+    flags = machines(tmp_path)[0].config
+    with pytest.raises(BootstrapError, match="corum member run"):
+        of_flags(settings_of(flags), flags, print)
 
 
 def test_a_spent_force_flag_does_not_keep_a_member_down(tmp_path: Path) -> None:

@@ -28,6 +28,7 @@ from corum.backend.bbolt import Database
 from corum.backend.bbolt_read import Bucket
 from corum.client.errors import ClientError
 from corum.common.values import value
+from corum.membership.lineage import parse_ids
 from corum.mvcc.revision import main_of
 from corum.telemetry import logs
 
@@ -46,6 +47,7 @@ class Copy:
     last_change: str  # its fingerprint; empty if it is compacted
     origin: str  # the id of the timeline that the cluster was restored from, if any
     users: Users
+    replaces: tuple[int, ...]  # the clusters that `corum recover` has replaced by this one
 
 
 @contextmanager
@@ -58,10 +60,11 @@ def downloaded(member: Member, revision_min: int) -> Generator[Copy]:
                 raise MemberFailed("the member's snapshot is not an etcd database")
             revision, last_change = _newest(keys, meta)
             origin = (meta.get(schema.RESTORED_FROM) or b"").decode(errors="replace")
+            replaces = parse_ids((meta.get(schema.REPLACES) or b"").decode(errors="replace"))
             users = read_users(database, meta.get(schema.CONSISTENT_INDEX) or b"")
         if revision < revision_min:
             raise MemberFailed("the snapshot came from a member that lags behind")
-        yield Copy(file, file.tell(), time_ns, revision, last_change, origin, users)
+        yield Copy(file, file.tell(), time_ns, revision, last_change, origin, users, replaces)
 
 
 def save_snapshot(

@@ -131,7 +131,7 @@ class Timelines:
         return False
 
     def _is_loss(self, last: Header, timeline: Timeline, copy: Copy) -> bool:
-        """Whether the cluster's data was replaced by anything but a restore from this store.
+        """Whether the cluster's data was replaced by anything but a restore or a recovery.
 
         Raises BackupError if that is another cluster, and nobody has allowed it.
         """
@@ -143,7 +143,7 @@ class Timelines:
         return True
 
     def _is_restored(self, last: Header, timeline: Timeline, copy: Copy) -> bool:
-        """Whether the cluster has just been restored from this store.
+        """Whether the cluster has just been restored from this store, or recovered.
 
         A database names its origin for good, so an old copy of a restored cluster does too.
         """
@@ -151,6 +151,8 @@ class Timelines:
         if timeline.cluster_id == last.timeline.cluster_id:
             begun = [at for at, span in enumerate(spans) if not span.last.timeline.follows_gap]
             spans = [*points.replaced(spans), *spans[max(begun, default=0) :]]
+        elif int(last.timeline.cluster_id, 16) in copy.replaces:
+            return True
         return any(span.last.timeline.id == copy.origin for span in spans)
 
 

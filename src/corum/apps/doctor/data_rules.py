@@ -8,9 +8,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from corum.apps.backup import completeness
+from corum.apps.backup.log import Header
 from corum.apps.doctor.facts import STARTED, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.samples import Samples
+from corum.client.results import Status
 from corum.common.gotext import format_duration
 from corum.common.values import NS_PER_S
 
@@ -91,12 +93,13 @@ def replaced(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         return
     fact, step = saved.replacement, saved.remedy
     # The store was read first, and no member is ahead of its leader.
-    leader = next((a.status for a in cluster.serving[:1] if a.status), None)
-    is_behind = leader and leader.header.revision < saved.newest.revision
-    if not fact and leader and is_behind and leader.leader == leader.header.member_id:
+    serving = (answer.status for answer in cluster.serving if answer.status)
+    leader = next((one for one in serving if one.leader == one.header.member_id), None)
+    if not fact and leader and _is_before(leader, saved.newest):
         fact = (
-            f"the cluster's data was replaced: it is at revision {leader.header.revision}, but "
-            f"{saved.store} has {saved.newest.revision}"
+            f"the cluster's data was replaced: it is at revision {leader.header.revision} and term "
+            f"{leader.raft_term}, but {saved.store} has {saved.newest.revision} and "
+            f"{saved.newest.term}"
         )
         step = (
             "If this is the cluster's store, stop the clients and all members, and run "
@@ -105,6 +108,11 @@ def replaced(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     if fact:
         meaning = "The members look healthy, but their clients have lost keys that the backup has."
         yield Finding("critical", "backup", "", fact, meaning, (f"# {step}.",))
+
+
+def _is_before(leader: Status, saved: Header) -> bool:
+    is_same = f"{leader.header.cluster_id:x}" == saved.timeline.cluster_id
+    return leader.header.revision < saved.revision or (is_same and leader.raft_term < saved.term)
 
 
 def backup(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:

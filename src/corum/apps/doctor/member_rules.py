@@ -101,7 +101,7 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             *compared_with_backup(cluster, revision),
             "# This compares all survivors and the backup, says what is lost, and asks first: "
             + recover_command(cluster),
-            f"# For a survivor of Go's etcd instead: stop all members, copy the data directory of "
+            f"# Or, as with Go's etcd: stop all members, copy the data directory of "
             f"{name}, and start it once with --force-new-cluster.",
             "# Then, for each other member, move its data directory aside, and start it with: "
             f"corum member run --endpoints={newest.endpoint} -- ITS-FLAGS "

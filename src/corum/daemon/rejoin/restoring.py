@@ -97,10 +97,9 @@ class Restoring(Founding):
         elif repairs.read(self._data.dir)["restore"].detail == f"{cluster:x}":
             reason = "this member has been restored, and has good data"
         else:
-            comparison = "this member has data that may be newer than the backup"
+            reason = "this member has data that may be newer than the backup"
             with suppress(BackupError, OSError):  # which includes the timeout
-                comparison = in_thread(self._compare).result(COMPARE_S)
-            reason = comparison
+                reason = self._compare()
             remedy += (
                 ". If the quorum is lost, run `corum recover`. To give this data up, restart all "
                 f"members with --discard-cluster={cluster:x}"
@@ -108,7 +107,8 @@ class Restoring(Founding):
         self._logger("warn", "not restoring the backup", reason=reason, remedy=remedy)
 
     def _compare(self) -> str:
-        saved, own = points.spans(self._open())[-1].last, self._data.newest_revision()
+        spans = in_thread(lambda: points.spans(self._open())).result(COMPARE_S)
+        saved, own = spans[-1].last, self._data.newest_revision()
         newer = self._newer_data(saved, own)
         return newer or f"this member has data up to revision {own}, the backup {saved.revision}"
 
