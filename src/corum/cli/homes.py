@@ -32,13 +32,18 @@ WAIT_S: Final = 60.0
 INVITATION_LIFE_MAX_S: Final = 7 * 86_400
 pem_file = click.Path(exists=True, dir_okay=False, path_type=Path)
 
+
+def _home_at(_context: click.Context, _option: click.Parameter, path: Path) -> Home:
+    return Home(path)
+
+
 home_option = click.option(
     "--home",
     envvar=HOME_VARIABLE,
     default=str(layout.DEFAULT),
     show_default=True,
     type=click.Path(file_okay=False, path_type=Path),
-    callback=lambda _context, _option, path: Home(path),
+    callback=_home_at,
     help="directory with all files of this machine's member",
 )
 

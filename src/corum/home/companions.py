@@ -81,9 +81,13 @@ def _agent(home: Home) -> tuple[list[str], dict[str, str]]:
     return arguments, home.variables(layout.LOGIN) | own | backup
 
 
+def _exit(*_: object) -> None:
+    sys.exit(0)
+
+
 def main(home: Home) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: sys.exit(0))
+        signal.signal(number, _exit)
     steward, agent, reported = _Companion("steward"), _Companion("backup agent"), ""
     try:
         while True:

@@ -1,0 +1,136 @@
+"""What the set-up commands do and refuse before any member runs."""
+
+import os
+import shutil
+import socket
+import stat
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from corum import config
+from corum.home import layout, machine, steps
+from corum.home.layout import Home, Refused
+from corum.home.roster import Place
+from support.homes import CORUM, Machines, free_ports, ok, refused
+from support.organisations import intermediate
+from support.servers import Server, ours
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None:
+    home = tmp_path / "a home"
+    home.mkdir(0o755)
+    words = ("init", "--address", "localhost", "--port", free_ports(), "--home", home)
+    printed = ok(*words, "--backup", tmp_path / "store")
+    assert "backup.key to a safe place" in printed
+    assert (home / "backup.key").read_text().strip() not in printed
+    assert not [p for p in (home, *home.rglob("*")) if stat.S_IMODE(p.stat().st_mode) & 0o077]
+    settings = config.parse([], Home(home).variables("etcd.env"))
+    assert (settings.client_cert_auth, settings.peer_client_cert_auth) == (True, True)
+    assert Path(settings.trusted_ca_file).read_text() != (home / "tls/members-ca.crt").read_text()
+    shutil.rmtree(home / "data")
+    assert "has been used" in refused(*words)
+
+
+def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:
+    machines = Machines(tmp_path)
+    init = ("init", *machines.place("m1"), *machines.at("m1"))
+    (tmp_path / "used/log/00000000").mkdir(parents=True)
+    (tmp_path / "used/log/00000000/000000000001.corum-log").touch()
+    for flags, reason in (
+        (("--address", "0.0.0.0"), "give an IP address or a name"),
+        (("--address", "https://10.0.0.1"), "give an IP address or a name"),
+        (("--port", "65535"), "port 65535"),
+        (("--name", "a=b"), "is not a name"),
+        (("--backup", tmp_path / "used"), "holds a backup"),
+        (("--backup", tmp_path / "m1/store"), "would be lost with this home"),
+        (("--backup", "ftp://x"), "is not a store"),
+        (("--clients-ca", __file__), "give both"),
+        (("--clients-ca", __file__, "--clients-ca-key", __file__), "PEM"),
+    ):
+        assert reason in refused(*init, *flags)
+    with socket.create_server(("127.0.0.1", machines.ports["m1"] + 1)):
+        assert "is in use" in refused(*init)
+    join = ("join", "-", *machines.at("m1"))
+    assert "not an invitation" in refused(*join, text="")
+    assert "incomplete" in refused(*join, text=f"{steps.INVITATION}eJyrVg")
+    in_argv = refused("join", f"{steps.INVITATION}secret")
+    assert "other users can read" in in_argv
+    assert "secret" not in in_argv
+    for words in (("member", "run"), ("doctor",), ("access", "list")):
+        assert "is not a member's home" in refused(*words, *machines.at("m1"))
+    assert "corum recover" in refused("member", "run", *machines.at("m1"), "--restore-from", "s")
+    assert not (tmp_path / "m1").exists()
+
+
+def test_an_organisations_authority_must_fit(tmp_path: Path) -> None:
+    machines = Machines(tmp_path)
+    init = ("init", *machines.place("m1"), *machines.at("m1"))
+    good, narrow = intermediate(tmp_path, "good"), intermediate(tmp_path, "narrow", "10.0.0.0/8")
+    clients = ("--clients-ca", good[0], "--clients-ca-key", good[1])
+    assert "give two" in refused(
+        *init, *clients, "--members-ca", good[0], "--members-ca-key", good[1]
+    )
+    assert "does not belong" in refused(*init, *clients[:3], narrow[1])
+    narrowed = ("--clients-ca", narrow[0], "--clients-ca-key", narrow[1])
+    assert "cannot sign for 127.0.0.1" in refused(*init, *narrowed)
+
+
+@pytest.mark.process
+def test_the_service_takes_the_place_of_the_packages_unused_member(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    """systemctl is a script that records its arguments."""
+    (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$@" >> {tmp_path}/calls\n')
+    (tmp_path / "systemctl").chmod(0o755)
+    home = Home(tmp_path / "etcd")
+    patch_io.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    patch_io.setattr(layout, "DEFAULT", home.path)
+    patch_io.setattr(machine, "SYSTEMD", tmp_path)
+    patch_io.setattr(machine, "PLAIN_SETTINGS", tmp_path / "default")
+    place = Place("m1", "127.0.0.1", free_ports())
+
+    def init() -> None:
+        steps.init(home, machine.ThisMachine(home), place, {})
+
+    plain = Server(ours(), tmp_path / "plain").start()
+    try:
+        shutil.copytree(plain.data_dir, tmp_path / "unused")
+        plain.http("POST", "/v3/kv/put", b'{"key": "aw=="}')
+    finally:
+        plain.stop()
+    shutil.copytree(plain.data_dir, home.path / "default")
+    with pytest.raises(Refused, match="holds a member's keys"):
+        init()
+    shutil.rmtree(home.path / "default")
+    (tmp_path / "unused").rename(home.path / "default")
+    (tmp_path / "default").write_text("ETCD_DATA_DIR=/srv/etcd\n")
+    with pytest.raises(Refused, match="runs with the settings"):
+        init()
+    assert "disable" not in (tmp_path / "calls").read_text()
+    (tmp_path / "default").write_text("# nothing\n")
+    init()
+    assert (tmp_path / "calls").read_text().splitlines()[-3:] == [
+        "disable --now etcd.service",
+        "enable corum.service",
+        "start --no-block corum.service",
+    ]
+
+
+@pytest.mark.process
+def test_root_leaves_all_files_to_the_homes_owner() -> None:
+    if os.geteuid():
+        pytest.skip("needs root")
+    with tempfile.TemporaryDirectory() as folder:
+        home, store = Path(folder, "home"), Path(folder, "store")
+        Path(folder).chmod(0o755)
+        home.mkdir()
+        os.chown(home, 65_534, 65_534)
+        words = ["--address", "127.0.0.1", "--port", free_ports(), "--home", home]
+        command = [CORUM, "init", *map(str, words), "--backup", store]
+        subprocess.run(command, check=True, capture_output=True)
+        assert {path.stat().st_uid for path in (store, *home.rglob("*"))} == {65_534}

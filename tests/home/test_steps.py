@@ -1,0 +1,295 @@
+"""`init` and `join` on machines in memory, killed before each of their effects."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from corum.client.results import Member
+from corum.daemon.rejoin.admin import Blocked
+from corum.home import admissions, certificates, contents, keys, layout, steps
+from corum.home.layout import Home, Refused
+from corum.home.office import verified
+from corum.home.roster import KEY, Place, Roster, request_key, signed
+
+NOW_S = 1_800_000_000.0
+M1, M2 = Place("m1", "10.0.0.1"), Place("m2", "10.0.0.2")
+
+
+class Killed(BaseException):
+    pass
+
+
+class Machine(Home):
+    """A home and its host. `effects_left` counts down to a kill."""
+
+    def __init__(self) -> None:
+        super().__init__(Path("/var/lib/etcd"))
+        self.files: dict[str, bytes] = {}
+        self.effects_left = -1
+        self.time_s = NOW_S
+        self.served: set[bytes] = set()
+        """The data on which a member was started."""
+
+    def effect(self) -> None:
+        self.effects_left -= 1
+        if self.effects_left == -1:
+            raise Killed
+
+    def has(self, name: str) -> bool:
+        return name in self.files
+
+    def read(self, name: str) -> bytes | None:
+        return self.files.get(name)
+
+    def write(self, name: str, content: bytes) -> None:
+        self.effect()
+        self.files[name] = content
+
+    def remove(self, name: str) -> None:
+        self.effect()
+        self.files.pop(name, None)
+
+    def now_s(self) -> float:
+        return self.time_s
+
+    def claim(self, place: Place) -> None: ...
+
+    def create_data(self, first, user: str) -> None:
+        self.write(layout.DATA, b"unfinished")
+        self.write(layout.DATA, f"{first.cluster:x} {user}".encode())
+
+    def set_data_aside(self) -> None:
+        self.write("data.removed", self.files.pop(layout.DATA))
+
+    def start_service(self) -> None:
+        self.effect()
+        self.boot()
+
+    def boot(self) -> None:
+        """Start the member if `corum member run` would."""
+        if self.has(layout.SETTINGS):
+            self.served.add(self.files.get(layout.DATA, b""))
+            assert self.variables(layout.SETTINGS)["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
+            roster = contents.own_roster(self)
+            own = contents.own_machine(self, roster)
+            for name in contents.SIGNERS:
+                chain = self.files[f"tls/{name}.crt"].decode()
+                assert contents.is_fresh(chain, name, own, roster, self.time_s)
+
+
+class Cluster:
+    """The keys of a founded cluster, and its steward."""
+
+    def __init__(self, backup: steps.Backup | None = None) -> None:
+        self.founder = founder = Machine()
+        steps.init(founder, founder, M1, {}, backup)
+        self.roster = contents.own_roster(founder)
+        self.secrets = contents.own_secrets(founder, self.roster)
+        self.keys = {KEY: founder.files[layout.ROSTER]}
+        self.members: list[Member] = []
+        self.effect: Callable[[], None] = lambda: None
+
+    def get(self, key: str) -> bytes | None:
+        return self.keys.get(key)
+
+    def swap(self, key: str, old: bytes | None, new: bytes) -> bool:
+        self.effect()
+        assert self.keys.get(key) == old
+        self.keys[key] = new
+        self.effect()
+        return True
+
+    def publish(self) -> None:
+        admissions.tend(self.roster, self.secrets, self.members, (), NOW_S)
+        self.keys[KEY] = self.roster.sign_next(self.secrets)
+
+    def invite(self, place: Place = M2) -> steps.Invitation:
+        invitation = admissions.invite(self.roster, self.secrets, place, NOW_S + 3_600)
+        self.publish()
+        return steps.Invitation.decode(invitation.encode())
+
+    def attend(self) -> None:
+        for invited in self.roster.invited:
+            if not invited.is_used and (request := self.get(request_key(invited.user))):
+                admissions.admit(self.roster, invited, request, self.members, is_up=False)
+        self.publish()
+
+    def join(self, machine: Machine, invitation: steps.Invitation) -> None:
+        self.effect = machine.effect
+        joining = steps.Join(machine, machine, invitation, self)
+        with suppress(Blocked):
+            return joining.attempt()
+        self.attend()
+        return joining.attempt()
+
+    def votes(self, member_id: int, place: Place = M2) -> None:
+        self.members = [Member(member_id, place.name, (place.peer_url,), ("url",), False)]
+        self.publish()
+
+
+def test_init_is_killed_anywhere_and_repeated_and_one_cluster_serves() -> None:
+    for effects in itertools.count():
+        machine = Machine()
+        machine.effects_left = effects
+        try:
+            steps.init(machine, machine, M1, {})
+        except Killed:
+            machine.boot()
+            steps.init(machine, machine, M1, {})
+        else:
+            break
+        [data] = machine.served
+        assert data.split()[1].decode() == contents.own_roster(machine).machines[0].user
+        with pytest.raises(Refused, match="has been used"):
+            steps.init(machine, machine, M1, {})
+    assert effects > 15
+
+
+@pytest.mark.parametrize("kept", [layout.SETTINGS, layout.ROSTER, layout.DATA])
+def test_init_refuses_a_home_with_any_trace_of_a_cluster(kept: str) -> None:
+    machine = Machine()
+    machine.files[kept] = b"x"
+    with pytest.raises(Refused, match="has been used"):
+        steps.init(machine, machine, M1, {})
+    assert machine.files == {kept: b"x"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("invites_again", [False, True])
+def test_join_is_killed_anywhere_and_repeated(invites_again: bool) -> None:
+    for effects in itertools.count():
+        cluster, machine = Cluster(), Machine()
+        invitation, machine.effects_left = cluster.invite(), effects
+        try:
+            cluster.join(machine, invitation)
+        except Killed:
+            machine.boot()
+            cluster.attend()
+            cluster.join(machine, cluster.invite() if invites_again else invitation)
+        else:
+            break
+        assert machine.served == {b""}
+        assert [one.place for one in cluster.roster.machines] == [M1, M2]
+        own = contents.own_machine(machine, contents.own_roster(machine))
+        assert own.user == cluster.roster.machines[1].user
+    assert effects > 12
+
+
+def test_an_invitation_works_once_and_expires() -> None:
+    cluster, first, late = Cluster(), Machine(), Machine()
+    replaced, invitation = cluster.invite(), cluster.invite()
+    late.time_s += 3_601
+    with pytest.raises(Refused, match="used, has expired or was replaced"):
+        cluster.join(late, invitation)
+    with pytest.raises(Refused, match="used, has expired or was replaced"):
+        cluster.join(first, replaced)
+    cluster.join(first, invitation)
+    cluster.join(first, invitation)
+    with pytest.raises(Refused, match="used, has expired or was replaced"):
+        cluster.join(Machine(), invitation)
+
+
+def test_an_invitation_holds_no_key_but_its_own_and_yields_only_the_invited_address() -> None:
+    cluster, machine = Cluster(), Machine()
+    invitation = cluster.invite()
+    assert repr(vars(invitation)).count("BEGIN PRIVATE KEY") == 1
+    assert invitation.key not in cluster.secrets.authorities.values()
+    assert b"PRIVATE KEY" not in cluster.keys[KEY]
+    with pytest.raises(Refused):
+        cluster.join(machine, replace(invitation, place=Place("m2", "10.6.6.6")))
+    assert [one.place for one in cluster.roster.machines] == [M1, M2]
+
+
+def test_a_machine_gets_the_authorities_once_it_votes_and_a_replica_never() -> None:
+    cluster, voter, replica = Cluster(), Machine(), Machine()
+    place = Place("r1", "10.0.0.9", is_replica=True)
+    cluster.join(voter, cluster.invite())
+    cluster.join(replica, cluster.invite(place))
+    assert contents.own_secrets(voter, cluster.roster) is None
+    cluster.votes(2)
+    cluster.votes(3, place)  # promoted with etcdctl
+    assert contents.own_secrets(voter, cluster.roster) == cluster.secrets
+    assert contents.own_secrets(replica, cluster.roster) is None
+
+
+def test_the_vote_of_an_earlier_machine_at_the_address_proves_nothing() -> None:
+    cluster, new = Cluster(), Machine()
+    cluster.join(Machine(), cluster.invite())
+    cluster.votes(2)
+    cluster.join(new, cluster.invite())
+    assert contents.own_secrets(new, cluster.roster) is None
+    cluster.votes(3)
+    assert contents.own_secrets(new, cluster.roster)
+
+
+def test_a_request_needs_the_invitations_signature_and_a_stopped_predecessor() -> None:
+    cluster = Cluster()
+    invitation, public = cluster.invite(), contents.make_keys(Machine())
+    [invited] = cluster.roster.invited
+    for request, is_up, reason in (
+        (signed("keys", public, keys.new_key()), False, "no valid signature"),
+        (signed("rejoin", public, invitation.key), False, "damaged"),
+        (b"[" * 100_000, False, "damaged"),
+        (signed("keys", public | {"peer": "x"}, invitation.key), False, "invalid"),
+        (signed("keys", cluster.roster.machines[0].keys, invitation.key), False, "another machine"),
+        (signed("keys", public, invitation.key), True, "still runs"),
+    ):
+        with pytest.raises(Refused, match=reason):
+            admissions.admit(cluster.roster, invited, request, [], is_up=is_up)
+    assert not invited.is_used
+
+
+def test_a_home_joins_no_other_cluster_and_keeps_its_data_unless_it_was_removed() -> None:
+    cluster, other, machine = Cluster(), Cluster(), Machine()
+    cluster.join(machine, cluster.invite())
+    machine.files[layout.DATA] = b"data"
+    with pytest.raises(Refused, match="another cluster"):
+        other.join(machine, other.invite())
+    with pytest.raises(Refused, match="is the home of the voter m2"):
+        cluster.join(machine, cluster.invite(Place("m3", "10.0.0.3")))
+    cluster.join(machine, cluster.invite())
+    assert machine.files[layout.DATA] == b"data"
+    del cluster.roster.machines[1]
+    cluster.join(machine, cluster.invite())
+    assert (machine.read(layout.DATA), machine.read("data.removed")) == (None, b"data")
+
+
+def test_a_forged_or_older_or_foreign_roster_is_not_accepted() -> None:
+    cluster = Cluster()
+    older = cluster.keys[KEY]
+    cluster.publish()
+    forged = json.loads(cluster.keys[KEY])
+    forged["roster"]["generation"] += 1
+    assert verified(cluster.keys[KEY], Roster.decode(older))
+    for stored in (older, json.dumps(forged).encode(), Cluster().keys[KEY], b"1", b"\xff", None):
+        assert verified(stored, cluster.roster) is None
+
+
+def test_the_backups_key_rebuilds_a_home_with_the_same_authorities() -> None:
+    cluster, fresh = Cluster(steps.Backup("s3://b/p", {"AWS_REGION": "x"})), Machine()
+    saved, key = cluster.keys[KEY], cluster.founder.files[layout.BACKUP_KEY]
+    with pytest.raises(Refused, match="another key"):
+        steps.rebuild(fresh, saved, b"0" * 64, M2, NOW_S)
+    steps.rebuild(fresh, saved, key, M2, NOW_S)
+    for name in ("tls/clients-ca.crt", "tls/clients-ca.key", "tls/members-ca.key", "backup.key"):
+        assert fresh.files[name] == cluster.founder.files[name]
+    assert fresh.variables(layout.BACKUP_SETTINGS)["AWS_REGION"] == "x"
+    assert verified(fresh.files[layout.ROSTER], cluster.roster)
+    assert not fresh.has(layout.DATA)
+
+
+def test_a_wrong_clock_never_leaves_a_certificate_that_is_not_valid_yet() -> None:
+    machine = Cluster().founder
+    roster = contents.own_roster(machine)
+    assert contents.install(machine, roster, 0) == []
+    assert contents.install(machine, roster, NOW_S + 20 * 365 * certificates.DAY_S)
+    chain = machine.files["tls/peer.crt"].decode()
+    assert certificates._time_s(certificates.first_of(chain), "before") < NOW_S
+    assert contents.install(machine, roster, NOW_S) == []
