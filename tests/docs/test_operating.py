@@ -46,7 +46,7 @@ def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> No
 
     Each command of the last drill runs in a fresh shell.
     """
-    pages = script(["production.md", "members.md", "backup.md"])
+    pages = script(["by-hand.md", "members.md", "backup.md"])
     before, drill = pages.rsplit("\n\n", 1)
     assert len(drill.splitlines()) <= 5
     fresh = [f'env -i "PATH=$PATH" bash -c {shlex.quote(line)}' for line in drill.splitlines()]
@@ -74,20 +74,20 @@ def test_a_production_cluster_is_upgraded_and_moved_to_go_etcd_and_back(tmp_path
     theirs = go_newest()
     if theirs is None:
         pytest.skip("Go etcd is not built: make bench")
-    text = script(["production.md", "upgrade.md"])
+    text = script(["by-hand.md", "upgrade.md"])
     assert GO_ETCD in text
     text = text.replace(GO_ETCD, theirs.argv[0])
     assert printed(text, tmp_path, timeout_s=TIMEOUT_S).count("/app/greeting\nhello\n") == 2
 
 
 def test_no_example_gives_etcdctl_a_flag_whose_variable_is_exported() -> None:
-    """etcdctl refuses that, and the examples share the shell of the production page."""
-    text = script(["production.md", "members.md", "backup.md"])
+    """etcdctl refuses that, and the examples share the shell of the set-up by hand."""
+    text = script(["by-hand.md", "members.md", "backup.md"])
     assert not re.findall(r"etcdctl .*--(?:endpoints|cacert|cert|key)[ =].*", text)
 
 
 def test_the_systemd_unit_starts_etcd_as_documented() -> None:
-    text = (FOLDER / "production.md").read_text()
+    text = (FOLDER / "by-hand.md").read_text()
     unit = configparser.ConfigParser(interpolation=None)
     unit.optionxform = str  # type: ignore[assignment]
     [block] = re.findall(r"```ini\n(.*?)```", text, re.DOTALL)

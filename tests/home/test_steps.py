@@ -11,12 +11,14 @@ from pathlib import Path
 
 import pytest
 
+from corum.apps.doctor.findings import Finding
+from corum.apps.doctor.member_rules import REJOIN
 from corum.client.results import Member
 from corum.daemon.rejoin.admin import Blocked
-from corum.home import admissions, certificates, contents, keys, layout, steps
+from corum.home import admissions, certificates, checkup, contents, keys, layout, steps
 from corum.home.layout import Home, Refused
 from corum.home.office import verified
-from corum.home.roster import KEY, Place, Roster, request_key, signed
+from corum.home.roster import KEY, Issued, Place, Program, Roster, request_key, signed
 
 NOW_S = 1_800_000_000.0
 M1, M2 = Place("m1", "10.0.0.1"), Place("m2", "10.0.0.2")
@@ -293,3 +295,21 @@ def test_a_wrong_clock_never_leaves_a_certificate_that_is_not_valid_yet() -> Non
     chain = machine.files["tls/peer.crt"].decode()
     assert certificates._time_s(certificates.first_of(chain), "before") < NOW_S
     assert contents.install(machine, roster, NOW_S) == []
+
+
+def test_doctor_names_expiring_programs_and_unfinished_rotations() -> None:
+    roster = Cluster().roster
+    authority = certificates.fingerprint(roster.trust["clients"].current)
+    for name, days in (("fine", 200), ("soon", 20), ("over", -1)):
+        issued = Issued(1, NOW_S + days * certificates.DAY_S, authority)
+        roster.programs[name] = Program(name, 1, [issued])
+    roster.programs["removed"] = Program("", 1, [])
+    roster.trust["members"].step = 2
+    by_hand = Finding("note", "data", "m1", "", "", (REJOIN,))
+    found = checkup.examine([by_hand], roster, NOW_S)
+    assert [(one.severity, one.next_steps[0]) for one in found[:3]] == [
+        ("critical", "corum access add over"),
+        ("warning", "corum access add soon"),
+        ("warning", "corum authority rotate members"),
+    ]
+    assert [step for one in found[3:] for step in one.next_steps if "--home" in step]

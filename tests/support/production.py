@@ -1,4 +1,4 @@
-"""The cluster of docs/operating/production.md on free ports: mutual TLS, two authorities, users.
+"""The cluster of docs/operating/by-hand.md on free ports: mutual TLS, two authorities, users.
 
 `root` may do everything and `app` may use /app/. Both log in by certificate or by password.
 """

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound="Callable[..., Any]")
 HOME_VARIABLE: Final = "CORUM_HOME"
+_LOGGED_IN: Final = "corum.login"
 _file = click.Path(exists=True, dir_okay=False)
 
 
@@ -116,6 +117,11 @@ def chosen_home() -> Home | None:
     return named_home() or (Home(layout.DEFAULT) if is_there else None)
 
 
+def login_home() -> Home | None:
+    """Return the home whose cluster a command with `cluster_options` talks to."""
+    return click.get_current_context().meta.get(_LOGGED_IN)
+
+
 def home_variables(home: Home, name: str) -> dict[str, str]:
     """Raises ClickException."""
     try:
@@ -138,6 +144,7 @@ def _home_login() -> dict[str, str | None]:
     given = {name for name in names if context.get_parameter_source(name) in stronger}
     if home is None or ("endpoints" in given and not named_home()):
         return {}
+    context.meta[_LOGGED_IN] = home
     if given & {"cert", "key"}:
         given |= {"cert", "key"}
     login = home_variables(home, layout.LOGIN)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+import time
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Final
 
@@ -12,7 +13,8 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.backup import STORE_VARIABLE, key_file_option, opened_log
-from corum.cli.connection import cluster_options, connection_of
+from corum.cli.connection import cluster_options, connection_of, home_backup, login_home
+from corum.cli.homes import plain_errors
 from corum.common.versions import BUILD_VERSION
 
 if TYPE_CHECKING:
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 
     from corum.apps.doctor.facts import Backup
     from corum.apps.doctor.findings import Finding
+    from corum.home.layout import Home
 
 EXIT_WARNING: Final = 3
 EXIT_CRITICAL: Final = 4
@@ -52,6 +55,8 @@ def doctor(
     """Examine a cluster of corum or etcd members and print problems.
 
     One endpoint is enough: the command finds the other members by their advertised client URLs.
+    On a machine of `corum init` or `corum join` it needs no flags, and checks programs'
+    certificates too.
 
     Exit status: 0 no problems, or only notes; 3 warnings; 4 critical problems.
     """
@@ -60,6 +65,9 @@ def doctor(
     from corum.apps.doctor.findings import Shell
     from corum.apps.doctor.rules import examine
 
+    if home := login_home():
+        peer_cacert = peer_cacert or home.file("tls/members-ca.crt")
+        store = store or home_backup().get(STORE_VARIABLE)
     shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
     backup = _read_backup(store, key_file) if store else None  # first: it must not be the newer
     try:
@@ -68,6 +76,8 @@ def doctor(
         raise click.UsageError(str(error)) from None
     cluster = replace(cluster, backup=backup)
     findings = examine(cluster, shell)
+    if home:
+        findings = _with_roster(findings, home)
     if as_json:
         found = {
             "version": BUILD_VERSION,
@@ -84,6 +94,13 @@ def doctor(
         _print(findings)
     worst = findings[0].severity if findings else ""
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
+
+
+def _with_roster(findings: list[Finding], home: Home) -> list[Finding]:
+    from corum.home import checkup, contents
+
+    with plain_errors():
+        return checkup.examine(findings, contents.own_roster(home), time.time())
 
 
 def _read_backup(store: str, key_file: Path | None) -> Backup:

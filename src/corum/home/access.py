@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -62,10 +63,8 @@ def add(office: Office, name: str, rights: Rights | None, until_s: float, output
         chain = secrets.authority(trust.newest).issue(user, keys.public_of(key), until_s)
         serial, authority = certificates.first_of(chain).serial_number, trust.newest
         issued = Issued(serial, certificates.expiry_s(chain), certificates.fingerprint(authority))
-        program.issued = [
-            *(i for i in program.issued if i.authority in secrets.authorities),
-            issued,
-        ]
+        earlier = [one for one in program.issued if one.matters(secrets, time.time())]
+        program.issued = [*earlier, issued]
         return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
 
     for file, text in office.change(issue).items():

@@ -93,7 +93,7 @@ def tend(
     """
     done = {machine.invitation for machine in roster.machines if machine.user in settled}
     roster.invited = [i for i in roster.invited if now_s < i.expires_s and i.user not in done]
-    roster.revoked = [one for one in roster.revoked if one.authority in secrets.authorities]
+    roster.revoked = [one for one in roster.revoked if one.matters(secrets, now_s)]
     for machine in roster.machines:
         member = member_at(members, machine.place)
         # The leader has reached it at this address, which an invitation alone does not prove.

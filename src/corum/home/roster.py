@@ -117,6 +117,10 @@ class Issued:
     expires_s: float
     authority: str
 
+    def matters(self, secrets: Secrets, now_s: float) -> bool:
+        """Whether a member could still accept it."""
+        return self.authority in secrets.authorities and now_s < self.expires_s
+
 
 @dataclass
 class Program:
