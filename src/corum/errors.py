@@ -198,6 +198,12 @@ TIMEOUT_WAIT_APPLIED_INDEX = _etcd(
 )
 UNHEALTHY = _etcd("UNHEALTHY", UNAVAILABLE, "unhealthy cluster")
 CORRUPT = _etcd("CORRUPT", DATA_LOSS, "corrupt cluster")
+DAMAGED_TEXT: Final = (
+    "etcdserver: the requested data is damaged on this member; use another member, or see its log"
+)
+ANSWER_DAMAGED_TEXT: Final = (
+    "etcdserver: the request was applied, but the data for its response is damaged on this member"
+)
 NOT_SUPPORTED_FOR_LEARNER = _etcd(
     "NOT_SUPPORTED_FOR_LEARNER", FAILED_PRECONDITION, "rpc not supported for learner"
 )

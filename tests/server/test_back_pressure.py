@@ -88,11 +88,12 @@ def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:
     heard: list[int] = []
     member.now_ns += 1_000_000
     node.stores.kv.compact(3)
-    node.maintenance.compactions.when_done(lambda: heard.append(3))
+    node.context.out.subscribe(lambda out: heard.extend(call for call, _ in out.answers))
+    node.maintenance.compactions.answer(3, b"")
     node.stores.kv.compact(5)
-    node.maintenance.compactions.when_done(lambda: heard.append(5))
+    node.maintenance.compactions.answer(5, b"")
     node.maintenance.compactions.finished(3)
-    assert heard == [3]
+    assert node.context.out.answers == [(3, b"")]
     for _ in range(20):
         member.turn(100)
     assert heard == [3, 5]

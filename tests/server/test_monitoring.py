@@ -32,5 +32,5 @@ def test_a_probe_fails_if_the_store_cannot_be_read(serializable: bool) -> None:
     lone.turn(0, probe)
     assert results == [None, "no memory to map"]
     bucket.committed(Unreadable(BackendCorrupt(Path("db.lmdb"), "a page is damaged")))
-    with pytest.raises(BackendCorrupt):  # damage stops the member
-        lone.turn(0, probe)
+    lone.turn(0, probe)
+    assert results[2:] == ["db.lmdb is damaged: a page is damaged"]

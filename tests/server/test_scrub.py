@@ -1,23 +1,26 @@
-"""The scrub reads database and log in paced steps, once per interval, and ends a damaged member."""
+"""The scrub reads database and log in paced steps, once per interval."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from corum.backend import BackendCorrupt, schema
+from corum.backend.backend import SCRUB_START
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.membership.members import Member, Members
+from corum.daemon import notes
 from corum.server.core.ports import NodeConfig
-from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, Scrub
+from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, SAVE_NS, Scrub
 from corum.telemetry.metrics import Metrics
-from corum.wal import WalError
+from corum.wal import DataDir, WalError
 from support import servers
 from support.waiting import until
 
@@ -29,18 +32,13 @@ STEP_NS = 50 * NS_PER_MS
 class Machine:
     """The ports of a scrub. Each job takes `STEP_NS`."""
 
-    def __init__(self, backend: LmdbBackend, interval_ns: int, voters: int = 1, **more) -> None:
-        self.now_ns, self.jobs, self.peers, self.metrics = 0, self, self, Metrics()
-        self.connected: set[int] = set()
+    def __init__(self, backend: LmdbBackend, interval_ns: int, **more) -> None:
+        self.now_ns, self.jobs, self.metrics = 0, self, Metrics()
         self.started_ns: list[int] = []
-        self.failures: list[BaseException] = []
+        self.damage = SimpleNamespace(in_log=None)
         config = NodeConfig(scrub_ns=interval_ns, **more)
-        members = Members(1, 1, [Member(n, [f"http://m{n}"]) for n in range(1, voters + 1)])
-        context = SimpleNamespace(backend=backend, config=config, ports=self, members=members)
-        self._scrub = Scrub(context)
-
-    def active_since(self, member: int) -> int:
-        return int(member in self.connected)
+        context = SimpleNamespace(backend=backend, config=config, ports=self)
+        self._scrub = Scrub(context, self.damage)
 
     def clock_ns(self) -> int:
         return self.now_ns
@@ -49,9 +47,6 @@ class Machine:
 
     def logger(self, *words: object, **fields: object) -> None:
         pass
-
-    def fatal(self, message: str, error: BaseException) -> None:
-        self.failures.append(error)
 
     def start(self, run, done) -> None:
         self.started_ns.append(self.now_ns)
@@ -62,10 +57,10 @@ class Machine:
             result = error
         done(result)
 
-    def run(self, from_ns: int) -> list[int]:
-        """Tick for ten seconds, and return when steps began."""
+    def run(self, from_ns: int, ticks: int = 100) -> list[int]:
+        """Tick, by default for ten seconds, and return when steps began."""
         self.now_ns, self.started_ns = from_ns, []
-        for _ in range(100):
+        for _ in range(ticks):
             self._scrub.tick(self.now_ns)
             self.now_ns += TICK_NS
         return self.started_ns
@@ -90,39 +85,49 @@ def test_a_scrub_reads_everything_with_pauses_once_per_interval(backend: LmdbBac
     assert machine.metrics.scrubs.last_success_timestamp_seconds.value > FIRST_NS / NS_PER_S
     assert machine.run(DAY_NS) == []
     assert machine.run(DAY_NS + FIRST_NS)
-    assert machine.failures == []
+    assert backend.damage is None
 
 
 def test_an_interval_of_zero_turns_the_scrub_off(backend: LmdbBackend) -> None:
     assert Machine(backend, 0).run(DAY_NS) == []
 
 
-def test_damage_is_fatal_and_no_success(backend: LmdbBackend) -> None:
-    with backend.path.open("r+b") as file:
-        file.seek(file.read().rindex(b"value 9;"))
-        file.write(b"V")
+def test_damage_is_recorded_until_a_whole_scrub_finds_none(backend: LmdbBackend) -> None:
     machine = Machine(backend, DAY_NS)
-    machine.run(FIRST_NS)
-    assert [type(error) for error in machine.failures] == [BackendCorrupt]
-    assert machine.metrics.scrubs.last_success_timestamp_seconds.value == 0
+    with backend.path.open("r+b", buffering=0) as file:
+        at = file.read().rindex(b"value 9;")
+        os.pwrite(file.fileno(), b"V", at)
+        machine.run(FIRST_NS)
+        assert backend.damage is not None
+        assert machine.metrics.scrubs.last_success_timestamp_seconds.value == 0
+        os.pwrite(file.fileno(), b"v", at)
+    machine.run(DAY_NS + FIRST_NS)
+    assert backend.damage is None
 
 
-@pytest.mark.parametrize(
-    ("voters", "connected", "ends"),
-    [(1, set(), False), (2, {2}, False), (3, {2}, False), (3, {2, 3}, True)],
-)
-def test_a_damaged_log_ends_a_member_only_if_the_others_have_a_quorum(
-    backend: LmdbBackend, voters: int, connected: set[int], ends: bool
-) -> None:
+def test_a_damaged_log_is_reported(backend: LmdbBackend) -> None:
     def check_log() -> Iterator[int]:
         yield 0
         raise WalError("damaged")
 
-    machine = Machine(backend, DAY_NS, voters, check_log=check_log)
-    machine.connected = connected
+    machine = Machine(backend, DAY_NS, check_log=check_log)
     machine.run(FIRST_NS)
-    assert bool(machine.failures) == ends
+    assert isinstance(machine.damage.in_log, WalError)
     assert machine.metrics.scrubs.last_success_timestamp_seconds.value == 0
+
+
+def test_a_scrub_continues_after_a_restart(backend: LmdbBackend, tmp_path: Path) -> None:
+    data = DataDir(tmp_path)
+    data.create()
+    save = partial(notes.save_scrub_place, data)
+    first = Machine(backend, DAY_NS, save_scrub_place=save)
+    for step in range(3):
+        first.run(FIRST_NS + step * SAVE_NS, ticks=1)
+    second = Machine(backend, DAY_NS, scrub_place=notes.scrub_place(data), save_scrub_place=save)
+    second.run(FIRST_NS)
+    read = [one.metrics.scrubs.read_bytes_total.value for one in (first, second)]
+    assert read[1] < backend.size_in_use - read[0] // 2 < sum(read)
+    assert notes.scrub_place(data) == SCRUB_START
 
 
 @pytest.mark.process
@@ -141,8 +146,9 @@ def test_a_member_finds_damage_that_no_client_reads(
         with path.open("r+b") as file:
             file.seek(file.read().index(b"val" * 5_000))
             file.write(b"V")
-        assert server.wait() != 0
-        assert "db.lmdb is damaged: table key: page" in server.log()
+        until(lambda: "db.lmdb is damaged: table key: page" in server.log())
+        assert b"\ncorum_data_damaged 1\n" in server.http("GET", "/metrics")[1]
+        assert server.http("POST", "/v3/kv/put", b'{"key":"aw=="}')[0] == 200
 
 
 @pytest.mark.process

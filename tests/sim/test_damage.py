@@ -1,7 +1,10 @@
 """Damaged disks in the simulator, repaired by the decisions of `corum member run`."""
 
+from pathlib import Path
+
 import pytest
 
+from corum.backend import BackendCorrupt
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.damage import NEVER_NS, MemberRun, damage_and_repair
 
@@ -70,3 +73,35 @@ def test_random_damage_is_harmless_or_repaired(seed: int) -> None:
     wait_for_three_voters(scene)
     assert scene.world.counts["damaged disks"] == 1
     assert all(scene.get(b"key39", at=machine) for machine in scene.cluster.members)
+
+
+def find_damage(*machines: Machine) -> None:
+    for machine in machines:
+        machine.stay_away(NEVER_NS)
+        machine.backend.damage = BackendCorrupt(Path("db"), "a page does not match its checksum")
+
+
+def test_a_damaged_member_stays_until_the_others_have_a_quorum_without_it() -> None:
+    scene = ClusterScene()
+    damaged, (intact, absent) = scene.leader, scene.followers
+    scene.cut_off(absent)
+    find_damage(damaged)
+    scene.wait(20)
+    assert damaged.is_up
+    assert scene.leader is intact, "only an intact leader can send its database to a new member"
+    scene.put(b"key", b"value", at=damaged)
+    scene.heal()
+    scene.until(lambda: not damaged.is_up, "it does not leave")
+    scene.put(b"key", b"other", at=absent)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(("members", "damaged", "leaving"), [(3, 2, 1), (3, 3, 0), (5, 4, 2)])
+def test_members_that_find_damage_at_once_keep_the_quorum(
+    seed: int, members: int, damaged: int, leaving: int
+) -> None:
+    scene = ClusterScene(seed, members=members)
+    find_damage(*scene.cluster.members[:damaged])
+    scene.wait(20)
+    assert len(scene.cluster.up) == members - leaving
+    scene.put(b"key", b"value")

@@ -49,6 +49,18 @@ class BackendCorrupt(BackendError):
         `check_database` has looked at those; any other read says where it found this damage."""
 
 
+class Findings:
+    """Remembers the damage that the readers of one file meet."""
+
+    def __init__(self) -> None:
+        self.last: BackendCorrupt | None = None
+
+    def add(self, path: Path, cause: str, *, is_index_only: bool = False) -> BackendCorrupt:
+        """Return the error to raise. It is not the kept one: a traceback would keep views open."""
+        self.last = BackendCorrupt(path, cause, is_index_only=is_index_only)
+        return BackendCorrupt(path, cause, is_index_only=is_index_only)
+
+
 class BadCopy(BackendError):
     """A database from another member is damaged. This member's own files are not affected."""
 
@@ -123,6 +135,14 @@ class Backend(Protocol):
     """The format of this backend's copies (`copying`), or "" if it cannot be copied. Sender and
     receiver must have the same format.
     """
+
+    @property
+    def damage(self) -> BackendCorrupt | None:
+        """The last damage that any read of the present file has met, in any thread."""
+        ...
+
+    @damage.setter
+    def damage(self, error: BackendCorrupt | None) -> None: ...
 
     defer_own: bool
     """Whether `seal` may leave corum's own buckets (`schema.OWN_BUCKETS`) pending until they hold

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from corum.backend import schema
-from corum.backend.backend import Batch, DefragmentJob, Row
+from corum.backend.backend import BackendCorrupt, Batch, DefragmentJob, Findings, Row
 from corum.backend.layers import Base, Bucket, Data, Overlay, overlaid, pending_rows
 from corum.backend.thresholds import Thresholds
 from corum.backend.views import Views
@@ -27,6 +27,7 @@ class LayeredBackend(ABC):
 
     def __init__(self, thresholds: Thresholds) -> None:
         self._views = Views(thresholds)
+        self._findings = Findings()
         self.commit_ns = 0
         self.defer_own = False
         self._own_due = False
@@ -38,6 +39,14 @@ class LayeredBackend(ABC):
         self._defragmenting: DefragmentJob | None = None
         self._committed_index = (0, 0)
         """The index that the last batch was sealed with, or the one in the file."""
+
+    @property
+    def damage(self) -> BackendCorrupt | None:
+        return self._findings.last
+
+    @damage.setter
+    def damage(self, error: BackendCorrupt | None) -> None:
+        self._findings.last = error
 
     # ---- reads and writes
 

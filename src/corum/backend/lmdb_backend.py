@@ -44,7 +44,7 @@ from corum.backend.layers import (
 from corum.backend.lmdb_checksums import FORMAT, SUMS, Checksums
 from corum.backend.lmdb_errors import as_error, is_broken
 from corum.backend.lmdb_long_keys import DATABASES, SIDE_DATABASES, LongKeys
-from corum.backend.lmdb_map import MAP_BYTES, check_mappable, open_mapped
+from corum.backend.lmdb_map import MAP_BYTES, check_mappable, lock_of, open_mapped
 from corum.backend.lmdb_view import Committed, LmdbView
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.files import is_same_file, link_file, sync_directory
@@ -241,7 +241,7 @@ class LmdbBackend(LayeredBackend):
     ) -> Callable[[], tuple[ScrubPlace | None, int]]:
         def run(committed: Committed) -> tuple[ScrubPlace | None, int]:
             if not self.path.exists():
-                raise BackendCorrupt(self.path, "the file was deleted while it was in use")
+                raise self._findings.add(self.path, "the file was deleted while it was in use")
             return committed.scrub(place, bytes_max)
 
         return self._holding(run)
@@ -298,6 +298,7 @@ class LmdbBackend(LayeredBackend):
         else:
             with suppress(OSError):
                 job.copy.unlink(missing_ok=True)
+                lock_of(job.copy).unlink(missing_ok=True)
         self._defragmenting = None
 
     def adopt(self, path: Path) -> None:
@@ -336,8 +337,11 @@ class LmdbBackend(LayeredBackend):
         is_new = not self.path.exists() or not self.path.stat().st_size
         if is_new:
             open_mapped(self.path, self._map_bytes, durable=self._durable).close()
+        else:
+            _make_writable(self.path)
         # LMDB gets the file only after the check of everything that it reads at the start.
         self.checksums = checksums = Checksums(self.path)
+        self._findings = checksums.findings
         checksums.load(checksums.meta)
         if checksums.is_saved:
             checksums.check_free_list()
@@ -396,15 +400,14 @@ class LmdbBackend(LayeredBackend):
 def finish_copy(path: Path, digests: Mapping[str, int]) -> None:
     """Give checksums to a compacted copy, whose pages LMDB has read and renumbered unchecked.
 
-    `digests` are the checksums of the original's rows. Raises BackendError, OSError.
+    `digests` are the checksums of the original's rows. The copy keeps its lock file, so that it can
+    be opened on a full disk. Raises BackendError, OSError.
     """
     try:
         with closing(LmdbBackend(path)) as copy:
             is_same = all(copy.adopted.get(name, 0) == digests[name] for name in DATABASES)
     except BackendCorrupt:
         is_same = False
-    finally:
-        _remove_lock(path)
     if not is_same:
         raise BackendError(f"{path} differs from the database that it is a copy of")
 
@@ -415,18 +418,30 @@ def replace_database(new: Path, path: Path) -> None:
     is_linked = link != path and is_same_file(link, path)
     os.replace(new, path)
     if is_linked:
-        try:
-            link_file(path, link)
-        except OSError:  # no link is better than one to outdated data; the next start makes one
-            link.unlink()
+        _link_again(path, link)
     # The old file's lock table must not be shared with the new one.
-    for lock in (new, path):
-        _remove_lock(lock)
+    try:
+        os.replace(lock_of(new), lock_of(path))
+    except FileNotFoundError:
+        lock_of(path).unlink(missing_ok=True)
     sync_directory(path.parent)
 
 
-def _remove_lock(path: Path) -> None:
-    path.with_name(path.name + "-lock").unlink(missing_ok=True)
+def _make_writable(path: Path) -> None:
+    """Open the file for writing once. overlayfs then copies it, which breaks a hard link."""
+    link = path.with_suffix("")
+    is_linked = link != path and is_same_file(link, path)
+    path.open("r+b").close()
+    if is_linked and not is_same_file(link, path):
+        _link_again(path, link)
+        sync_directory(path.parent)
+
+
+def _link_again(path: Path, link: Path) -> None:
+    try:
+        link_file(path, link)
+    except OSError:  # no link is better than one to outdated data; the next start makes one
+        link.unlink()
 
 
 def _write_rows(txn: Transaction, db: Any, data: Data) -> None:

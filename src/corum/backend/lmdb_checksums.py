@@ -4,7 +4,7 @@ LMDB only writes. Reads go through `_transport.Pages`, which checks every page f
 down to the value. That finds an altered, misplaced, outdated or missing page, so a row can neither
 change nor vanish (docs/decisions/0016-page-checksums.md). Format 2 adds one table to format 1:
 
-    _sums   group number -> CRC-32 of each of its pages
+    _sums   group number -> CRC-32 of each of its pages, and an optional CRC of this row
             "state"      -> format, commit, is it final, fingerprint, each table's record, CRC
 
 Pages get their numbers while LMDB commits, so each batch takes two commits: the rows, then the
@@ -22,7 +22,7 @@ the tables' pages leaves only one possible set of free pages.
 from __future__ import annotations
 
 import os
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corum._transport import PageDamage, Pages, Table, TransportError, crc32c
 from corum.backend import schema
-from corum.backend.backend import BackendCorrupt, BackendError
+from corum.backend.backend import BackendCorrupt, BackendError, Findings
 from corum.backend.lmdb_long_keys import DATABASES, OF_INDEX
 from corum.common import system
 from corum.common.values import MIB, value
@@ -48,12 +48,12 @@ _DERIVED: Final = frozenset((*schema.OWN_BUCKETS, OF_INDEX, FREE_LIST))
 """The trees that a copy of etcd's buckets does not need."""
 UNLIMITED: Final = (1 << 64) - 1
 
-_META: Final = Struct("=24x48s48sQQ")
+META: Final = Struct("=24x48s48sQQ")
 _META_PAGES: Final = 2
 _OPTIONS_BYTES: Final = 6  # at the start of a tree's record
 _UNWRITTEN_PAGES_MAX: Final = 1 << 20
 """LMDB may leave free pages at the end of the file unwritten, but never this many."""
-_STATE_KEY: Final = b"state"
+STATE_KEY: Final = b"state"
 _STATE: Final = Struct("<IQ?Q" + "48s" * len(DATABASES))
 _U32: Final = Struct("<I")
 _GROUP: Final = Struct(">I")
@@ -70,12 +70,35 @@ class Meta:
     commit: int
 
 
+@value
+class State:
+    """The row "state" of `SUMS`."""
+
+    commit: int
+    is_final: bool
+    fingerprint: int
+    trees: dict[str, bytes]
+    """The record of each table, as of the stored checksums."""
+
+    @staticmethod
+    def of(path: Path, row: bytes) -> State | None:
+        """Decode the row; None if it is damaged. Raises BackendError for another format."""
+        body, check = row[: -_U32.size], row[-_U32.size :]
+        if len(body) < _U32.size or check != _U32.pack(crc32c(body)):
+            return None
+        if (found := _U32.unpack_from(body)[0]) != FORMAT:
+            raise BackendError(f"{path} has format {found}: use the release that wrote it")
+        _, commit, is_final, fingerprint, *records = _STATE.unpack(body)
+        return State(commit, is_final, fingerprint, dict(zip(DATABASES, records, strict=True)))
+
+
 class Checksums:
     """The checksums of one file. One thread at a time may commit; any thread may read."""
 
     def __init__(self, path: Path) -> None:
         """Open the file; `load` comes next. Raises BackendCorrupt, OSError."""
         self.path: Final = path
+        self.findings: Final = Findings()
         with self._reading("header"):
             self.pages: Final = Pages(path, getattr(os, "O_DIRECT", 0))
         self.meta = self.newest_meta()
@@ -100,7 +123,7 @@ class Checksums:
         """Read the meta page of the last commit. Raises BackendCorrupt."""
         with self._reading("header"):
             heads = [self.pages.meta(number) for number in range(_META_PAGES)]
-        even, odd = (Meta(head, *_META.unpack(head[-_META.size :])) for head in heads)
+        even, odd = (Meta(head, *META.unpack(head[-META.size :])) for head in heads)
         meta = odd if even.commit < odd.commit else even
         if meta.commit != (even, odd)[meta.commit % 2].commit:
             raise self._damaged("header", "the number of the last commit is wrong")
@@ -132,18 +155,14 @@ class Checksums:
     def _load_stored(self) -> bool:
         """Load the stored checksums. Returns False if they are not those of this commit."""
         rows = dict(self.table(SUMS).range(b"", None, 0))
-        state = rows.pop(_STATE_KEY, None)
-        if state is None:
+        if STATE_KEY not in rows:
             return False
-        body, check = state[: -_U32.size], state[-_U32.size :]
-        if len(body) < _U32.size or check != _U32.pack(crc32c(body)):
+        state = State.of(self.path, rows.pop(STATE_KEY))
+        if state is None:
             raise self._damaged(SUMS, "the state does not match its checksum")
-        if (found := _U32.unpack_from(body)[0]) != FORMAT:
-            raise BackendError(f"{self.path} has format {found}: use the release that wrote it")
-        _, commit, is_final, self._in_tables, *records = _STATE.unpack(body)
-        summed: dict[str, bytes] = dict(zip(DATABASES, records, strict=True))
+        summed, is_final, self._in_tables = state.trees, state.is_final, state.fingerprint
         is_same = summed.items() <= self.trees.items()
-        if commit != self.meta.commit or (is_final and not is_same):
+        if state.commit != self.meta.commit or (is_final and not is_same):
             return False
         for key, stored in rows.items():
             group = int.from_bytes(key, "big")
@@ -162,7 +181,7 @@ class Checksums:
 
     def _catalog(self, meta: Meta) -> dict[str, bytes]:
         with self._reading(CATALOG):
-            table = self.pages.table(meta.catalog, partial(_damaged, self.path, CATALOG))
+            table = self.pages.table(meta.catalog, self._reporter(CATALOG))
         rows = table.range(b"", None, 0)
         # LMDB 1.0 stores the zero that ends a name.
         named = {name.removesuffix(b"\0").decode("latin-1"): record for name, record in rows}
@@ -182,7 +201,7 @@ class Checksums:
     def table(self, name: str) -> Table:
         """Return a table as of `meta`. It is valid while a read transaction holds its pages."""
         with self._reading(name):
-            return self.pages.table(self.trees.get(name, b""), partial(_damaged, self.path, name))
+            return self.pages.table(self.trees.get(name, b""), self._reporter(name))
 
     def check(
         self, name: str, record: bytes, start: bytes, bytes_max: int, *, from_disk: bool
@@ -211,7 +230,11 @@ class Checksums:
             raise OSError(error.errno, os.strerror(error.errno or 0), str(self.path)) from None
 
     def _damaged(self, name: str, text: str) -> BackendCorrupt:
-        return _damaged(self.path, name, text)
+        return self._reporter(name)(text)
+
+    def _reporter(self, name: str) -> Callable[[str], BackendCorrupt]:
+        """Not a bound method, with which a closed table would keep the file open."""
+        return partial(_damaged, self.findings, self.path, name)
 
     # ---- committing
 
@@ -238,7 +261,8 @@ class Checksums:
                 if self.digests:
                     txn.drop(sums, delete=False)
                 for group, stored in self._unsaved.items():
-                    txn.put(_GROUP.pack(group), stored, db=sums)
+                    key = _GROUP.pack(group)
+                    txn.put(key, stored + row_check(key, stored), db=sums)
             self._unsaved, self.digests = {}, {}
             self.is_saved = True
 
@@ -256,7 +280,7 @@ class Checksums:
             yield txn
             records = [self.trees[name] for name in DATABASES]
             body = _STATE.pack(FORMAT, txn.id(), is_final, self._in_tables & UNLIMITED, *records)
-            txn.put(_STATE_KEY, body + _U32.pack(crc32c(body)), db=sums)
+            txn.put(STATE_KEY, body + _U32.pack(crc32c(body)), db=sums)
         self.is_saved = False
         try:
             self.follow()
@@ -287,6 +311,14 @@ class Checksums:
             return self.pages.follow(before, after)
 
 
+def row_check(key: bytes, stored: bytes) -> bytes:
+    """Return the end of a group's row, by which a salvage tells a damaged sum from a damaged page.
+
+    Members ignore it, and release 0.4.0 writes rows without it.
+    """
+    return _U32.pack(crc32c(key + stored))
+
+
 def check_file(path: Path) -> None:
     """Check all of a file that no process writes. Raises BackendError, OSError.
 
@@ -300,9 +332,9 @@ def check_file(path: Path) -> None:
         checksums.check_free_list()
 
 
-def _damaged(path: Path, name: str, text: str) -> BackendCorrupt:
+def _damaged(findings: Findings, path: Path, name: str, text: str) -> BackendCorrupt:
     place = f"table {name}" if name in DATABASES or name == SUMS else name
-    return BackendCorrupt(path, f"{place}: {text}", is_index_only=name in _DERIVED)
+    return findings.add(path, f"{place}: {text}", is_index_only=name in _DERIVED)
 
 
 def read_ahead(path: Path) -> None:

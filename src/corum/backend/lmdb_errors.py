@@ -15,7 +15,7 @@ from corum.common.values import MIB
 if TYPE_CHECKING:
     from lmdb import Environment
 
-_NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _DAMAGE: Final = (lmdb.CorruptedError, lmdb.PanicError, lmdb.InvalidError, lmdb.PageNotFoundError)
 _PROBE_BYTES: Final = MIB
 
@@ -23,7 +23,7 @@ _PROBE_BYTES: Final = MIB
 def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
     """Convert an LMDB error. `size` is the number of bytes that the failed write needed."""
     words = str(error).removeprefix(f"{path}: ")
-    no_space = any(os.strerror(reason) in words for reason in _NO_SPACE)
+    no_space = any(os.strerror(reason) in words for reason in NO_SPACE)
     if no_space or isinstance(error, lmdb.MapFullError | lmdb.DiskError):
         return BackendFull(f"{path}: {words}")
     if size and os.strerror(errno.EIO) in words and not _can_grow(path, size):
@@ -61,5 +61,5 @@ def _can_grow(path: Path, size: int) -> bool:
             finally:
                 file.truncate(end)
     except OSError as error:
-        return error.errno not in _NO_SPACE
+        return error.errno not in NO_SPACE
     return size <= 0

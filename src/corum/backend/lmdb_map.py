@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import os
 import resource
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import lmdb
 
-from corum.backend.backend import BackendFull
-from corum.backend.lmdb_errors import as_error
+from corum.backend.backend import BackendError, BackendFull
+from corum.backend.lmdb_errors import NO_SPACE, as_error
 from corum.backend.lmdb_long_keys import DATABASES
 from corum.common import system
 from corum.common.values import GIB, MIB
@@ -26,6 +27,7 @@ MAP_BYTES: Final = 1_024 * GIB
 """The default map size. It takes only address space; the file grows page by page."""
 READERS_MAX: Final = 1_024
 """Reader slots, for the backend's views and for other processes."""
+_LOCK_BYTES: Final = 64 * (READERS_MAX + 2)  # a cache line for each slot, and two for the head
 _GROWTH_BYTES_MIN: Final = 64 * MIB
 _HEAP_RESERVE_BYTES: Final = 256 * MIB
 _SHARE_OF_LIMIT: Final = 3
@@ -36,6 +38,7 @@ def open_mapped(path: Path, wanted_bytes: int, *, durable: bool) -> Environment:
     """Open or create the file. Raises BackendError."""
     file_bytes = path.stat().st_size if path.exists() else 0
     size = _map_bytes(file_bytes, wanted_bytes)
+    create_lock(path)
     while True:
         try:
             return lmdb.open(
@@ -55,6 +58,29 @@ def open_mapped(path: Path, wanted_bytes: int, *, durable: bool) -> Environment:
             size = max(size // 16, file_bytes + _GROWTH_BYTES_MIN)
         except lmdb.Error as error:
             raise as_error(error, path) from error
+
+
+def lock_of(path: Path) -> Path:
+    return path.with_name(path.name + "-lock")
+
+
+def create_lock(path: Path) -> None:
+    """Write the database's lock file, unless it exists. Raises BackendError.
+
+    LMDB would map a sparse one, and on a full disk the first store into it would raise SIGBUS.
+    """
+    lock = lock_of(path)
+    try:
+        fd = os.open(lock, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        with open(fd, "ab") as file:
+            file.write(bytes(_LOCK_BYTES))
+    except FileExistsError:
+        pass
+    except OSError as error:
+        with suppress(OSError):
+            lock.unlink()
+        kind = BackendFull if error.errno in NO_SPACE else BackendError
+        raise kind(f"{lock}: {error.strerror}") from error
 
 
 def check_mappable(path: Path) -> None:

@@ -21,6 +21,7 @@ from corum.backend.lmdb_backend import finish_copy
 from corum.backend.lmdb_checksums import Checksums, Meta, check_file
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
+from corum.backend.lmdb_map import create_lock, lock_of
 from corum.common import system
 from corum.common.files import is_same_file
 
@@ -114,7 +115,10 @@ class LmdbFile:
             raise BackendError(f"{path}: {error}") from error
         finally:
             os.close(fd)
-        finish_copy(path, digests)
+        try:
+            finish_copy(path, digests)
+        finally:
+            lock_of(path).unlink(missing_ok=True)
 
     def close(self) -> None:
         """Close the file, which invalidates its buckets."""
@@ -140,6 +144,9 @@ class LmdbBucket:
         """Return the value of `key`, or None."""
         return self._rows.get(key)
 
+    def last(self) -> Row | None:
+        return self._rows.last()
+
     def scan(self) -> Iterator[list[Row]]:
         """Yield all rows in key order, in batches."""
         start = b""
@@ -157,6 +164,8 @@ def _open(path: Path) -> Environment:
         "max_dbs": 1,
         "map_size": max(path.stat().st_size, 1),
     }
+    if os.access(path.parent, os.W_OK):
+        create_lock(path)
     try:
         return lmdb.open(os.fspath(path), **words)
     except (lmdb.ReadonlyError, lmdb.LockError, lmdb.Error):

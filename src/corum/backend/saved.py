@@ -20,6 +20,10 @@ class SavedBucket(Protocol):
         """Return the value of `key`, or None."""
         ...
 
+    def last(self) -> Row | None:
+        """Return the row with the greatest key."""
+        ...
+
     def scan(self) -> Iterator[list[Row]]:
         """Yield all rows in key order, in non-empty batches."""
         ...

@@ -27,6 +27,8 @@ COMMAND_FD: Final = "CORUM_RESTART_FD"
 """Names a pipe that holds the command to restart. A pipe, because it may contain a password."""
 RESTARTS: Final = "CORUM_RESTARTS"
 """Lists the times of the last restarts."""
+DESCRIPTORS_MAX: Final = 1 << 20
+"""A restart closes the descriptors below this. The system's own limit may be infinite."""
 
 
 def offer_restart(argv: Sequence[str], variables: Mapping[str, str]) -> None:
@@ -46,7 +48,7 @@ def restart() -> None:
     with open(int(os.environ.pop(COMMAND_FD)), encoding="ascii") as pipe:
         argv, variables = json.load(pipe)
     times_s = (*times_s, int(time.time()))[-repairs.TIMES_MAX :]
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # LMDB leaves the database open across an exec
+    os.closerange(3, DESCRIPTORS_MAX)  # LMDB leaves the database open across an exec
     os.execve(argv[0], argv, {**os.environ, **variables, RESTARTS: " ".join(map(str, times_s))})
 
 

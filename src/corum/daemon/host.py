@@ -187,9 +187,11 @@ class Host(ABC, Generic[T]):
         self.life.removed()
 
     def bug(self, where: str, error: Exception) -> None:
-        if isinstance(error, BackendCorrupt):
-            raise error  # ends the loop, so that clients turn to another member
-        self.logger("error", "failed to handle a request", method=where, error=repr(error))
+        if not isinstance(error, BackendCorrupt):  # which `upkeep.damage` logs once
+            self.logger("error", "failed to handle a request", method=where, error=repr(error))
+
+    def note_damage(self, error: BaseException) -> None:
+        """Only a real process has notes."""
 
     def send(self, messages: list[Message]) -> None:
         self.peer_port.open().send(messages)

@@ -8,7 +8,6 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol, TypeAlias
 
-from corum.backend import BackendCorrupt
 from corum.common import system
 
 WORKERS: Final = 2
@@ -28,15 +27,10 @@ class Poster(Protocol):
     def post(self, obj: object, /) -> None: ...
 
 
-def _raise(error: BackendCorrupt) -> None:
-    raise error
-
-
 class Jobs:
     """Runs `run()` in a worker thread, then calls `done(result)` on the loop.
 
     The result reaches the loop as a `POSTED` event. If `run` raises, the exception is the result.
-    A result that shows a damaged database is raised on the loop instead, whoever started the job.
     Callers limit the queued work: one commit, one snapshot, `JOBS_MAX` ranges, `COPIES_MAX` pages.
     """
 
@@ -95,7 +89,7 @@ class Jobs:
                 result = run()
             except BaseException as error:  # the loop handles the error
                 result = error
-            self._transport.post((_raise if isinstance(result, BackendCorrupt) else done, result))
+            self._transport.post((done, result))
             del job, run, done, result  # an idle worker must not keep a large answer alive
 
     def close(self) -> None:

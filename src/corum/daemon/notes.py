@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from corum.backend.backend import SCRUB_START, ScrubPlace
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.wal import DataDir
 
@@ -38,6 +39,19 @@ class Note:
         remove_file(self.path(data))
 
 
+def scrub_place(data: DataDir) -> ScrubPlace:
+    """Return where the last process left its scrub. Any place is safe, so errors are ignored."""
+    with suppress(OSError, ValueError):
+        table, key = _SCRUB.read(data).rsplit(":", 1)
+        return table, bytes.fromhex(key)
+    return SCRUB_START
+
+
+def save_scrub_place(data: DataDir, place: ScrubPlace) -> None:
+    _SCRUB.write(data, f"{place[0]}:{place[1].hex()}")
+
+
+_SCRUB: Final = Note("scrub")
 LOST: Final = Note("data-lost")
 """The member has lost acknowledged entries, and must never vote again under its id. Only other
 members can detect that, because an old copy of a data directory looks intact."""

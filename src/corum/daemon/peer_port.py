@@ -136,6 +136,9 @@ class _Requests:
         node = self._node
         return node.committed_entries.skipped.position(node.state.backend_position[0])
 
+    def health(self) -> str:
+        return self._node.damage.health()
+
     def check_admin(
         self, token: str | None, done: Callable[[errors.EtcdError | None], None]
     ) -> None:

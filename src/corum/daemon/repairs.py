@@ -10,11 +10,14 @@ import time
 from dataclasses import asdict
 from typing import Final, Literal, get_args
 
-from corum.backend import BackendCorrupt
+from corum.backend import BackendCorrupt, BackendError, schema
+from corum.backend.lmdb_long_keys import DATABASES
 from corum.common.files import write_file
 from corum.common.values import NS_PER_S, value
 from corum.daemon import notes
 from corum.daemon.received_databases import is_bbolt
+from corum.mvcc.index import INDEXED_KEY
+from corum.mvcc.revision import stored_key
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.wal import DataDir
@@ -75,8 +78,8 @@ def publish(data: DataDir, metrics: Metrics) -> None:
 
 
 def check_database(data: DataDir, logger: Logger) -> None:
-    """Read all of the database in a locked directory, and rebuild its index if only that is
-    damaged. Raises BackendError, BboltError, OSError."""
+    """Read all of the database in a locked directory, and rebuild it if only its index or
+    compacted revisions are damaged. Raises BackendError, BboltError, OSError."""
     from corum.backend.lmdb_read import check_database as check_file
     from corum.datadir.database import check_rows, repair_index
 
@@ -87,12 +90,53 @@ def check_database(data: DataDir, logger: Logger) -> None:
     try:
         check_file(data.backend)
     except BackendCorrupt as error:
-        if not error.is_index_only:
+        if error.is_index_only:
+            logger("warn", "the index is damaged: rebuilding it", error=str(error))
+            repair_index(data)
+        elif _drops_damage(data):
+            logger("warn", "dropped damaged revisions that were compacted", error=str(error))
+        else:
             raise
-        logger("warn", "the index is damaged: rebuilding it", error=str(error))
-        repair_index(data)
         record(data, "index", str(error))
         notes.DAMAGED.remove(data)
+
+
+def _drops_damage(data: DataDir) -> bool:
+    from corum.datadir.database import drop_compacted_damage
+
+    try:
+        return drop_compacted_damage(data)
+    except BackendError:  # the file is beyond this repair, or the disk has no space for it
+        return False
+
+
+def check_for_start(data: DataDir, logger: Logger) -> BackendCorrupt | None:
+    """Like `check_database`, but returns damage in a table, with which a member can still run."""
+    try:
+        check_database(data, logger)
+    except BackendCorrupt as error:
+        if error.path != data.backend or not is_usable(data):
+            raise
+        return BackendCorrupt(error.path, error.cause)
+    return None
+
+
+def is_usable(data: DataDir) -> bool:
+    """Whether all of the database that a start reads is intact. Raises OSError."""
+    from corum.backend.lmdb_checksums import Checksums
+
+    try:
+        file = Checksums(data.backend)
+        file.load(file.meta)
+        file.check_free_list()
+        file.check_all(set(DATABASES) - {schema.KEY, schema.CURRENT, schema.HISTORY, schema.DEAD})
+        keys = file.table(schema.KEY)
+        keys.last()
+        indexed = schema.from_u64(file.table(schema.INDEX_META).get(INDEXED_KEY))
+        keys.values(stored_key(indexed + 1, 0), None, keys.entries() + 1)
+    except BackendCorrupt:
+        return False
+    return True
 
 
 def found_intact(data: DataDir, logger: Logger) -> None:

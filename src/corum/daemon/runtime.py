@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 from corum import _transport
 from corum.api.grpc.methods import METHODS, PACED_METHODS
 from corum.api.http.routes import HttpRouter
+from corum.backend.backend import SCRUB_START
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import system, versions
@@ -185,6 +186,8 @@ class Runtime(Host[_transport.Transport]):
             wal_path=str(self._data.wal) if self._data else "",
             backend_path=str(self._data.backend) if self._data else "",
             check_log=self._check_log,
+            scrub_place=notes.scrub_place(self._data) if self._data else SCRUB_START,
+            save_scrub_place=partial(notes.save_scrub_place, self._data) if self._data else tuple,
             client_urls=urls,
             recovers_space=recovers,
         )
@@ -276,17 +279,19 @@ class Runtime(Host[_transport.Transport]):
         self._cleanup.append(data.unlock)
         boot.remove_leftovers(data)
         self._received = Received(data)
+        is_suspect = first is None and notes.DAMAGED.read(data)
+        damage = repairs.check_for_start(data, self._logger) if is_suspect else None
         if first is None:
-            if notes.DAMAGED.read(data):
-                repairs.check_database(data, self._logger)
             self._received.take_over_etcd(self._logger)
         self.backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
+        self.backend.damage = damage
         self._cleanup.append(self.backend.close)
         if first is None:
             booted = boot.restart(
                 data, self.backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
             )
-            repairs.found_intact(data, self._logger)
+            if damage is None:
+                repairs.found_intact(data, self._logger)
             # Delete received backends that the log does not record, or that are already installed.
             self._received.forget()
             if settings.defragment_bytes:
@@ -329,8 +334,6 @@ class Runtime(Host[_transport.Transport]):
         error = job.run()
         backend.defragmented(job)
         job.free()
-        if isinstance(error, failures.DAMAGE):
-            raise error
         if error is not None:  # not fatal: the original file is still usable
             self._logger("error", "failed to defragment", error=str(error))
         else:
@@ -350,6 +353,9 @@ class Runtime(Host[_transport.Transport]):
     def replica_lags(self, lags: bool) -> None:
         self.transport.shed_grpc(lags)
         super().replica_lags(lags)
+
+    def note_damage(self, error: BaseException) -> None:
+        self._note(error)
 
     def hold_new_clients(self, is_held: bool) -> None:
         self.transport.hold_grpc(is_held)

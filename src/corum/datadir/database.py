@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import tempfile
 from collections import deque
-from contextlib import ExitStack, closing
+from collections.abc import Generator
+from contextlib import ExitStack, closing, contextmanager
 from itertools import chain
 from pathlib import Path
 
@@ -14,8 +15,10 @@ from corum.backend.backend import Row
 from corum.backend.bbolt import Database, load
 from corum.backend.lmdb_backend import LmdbBackend, replace_database
 from corum.backend.lmdb_read import LmdbFile, check_database
+from corum.backend.lmdb_salvage import DamagedFile
 from corum.backend.saved import Saved, open_saved
 from corum.common.values import value
+from corum.datadir.intact_rows import Survey
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
 from corum.datadir.stopped import applied_term, consistent_index, read_log, v2_store_of
 from corum.mvcc.hashing import HashKv
@@ -52,13 +55,33 @@ def repair_index(data: DataDir) -> None:
     space for a second database. A crash leaves the old file or the new one.
     Raises BackendError, OSError.
     """
+    with _replacing(data) as backend, LmdbFile(data.backend) as saved:
+        load(saved, backend, consistent_index=consistent_index(saved), term=applied_term(saved))
+        rebuild_index(backend)
+
+
+def drop_compacted_damage(data: DataDir) -> bool:
+    """Like `repair_index`, if only revisions are damaged that a compaction has made obsolete.
+
+    Returns False, and changes nothing, for other damage.
+    """
+    with closing(DamagedFile(data.backend)) as file:
+        survey = Survey(file)
+        if not survey.gaps or not survey.is_harmless:
+            return False
+        with _replacing(data) as backend:
+            survey.copy_uncompacted(backend)
+    return True
+
+
+@contextmanager
+def _replacing(data: DataDir) -> Generator[LmdbBackend]:
+    """Yield an empty backend, which then replaces the member's."""
     fresh = data.backend.with_name(data.backend.name + ".tmp")
     fresh.unlink(missing_ok=True)
     try:
-        with LmdbFile(data.backend) as saved, closing(LmdbBackend(fresh, durable=False)) as backend:
-            index, term = consistent_index(saved), applied_term(saved)
-            load(saved, backend, consistent_index=index, term=term)
-            rebuild_index(backend)
+        with closing(LmdbBackend(fresh, durable=False)) as backend:
+            yield backend
         replace_database(fresh, data.backend)
     finally:
         fresh.unlink(missing_ok=True)

@@ -34,6 +34,7 @@ class Buckets:
     """A store's buckets, for use on the loop thread."""
 
     __slots__ = (
+        "_backend",
         "counts",
         "current",
         "dead",
@@ -45,6 +46,7 @@ class Buckets:
     )
 
     def __init__(self, backend: Backend, thresholds: Thresholds = DEFAULT) -> None:
+        self._backend = backend
         self.key: Bucket = backend.bucket(schema.KEY)
         self.meta: Bucket = backend.bucket(schema.META)
         self.current: Bucket = backend.bucket(schema.CURRENT)
@@ -63,8 +65,8 @@ class Buckets:
         self.dead.pending[stone] = None
         self.history.pending[history_key(record[LAST:])] = last + stone + MAIN.pack(main)
         # A running compaction would miss this put, because its tombstone has left the `_dead`
-        # bucket.
-        if main_of(stone) <= compacted:
+        # bucket. That of a damaged backend waits, and then starts again.
+        if main_of(stone) <= compacted and self._backend.damage is None:
             self.key.pending[last] = None
 
     def add_revision(self, stored: bytes, kv: bytes, compacted: int = -1) -> tuple[int, int]:

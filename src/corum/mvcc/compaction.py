@@ -72,6 +72,10 @@ class Compaction:
                 self._store.compaction_done(self)
         return self.done
 
+    def rewind(self) -> None:
+        """Start again with the first row."""
+        self._at, self._phase = b"", 0
+
     def _dead(self, limit: int) -> bytes | None:
         """Remove deleted keys' last puts, and also their tombstones if those are compacted."""
         reads, buckets = self._store.reads, self._store.buckets

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from corum import errors
+from corum.backend import BackendCorrupt
 from corum.common.values import value
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult, ReadView
@@ -33,6 +34,7 @@ from corum.mvcc.requests import (
     Plan,
     Put,
     Range,
+    Step,
 )
 from corum.mvcc.revision import KeyValue, decode_kv
 from corum.mvcc.write import Write
@@ -211,7 +213,7 @@ def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
         if isinstance(step, Put):
             responses.append(execute_put(write, step))
         elif isinstance(step, Range):
-            responses.append(write.range(step.key, step.range_end, step.options))
+            responses.append(execute_range(write, step))
         elif isinstance(step, Delete):
             responses.append(execute_delete(write, step))
         elif isinstance(step, Plan):
@@ -219,6 +221,36 @@ def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
         else:
             responses.append(None)
     return TxnResult(succeeded, responses)
+
+
+def execute_range(write: Write, request: Range) -> RangeResult | None:
+    """Execute a range. Damage must not stop the transaction, which the other members complete."""
+    try:
+        return write.range(request.key, request.range_end, request.options)
+    except BackendCorrupt:
+        write.is_answer_lost = True
+        return None
+
+
+def _previous(write: Write, records: list[bytes]) -> list[bytes]:
+    """Return the replaced KeyValues for an answer; see `execute_range`."""
+    try:
+        return [write.kv(records[0])] if len(records) == 1 else write.kvs(records)
+    except BackendCorrupt:
+        write.is_answer_lost = True
+        return []
+
+
+def read_inputs(reads: ReadView, step: Step) -> None:
+    """Read the stored values that may decide what a request writes. Raises BackendCorrupt."""
+    if isinstance(step, Put) and (step.ignore_value or step.ignore_lease):
+        reads.get(step.key)
+    elif isinstance(step, Plan):
+        for compare in step.compares:
+            if compare.range_end or compare.target == TARGET_VALUE:
+                _holds(reads, compare, 0)
+        for inner in (*step.success, *step.failure):
+            read_inputs(reads, inner)
 
 
 def apply_put(write: Write, put: Put, lease_exists: Callable[[int], bool]) -> PutResult:
@@ -242,8 +274,10 @@ def execute_put(write: Write, request: Put) -> PutResult:
         data = old.value if request.ignore_value else data
         lease = old.lease if request.ignore_lease else lease
     prev = write.put(key, data, lease)
-    kv = write.kv(prev) if prev is not None and request.prev_kv else None
-    return PutResult(kv, write.revision)
+    if prev is None or not request.prev_kv:
+        return PutResult(None, write.revision)
+    kvs = _previous(write, [prev])
+    return PutResult(kvs[0] if kvs else None, write.revision)
 
 
 def execute_delete(write: Write, request: Delete) -> DeleteResult:
@@ -252,4 +286,4 @@ def execute_delete(write: Write, request: Delete) -> DeleteResult:
         number = write.delete_all(request.key, request.range_end)
         return DeleteResult(number, [], write.revision)
     deleted = write.delete_range(request.key, request.range_end)
-    return DeleteResult(len(deleted), write.kvs(deleted), write.revision)
+    return DeleteResult(len(deleted), _previous(write, deleted), write.revision)

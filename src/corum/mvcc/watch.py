@@ -30,6 +30,8 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import Final, Protocol
 
+from corum import errors
+from corum.backend import BackendCorrupt
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import KIB, MIB
 from corum.mvcc import watch_wire as wire
@@ -366,6 +368,9 @@ class WatchHub:
                     long.revision, self._choose(queues, first.next, long.revision, 0, out)
                 )
             return out
+        except BackendCorrupt:
+            self._cancel_damaged(first, out)
+            return out
         chosen = self._choose(queues, first.next, high, self._thresholds.slice_watchers_max, out)
         self._catch_up(chosen, changes, high, out)
         return out
@@ -530,7 +535,12 @@ class WatchHub:
         for watcher in watchers:
             by_form.setdefault(watcher.bits & wire.FORM, []).append(watcher)
         for form, members in by_form.items():
-            bodies = batch.bodies(hits, form)
+            try:
+                bodies = batch.bodies(hits, form)
+            except BackendCorrupt:  # a previous value
+                for watcher in members:
+                    self._cancel_damaged(watcher, out)
+                continue
             if not bodies:
                 continue
             self._shed_excess(members, bodies)
@@ -577,7 +587,7 @@ class WatchHub:
         if not sweep.is_over:
             try:
                 self._send_swept(sweep, out)
-            except LongRevision:
+            except (LongRevision, BackendCorrupt):
                 sweep.is_over = True
         if sweep.is_over:
             for watcher in list(islice(sweep.watchers, 4 * self._thresholds.slice_watchers_max)):
@@ -637,6 +647,10 @@ class WatchHub:
         body = wire.canceled_body(self._store.compacted)
         out.append((stream.id, self._header(0) + watcher.id_field + body))
 
+    def _cancel_damaged(self, watcher: Watcher, out: Output) -> None:
+        """Cancel a watcher whose next events cannot be read."""
+        out += self.cancel(watcher.stream.id, watcher.id, errors.DAMAGED_TEXT)
+
     def _catch_up(
         self, chosen: Iterable[Watcher], changes: Sequence[Change], high: int, out: Output
     ) -> None:
@@ -659,13 +673,19 @@ class WatchHub:
                     continue
                 start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
                 form = watcher.bits & wire.FORM
-                stop = batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
+                try:
+                    stop = batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
+                    same = (group, start, stop, form, watcher.id)
+                    bodies = [] if same in encoded else batch.bodies(hits[start:stop], form)
+                except BackendCorrupt:  # a previous value
+                    self._defer(watcher)  # only a queued watcher can be taken out
+                    self._cancel_damaged(watcher, out)
+                    continue
                 if stop < len(hits):
                     reached = changes[hits[stop]][0] - 1
-                responses = encoded.get((group, start, stop, form, watcher.id))
+                responses = encoded.get(same)
                 if responses is None:
-                    responses = encoded[group, start, stop, form, watcher.id] = []
-                    bodies = batch.bodies(hits[start:stop], form)
+                    responses = encoded[same] = []
                     self._deliver([watcher], batch.head, bodies, responses)
                 if responses:
                     out += [(stream.id, response) for _, response in responses]
@@ -708,10 +728,16 @@ class WatchHub:
     def _step_long(self, long: RevisionInParts, out: Output) -> None:
         """Read the next part of a long revision; once it is complete, send it to more watchers."""
         if not long.is_read and long.revision >= self._store.retained:
-            changes, position = self._store.changes_of(
-                long.revision, long.position, self._thresholds.slice_changes
-            )
-            long.add(changes, self._batch(changes, self.revision), position)
+            try:
+                changes, position = self._store.changes_of(
+                    long.revision, long.position, self._thresholds.slice_changes
+                )
+                long.add(changes, self._batch(changes, self.revision), position)
+            except BackendCorrupt:
+                self._long = None
+                for watcher, _ in long.waiting:
+                    if watcher.state == GATHERING:
+                        self._cancel_damaged(watcher, out)
             return
         batch, total = self._batch((), self.revision), 0
         for _ in range(min(len(long.waiting), self._thresholds.slice_watchers_max)):

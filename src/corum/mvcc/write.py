@@ -62,6 +62,7 @@ class Write:
         "_main",
         "_store",
         "_sub",
+        "is_answer_lost",
         "lease_changes",
         "reads",
     )
@@ -77,6 +78,8 @@ class Write:
         self._changes: list[Change] = []
         self.lease_changes: list[LeaseChange] = []
         """Leases to attach and detach, in the order of the writes."""
+        self.is_answer_lost = False
+        """Whether damage has hit a read that only the answer needs. The writes are complete."""
 
     @property
     def revision(self) -> int:

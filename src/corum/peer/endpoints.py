@@ -17,6 +17,7 @@ from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
 from corum.server.core.ports import Clock
 from corum.server.leases.renewals import BATCH_MAX, BATCH_PATH, packed, unpacked
+from corum.server.upkeep.damage import HEALTH_PATH
 from corum.server.writes.skipped_entries import POSITION_PATH
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ JSON: Final = "application/json"
 PROTOBUF: Final = "application/protobuf"
 PROMOTE: Final = "/members/promote/"
 ONLY_READ: Final = frozenset(
-    ("/version", "/members", "/members/hashkv", "/downgrade/enabled", POSITION_PATH)
+    ("/version", "/members", "/members/hashkv", "/downgrade/enabled", POSITION_PATH, HEALTH_PATH)
 )
 ID_DIGITS_MAX: Final = len(str(2**64))
 QUESTION_MAX: Final = 1_024
@@ -66,6 +67,8 @@ class Endpoints:
             answer(call, 200, _dumps(self._requests.position()), JSON)
         elif path == STANDING_PATH:
             self._standing(call, verb, body)
+        elif path == HEALTH_PATH:
+            answer(call, 200, _dumps(self._requests.health()), JSON)
         elif path == "/members":
             answer(call, 200, members_json(self._members), JSON)
         elif path.startswith(PROMOTE):

@@ -100,6 +100,10 @@ class ClusterRequests(Protocol):
         """Stop for a successor, unless there is a leader or the log does not end at `index`."""
         ...
 
+    def health(self) -> str:
+        """Return whether a damaged member that wants to leave can count on this one."""
+        ...
+
     def check_admin(
         self, token: str | None, done: Callable[[errors.EtcdError | None], None]
     ) -> None:

@@ -41,6 +41,7 @@ from corum.server.ticks import Ticks
 from corum.server.timeouts import Timeouts
 from corum.server.turn_loop import Batches, Inbox, TurnLoop
 from corum.server.upkeep.corruption import Corruption
+from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
 from corum.server.upkeep.log_snapshots import Snapshotting
@@ -186,6 +187,7 @@ class Node:
         """Create the parts that only run at ticks, and fix the order of all that do."""
         context, cluster, slowness = self.context, self.cluster, self.leadership.slowness
         alarms, requests = self.stores.alarms, self.alarm_requests
+        self.damage = Damage(context, cluster.handover)
         parts = (
             *(health, self.ranges, FirstElection(context), disk, timeouts, self.leases),
             *(cluster.leader_queries, cluster.handover, self.v2, self.auth),
@@ -195,6 +197,6 @@ class Node:
             SelfPromotion(context, self.reads, cluster.reconfiguration),
             ReadReplica(context, self.reads),
             *(upkeep, self.deadlines, upkeep.commits),
-            Scrub(context),
+            *(Scrub(context, self.damage), self.damage),
         )
         return Ticks(context.config.tick_ns, self.state, self.raft, slowness, parts)

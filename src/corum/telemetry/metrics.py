@@ -158,6 +158,7 @@ class Repairs:
         self.last_timestamp_seconds = r.gauges(
             "corum_last_repair_timestamp_seconds", "Time of the last repair, or 0.", "kind"
         )
+        self.damaged = r.gauge("corum_data_damaged", "1 while this member runs with damaged data.")
 
 
 class Disk:

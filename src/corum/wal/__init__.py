@@ -7,7 +7,7 @@ synced records or refuses to start.
 
 Reading order: `codec` (protobuf of what the log holds), `records` (frames and the CRC chain, pure),
 `segments` (the files), `replay` (reading them back, repair), `preallocation`, `snapshot_files`,
-`datadir`, `live_check`.
+`datadir`, `live_check`, `salvage`.
 """
 
 from corum.wal.codec import WalSnapshot

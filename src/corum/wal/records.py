@@ -134,7 +134,24 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
     Only the last segment of a log can be torn; in the others, a truncated record counts as
     corruption.
     """
-    found = Segment(image, crc)
+    return _decode_on(Segment(image, crc), is_last)
+
+
+def resume(found: Segment, *, is_last: bool) -> tuple[Segment | None, int | None]:
+    """Return the records behind a fault, and the number of entries lost, if that is known."""
+    frame, end, _ = _read_frame(found.image, found.end)
+    lost = None if frame is None else int(frame[1] not in (METADATA, STATE, CRC, SNAPSHOT))
+    if frame is None:
+        frame, end = _next_entry(found.image, found.end)  # which has no CRC to be checked with
+    if frame is None:
+        return None, None
+    rest = Segment(found.image, frame[2])
+    rest.end = end
+    return _decode_on(rest, is_last), lost
+
+
+def _decode_on(found: Segment, is_last: bool) -> Segment:
+    image = found.image
     fault = _read_on(found)
     if fault is None and _is_flipped(image, found.end, found.crc):
         # If the length field ends a sector, a power failure may have lost that sector and kept the
@@ -173,19 +190,31 @@ def _has_synced_write(image: bytes, after: int) -> bool:
     A write with entries is synced before the next one begins, and a hard state or snapshot record
     ends its write. So an entry, such a record and any further record prove a sync.
     """
-    at = image.find(_HEAD[ENTRY][:1], after)  # one byte is found fastest, and usually none follows
-    while at >= 0 and (at := image.find(_HEAD[ENTRY], max(at, FRAME_ALIGN))) >= 0:
-        frame, end, _ = _read_frame(image, at - FRAME_ALIGN)
+    while True:
+        frame, end = _next_entry(image, after)
         if frame is None:
-            at += 1
-            continue
+            return False
         rest = Segment(image, frame[2])
         rest.end = end
         _read_on(rest)
         if rest.notes and max(rest.entries[-1:] + rest.notes[-1:]) > rest.notes[0]:
             return True
-        at = rest.end
-    return False
+        after = rest.end
+
+
+def _next_entry(image: bytes, at: int) -> tuple[Frame | None, int]:
+    """Find the first entry that can be parsed from the frame at `at` on, and its end.
+
+    Its value is not searched, since a client may store records in one.
+    """
+    at = image.find(_HEAD[ENTRY][:1], at)  # one byte is found fastest, and usually none follows
+    while at >= 0 and (at := image.find(_HEAD[ENTRY], max(at, FRAME_ALIGN))) >= 0:
+        if at % FRAME_ALIGN == 0:
+            frame, end, _ = _read_frame(image, at - FRAME_ALIGN)
+            if frame is not None:
+                return frame, end
+        at += 1
+    return None, 0
 
 
 def _read_frame(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]:

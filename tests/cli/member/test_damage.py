@@ -90,7 +90,7 @@ def test_a_sole_member_refuses_and_names_the_restore(tmp_path: Path) -> None:
         assert segment.exists()
 
 
-def test_damage_that_a_defragmentation_finds_at_the_start_ends_the_member(tmp_path: Path) -> None:
+def test_damage_that_a_defragmentation_finds_at_the_start_is_noted(tmp_path: Path) -> None:
     with servers.running(servers.ours(), tmp_path) as server:
         data = DataDir(server.data_dir)
         with corum.Client(server.endpoint) as client:
@@ -102,9 +102,8 @@ def test_damage_that_a_defragmentation_finds_at_the_start_ends_the_member(tmp_pa
         server.stop()
         flip(data.backend, VALUE)
         server.flags = ["--bootstrap-defrag-threshold-megabytes=1"]
-        assert server.spawn().wait(WAIT_S) == 1
-        assert "defragmenting" in server.log()
-        assert str(data.backend) in notes.DAMAGED.read(data)
+        assert "failed to defragment" in server.start().log()
+        until(lambda: str(data.backend) in notes.DAMAGED.read(data))
 
 
 @pytest.fixture(scope="module")
@@ -137,6 +136,24 @@ def test_a_member_that_reads_damage_rejoins_without_a_service_manager(three: Pro
     assert member_ids(three)[member.name] != before[member.name]
     assert len(fatal_lines(member)) == 1
     assert repairs(member, "rejoin") == 1
+
+
+def test_a_damaged_member_gives_its_vote_until_it_can_rejoin(three: Production) -> None:
+    member, before = three.follower(), member_ids(three)
+    absent = next(one for one in three.members.values() if one is not member)
+    with three.client(member) as root:
+        root.put("altered", b"only in this test" * 1_000)
+        root.put("altered", "")
+    restart_with_login(three, member)
+    absent.stop()
+    flip(member.data_dir / "member/snap/db.lmdb", b"only in this test")
+    with three.client(member.start()) as root:
+        root.put("needs", "a quorum")
+    joins = member.log().count("joining as a learner")
+    absent.start()
+    until(lambda: member.log().count("joining as a learner") > joins, complaint=member.tail)
+    wait_until_voting(member)
+    assert member_ids(three)[member.name] != before[member.name]
 
 
 @pytest.mark.long

@@ -173,6 +173,19 @@ PROGRAM = Command(
             ),
         ),
         Command(
+            "salvage",
+            "Saves what is intact in a damaged data directory as a snapshot, and names lost keys",
+            usage="salvage <filename> --data-dir {damaged dir} [options]",
+            run="corum.cli.etcdutl.salvage:run",
+            flags=(
+                flags.text("data-dir", "", "Required. A data directory not in use by etcd"),
+                flags.text("wal-dir", "", "Path to the WAL directory"),
+                flags.boolean(
+                    "allow-stale", "Also keep values that a lost write may have replaced"
+                ),
+            ),
+        ),
+        Command(
             "snapshot",
             "Manages etcd node snapshots",
             commands=(

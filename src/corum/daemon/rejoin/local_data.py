@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Literal
@@ -51,6 +52,8 @@ class Examined:
     """Whether the log holds nothing from a leader yet."""
     is_alone: bool = False
     """Whether the cluster has no other member."""
+    damage: str = ""
+    """Damage in otherwise good data. A member can run with it, if the cluster needs its vote."""
 
 
 class LocalData:
@@ -65,6 +68,7 @@ class LocalData:
     def examine(self) -> Examined:
         """Read the files, and rebuild a damaged index. A missing permission is not damage."""
         try:
+            damage = self._check_database()
             found = self._read()
         except failures.DAMAGE as error:
             return Examined("damaged", str(error))
@@ -72,15 +76,25 @@ class LocalData:
             if error.errno not in UNREADABLE:
                 raise
             return Examined("damaged", str(error))
+        if damage is not None:
+            notes.DAMAGED.write(self.dir, damage)
+            is_good = found.state == "good"
+            return (
+                replace(found, damage=str(damage)) if is_good else Examined("damaged", str(damage))
+            )
         if found.state == "good":
             repairs.found_intact(self.dir, self._logger)
         return found
 
-    def _read(self) -> Examined:
+    def _check_database(self) -> BackendError | None:
         data = self.dir
         is_small = data.backend.exists() and data.backend.stat().st_size <= ALWAYS_CHECKED_BYTES
         if is_small or notes.DAMAGED.read(data):
-            repairs.check_database(data, self._logger)
+            return repairs.check_for_start(data, self._logger)
+        return None
+
+    def _read(self) -> Examined:
+        data = self.dir
         applied = _applied_index(data)
         if not data.has_wal():
             if applied or any(data.snap.glob("*.snap")):

@@ -69,6 +69,8 @@ class Start:
         self._learners: set[int] = set()
         self._unusable = ""
         """Why the files must be set aside; empty if there are none."""
+        self._can_run = False
+        """Whether etcd could run on the unusable files, which it does while it is needed."""
         self._cause = ""
         """Why this member rejoins; empty for a new member."""
         self._may_found = self._is_sole_voter = False
@@ -117,7 +119,11 @@ class Start:
     def _examine(self, repair_only: bool) -> Examined:
         """Examine the data, and compare it with the flags and with what the others know."""
         found = self._data.examine()
-        if found.is_alone and not self._is_forced and self._is_leftover(found, repair_only):
+        if found.damage:
+            self._can_run = not self._founding.discards(found.cluster_id)
+            if not self._can_run or (not self._is_forced and majority_runs(self._ask())):
+                return Examined("damaged", found.damage)
+        elif found.is_alone and not self._is_forced and self._is_leftover(found, repair_only):
             path = self._data.set_aside("replaced")
             self._logger("warn", "set the files of another, empty cluster aside", path=path)
             return Examined("empty")
@@ -198,6 +204,8 @@ class Start:
     def attempt(self, beacon: Beacon) -> None:
         """Create the log if that is safe now. Raises Blocked, ClientError, BootstrapError."""
         founding, answers = self._founding, self._ask()
+        if self._can_run and self._unusable and not majority_runs(answers):
+            return self._logger("warn", "starting with damaged data, so that there is a quorum")
         if self._is_left_to_etcd:
             exists = has_run(answers, self._urls) or is_left_out(answers, self._own_urls)
             if not exists and not (self._strangers(beacon) and self._reaches_endpoint()):

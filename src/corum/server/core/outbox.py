@@ -7,6 +7,7 @@ from typing import Protocol, TypeAlias, cast
 
 from corum import errors
 from corum._transport import Pieces
+from corum.backend import BackendCorrupt
 
 GRPC_OK = 0
 
@@ -69,7 +70,15 @@ class Outbox:
     `pages` holds complete HTTP responses (see `Transport.http_replies`).
     """
 
-    __slots__ = ("_observers", "answers", "converters", "failures", "messages", "pages")
+    __slots__ = (
+        "_observers",
+        "answers",
+        "converters",
+        "damage_code",
+        "failures",
+        "messages",
+        "pages",
+    )
 
     def __init__(self) -> None:
         self.answers: list[tuple[int, Message]] = []
@@ -77,6 +86,8 @@ class Outbox:
         self.messages: list[tuple[int, bytes]] = []
         self.pages: list[tuple[int, int, bytes, bytes]] = []
         self.converters: dict[int, Converter] = {}
+        self.damage_code = errors.DATA_LOSS
+        """The status of a call that meets damaged data; see `upkeep.damage`."""
         self._observers: list[Callable[[Outbox], None]] = []
 
     def subscribe(self, observer: Callable[[Outbox], None]) -> None:
@@ -96,6 +107,8 @@ class Outbox:
         """End a call with an error. Errors other than EtcdError get the code Unknown."""
         if isinstance(error, errors.EtcdError):
             self.failures.append((call, error.code, error.text))
+        elif isinstance(error, BackendCorrupt):
+            self.failures.append((call, self.damage_code, errors.DAMAGED_TEXT))
         else:
             self.failures.append((call, errors.UNKNOWN, str(error)))
 

@@ -13,6 +13,7 @@ from typing import Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
+from corum.backend.backend import SCRUB_START, ScrubPlace
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import KIB, NS_PER_MS, value
 from corum.raft import Entry, HardState, Message, Snapshot
@@ -51,6 +52,10 @@ class NodeConfig:
     """Time between two checks of the database and the log on the disk; 0: never."""
     check_log: Callable[[], Iterator[int]] = partial(iter, ())
     """Begins a check of the log. A worker runs each step, which yields the bytes that it read."""
+    scrub_place: ScrubPlace = SCRUB_START
+    """Where the first scrub continues."""
+    save_scrub_place: Callable[[ScrubPlace], object] = tuple
+    """Keeps a place for the next start. A worker calls it."""
     strict_reconfig: bool = True
     promotes_itself: bool = False
     """A learner asks to be promoted once it has caught up."""
@@ -282,6 +287,10 @@ class Ports(Clock, Protocol):
 
     def bug(self, where: str, error: Exception) -> None:
         """Report an unexpected exception in a handler."""
+        ...
+
+    def note_damage(self, error: BaseException) -> None:
+        """Make the next start check all data."""
         ...
 
     def send(self, messages: list[Message]) -> None:

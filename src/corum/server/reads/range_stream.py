@@ -6,6 +6,7 @@ from collections import deque
 from typing import Final
 
 from corum import errors
+from corum.backend import BackendCorrupt
 from corum.common.values import MIB
 from corum.mvcc.reads import RangeOptions, RangeResult, bounds
 from corum.server.core.context import NodeContext
@@ -72,7 +73,7 @@ class RangeInParts(Stream):
             return
         try:
             kvs, rest = reads.part(self._start, self._end, self._options, self._step, CHUNK_BYTES)
-        except errors.EtcdError as error:
+        except (errors.EtcdError, BackendCorrupt) as error:
             out.error(ticket.call, error)
             return
         self._count += len(kvs)

@@ -20,13 +20,13 @@ from threading import Lock
 from typing import Any, Final
 
 from corum import errors
-from corum.backend import schema
+from corum.backend import BackendCorrupt, schema
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES
-from corum.mvcc.requests import range_of, range_options, ranges_of
+from corum.mvcc.requests import Plan, Put, range_of, range_options, ranges_of
 from corum.mvcc.store import Page
-from corum.mvcc.txn import read
+from corum.mvcc.txn import read, read_inputs
 from corum.pb.varints import varint
 from corum.server.auth.authenticator import Auth
 from corum.server.core.callers import PEER, Meta
@@ -119,7 +119,11 @@ class Ranges:
     def serve_key(self, call: int, key: bytes, meta: Meta) -> None:
         """Answer a single-key RangeRequest without options, the most common read."""
         self.ranges_total += 1
-        kv = self._store.get(key)
+        try:
+            kv = self._store.get(key)
+        except BackendCorrupt as error:
+            self._out.error(call, error)
+            return
         if kv is None or len(kv) <= SMALL_BYTES:
             self._out.answers.append((call, self._key_body(kv)))
         else:
@@ -139,6 +143,18 @@ class Ranges:
         """Answer a transaction without writes."""
         self._arrive(TXN, call, plan, meta)
 
+    def read_inputs(self, request: Put | Plan) -> None:
+        """Raise EtcdError for a write that damage keeps this member from applying.
+
+        Once in the log, that write would stop the member at each start. Only a member that is known
+        to be damaged, or has no other to repair it, pays for the check.
+        """
+        if self._store.backend.damage is not None or self._state.votes_alone:
+            try:
+                read_inputs(self._store.reads, request)
+            except BackendCorrupt:
+                raise errors.EtcdError(self._out.damage_code, errors.DAMAGED_TEXT) from None
+
     def _arrive(self, kind: int, call: int, request: Any, meta: Meta) -> None:
         start_ns = self._clock()
         client = _client(kind, meta)
@@ -148,7 +164,7 @@ class Ranges:
         budget = self._limits.inline_keys_max
         try:
             answer = self._try(kind, call, request, budget if has_turn else min(budget, SMALL_KEYS))
-        except errors.EtcdError as error:
+        except (errors.EtcdError, BackendCorrupt) as error:
             self._out.error(call, error)
             self._apart_total += int(kind != TXN)
             self._measured(kind, start_ns, has_failed=True)
@@ -247,7 +263,7 @@ class Ranges:
         try:
             cost_bytes = self._estimate(ticket) if queue is self.large else 1
             queue.add(ticket, cost_bytes, in_order=ticket.kind in (STREAM, PARTS))
-        except errors.EtcdError as error:
+        except (errors.EtcdError, BackendCorrupt) as error:
             self._out.error(ticket.call, error)
 
     def _estimate(self, ticket: Ticket) -> int:
@@ -310,7 +326,7 @@ class Ranges:
             budget = self._limits.inline_keys_max
             answer = self._try(ticket.kind, call, request, budget, may_defer=queue is self.medium)
             self._tried(ticket, answer, queue)
-        except errors.EtcdError as error:
+        except (errors.EtcdError, BackendCorrupt) as error:
             self._out.error(call, error)
             self._measured(ticket.kind, start_ns, has_failed=True)
             return

@@ -78,6 +78,8 @@ class KvService:
     def put(self, call: int, message: bytes, meta: Meta, put: Put) -> None:
         request = as_applied(put)
         user = self._admission.authorize_put(message, meta, request, len(put.key) + len(put.value))
+        if put.ignore_value or put.ignore_lease:
+            self._ranges.read_inputs(put)
         self._proposals.add(PUT, message, request, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
@@ -86,6 +88,7 @@ class KvService:
 
     def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
         user = self._admission.authorize_txn(message, meta, plan, cost_bytes)
+        self._ranges.read_inputs(plan)
         self._proposals.add(TXN, message, plan, call, None, user)
 
     def compact(self, call: Rpc) -> None:

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from corum import errors
-from corum.backend import BackendCorrupt
 from corum.common.plain_text import printable
 from corum.common.values import JsonObject, value
 from corum.common.versions import Emulated
@@ -73,8 +72,6 @@ class Monitoring:
         def read_store() -> None:
             try:
                 self._stores.kv.get(_PROBED_KEY)
-            except BackendCorrupt:
-                raise  # stops the member
             except Exception as error:  # whatever the storage engine raises is the probe's answer
                 failed(error)
             else:

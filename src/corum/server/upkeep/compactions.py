@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
+from corum import errors
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.compaction import Compaction
 from corum.pb import rpc
@@ -13,6 +13,9 @@ from corum.server.core.operations import COMPACTION
 from corum.server.core.proposals import Proposals
 from corum.server.core.stores import Stores
 from corum.server.writes.backend_commits import Commits
+from corum.server.writes.compaction_hashes import CompactionHashes
+
+SUSPENDED: Final = "etcdserver: compacted, but this member frees no space while its data is damaged"
 
 
 class Compactions:
@@ -20,7 +23,12 @@ class Compactions:
     `mvcc/compaction`)."""
 
     def __init__(
-        self, context: NodeContext, stores: Stores, commits: Commits, proposals: Proposals
+        self,
+        context: NodeContext,
+        stores: Stores,
+        hashes: CompactionHashes,
+        commits: Commits,
+        proposals: Proposals,
     ) -> None:
         config = context.config
         self._state = context.state
@@ -29,6 +37,9 @@ class Compactions:
         self._delay_ns = config.thresholds.compaction_delay_ns
         self._delay_end_ns = 0
         self._backend = context.backend
+        self._hashes = hashes
+        self._hashes_before = 0
+        """The number of hashes that had ended when the present run of compactions began."""
         self._commits = commits
         self._proposals = proposals
         self._out = context.out
@@ -36,11 +47,12 @@ class Compactions:
         self._clock = context.ports
         self._metrics = context.ports.metrics.mvcc
         self._policy = config.auto_compaction() if config.auto_compaction else None
+        self._tick_ns = config.tick_ns
         self._rows = config.compaction_rows
         self._pause_ns = config.compaction_pause_ns
         self._operations_max = config.batch_operations_max
-        self._waiting: list[tuple[int, Callable[[], None]]] = []
-        """(revision, callback) of each caller that waits for a compaction to reach the disk."""
+        self._waiting: list[tuple[int, int, object]] = []
+        """(revision, call, answer) of each caller that waits for a compaction to reach the disk."""
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
@@ -67,8 +79,15 @@ class Compactions:
         compaction = self._store.compaction
         assert compaction is not None
         if compaction is not self._seen:
+            if self._seen is None or self._seen.done:
+                self._hashes_before = self._hashes.finished_total
             self._seen, self._began_ns = compaction, now_ns
-        if self._waits_for_watchers(now_ns):
+        if self._backend.damage is not None:
+            self._suspend(compaction, now_ns)
+            return
+        # The hash reads the rows that are to be deleted, so it finds damage before a commit does.
+        is_hashing = self._hashes.is_running and self._hashes.finished_total == self._hashes_before
+        if self._waits_for_watchers(now_ns) or is_hashing:
             self.next_ns = now_ns + max(self._pause_ns, NS_PER_MS)
             return
         removed = compaction.removed
@@ -88,6 +107,14 @@ class Compactions:
             self._commits.when_durable(lambda: self.finished(revision))
         self.next_ns = now_ns + self._pause_ns
 
+    def _suspend(self, compaction: Compaction, now_ns: int) -> None:
+        """Delete nothing: a commit that changes a damaged page fails, and ends the member."""
+        compaction.rewind()
+        self.next_ns = now_ns + self._tick_ns
+        waiting, self._waiting = self._waiting, []
+        for _, call, _ in waiting:
+            self._out.error(call, errors.EtcdError(errors.DATA_LOSS, SUSPENDED))
+
     def _waits_for_watchers(self, now_ns: int) -> bool:
         """Whether to delay the first slice for watchers that lag after a large write.
 
@@ -102,27 +129,19 @@ class Compactions:
 
     def answer(self, call: Any, result: Any) -> None:
         """Answer a physical compaction once its rows are deleted from the disk."""
-        out = self._out
-        if isinstance(result, BaseException):
-            out.error(call, result)
-        else:
-            self.when_done(lambda: out.answers.append((call, result)))
-
-    def when_done(self, then: Callable[[], None]) -> None:
-        """Call `then` once the rows of the running compaction are gone from the disk."""
         compaction = self._store.compaction
-        if compaction is None:
-            then()
+        if compaction is None or isinstance(result, BaseException):
+            self._out.answer(call, result)
         else:
-            self._waiting.append((compaction.revision, then))
+            self._waiting.append((compaction.revision, call, result))
 
     def finished(self, revision: int) -> None:
         """Notify the callers that wait for compactions up to `revision`."""
         waiting = self._waiting
         self._waiting = [one for one in waiting if one[0] > revision]
-        for at, then in waiting:
+        for at, call, answer in waiting:
             if at <= revision:
-                then()
+                self._out.answer(call, answer)
 
     def restarted(self) -> None:
         """Answer the waiting callers after a snapshot replaced the store, unless it is still

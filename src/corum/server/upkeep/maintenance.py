@@ -60,7 +60,13 @@ class Defragmentation:
 
     def step(self) -> None:
         """Start once no compaction is running. Called once per turn."""
-        if self._job is None and not self._committing and self._store.compaction is None:
+        if self._job is not None or self._committing:
+            return
+        if self._backend.damage is not None:
+            waiting, self._waiting = self._waiting, []
+            for done in waiting:
+                done(self._backend.damage)
+        elif self._store.compaction is None:
             self._committing = True
             self._commits.when_durable(self._begin)
 
@@ -189,7 +195,7 @@ class Maintenance:
     ) -> None:
         ports = context.ports
         durations = ports.metrics.disk.backend_defrag_duration_seconds
-        self.compactions = Compactions(context, stores, commits, proposals)
+        self.compactions = Compactions(context, stores, hashes, commits, proposals)
         self.defragmentation = Defragmentation(
             stores.kv, context.backend, commits, ports.jobs, ports.clock_ns, durations
         )

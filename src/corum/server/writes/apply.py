@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
 from corum import errors
-from corum.backend import schema
+from corum.backend import BackendCorrupt, schema
 from corum.common.values import NS_PER_MS, LeaseId
 from corum.lease import bucket_key
 from corum.mvcc.reads import RangeResult
@@ -97,7 +97,7 @@ class Applier:
         """Apply a range request. Old etcd versions sent reads through the log."""
         try:
             result = self.store.range(request.key, request.range_end, range_options(request))
-        except errors.EtcdError as error:
+        except (errors.EtcdError, BackendCorrupt) as error:
             return error
         return range_body(result, self.headers.at(self.store.revision))
 
@@ -117,6 +117,8 @@ class Applier:
             return error
         self._finish(write)
         self.counted.request(put)
+        if write.is_answer_lost:
+            return _answer_lost()
         header = self.headers.at(self.store.revision)
         return header if result.prev is None else header + bytes_field(2, result.prev)
 
@@ -139,6 +141,8 @@ class Applier:
         result = execute_delete(write, deletion)
         self._finish(write)
         self.counted.request(deletion)
+        if write.is_answer_lost:
+            return _answer_lost()
         return self.headers.at(self.store.revision) + delete_body(result)
 
     def txn(self, plan: Plan) -> Result:
@@ -151,6 +155,8 @@ class Applier:
         except errors.EtcdError as error:
             return error
         self._finish(write)
+        if write.is_answer_lost:
+            return _answer_lost()
         self.counted.txn(plan, result)
         return self.headers.at(self.store.revision) + txn_body(result) if self.is_awaited else b""
 
@@ -303,6 +309,11 @@ class Applier:
             found = []
         body = b"".join([bytes_field(2, alarm_bytes(*one)) for one in found])
         return self.headers.at(self.store.revision) + body
+
+
+def _answer_lost() -> errors.EtcdError:
+    """Not Unavailable, after which a client might send the write again."""
+    return errors.EtcdError(errors.DATA_LOSS, errors.ANSWER_DAMAGED_TEXT)
 
 
 def kv_fields(

@@ -26,7 +26,8 @@ class CompactionHashes:
         self._logger = logger
         self._kept: deque[HashKv] = deque(maxlen=KEPT_MAX)
         self._queued: deque[tuple[int, HashKvJob]] = deque()
-        self._is_running = False
+        self.is_running = False
+        self.finished_total = 0
         self._waiting: dict[int, list[Callable[[Any], None]]] = {}
         """Callers that wait for the hash of a running compaction, by revision."""
 
@@ -50,13 +51,14 @@ class CompactionHashes:
 
     def _start_next(self) -> None:
         """Run one hash at a time, which keeps them in order and leaves workers for clients."""
-        if self._queued and not self._is_running:
-            self._is_running = True
+        if self._queued and not self.is_running:
+            self.is_running = True
             revision, job = self._queued.popleft()
             self._jobs.start(job.run, lambda result: self._taken(revision, result))
 
     def _taken(self, revision: int, result: object) -> None:
-        self._is_running = False
+        self.is_running = False
+        self.finished_total += 1
         self._start_next()
         waiting = self._waiting.pop(revision)
         if isinstance(result, HashKv):

@@ -1,0 +1,219 @@
+"""Writes a snapshot of everything that is intact in a stopped member's data directory.
+
+`datadir.intact_rows` fills a scratch database. A node that never runs then applies the entries that
+the log holds beyond the database. An entry whose effect depends on lost data may have written
+something else on the member, so the keys that it can write count as lost too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final, cast
+
+from corum.backend import schema
+from corum.backend.bbolt import commit, image_of, with_trailer
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_salvage import DamagedFile, Gap
+from corum.common.files import write_file
+from corum.common.values import LeaseId, value
+from corum.daemon import boot
+from corum.daemon.memory_log import MemoryLog
+from corum.daemon.runtime import Runtime
+from corum.daemon.settings import Settings
+from corum.datadir.intact_rows import Progress, Survey, no_progress
+from corum.lease import bucket_key, encode_lease
+from corum.membership.bootstrap import FirstList
+from corum.mvcc.index import DEAD
+from corum.mvcc.reads import bounds
+from corum.mvcc.requests import Delete, Plan, Put, Range, Step, delete_of, put_of
+from corum.mvcc.revision import stored_key
+from corum.mvcc.store import Store
+from corum.raft import Entry, EntryType
+from corum.server.core import operations as op
+from corum.server.core.entries import decode
+from corum.server.core.ports import NodeConfig
+from corum.wal import DataDir
+from corum.wal.salvage import entries_after
+
+STAND_IN_TTL_S: Final = 3_600
+"""The TTL for a lease whose row is lost. Without a lease, its keys would never expire."""
+_COMMIT_ROWS: Final = 10_000
+_HARMLESS_BUCKETS: Final = frozenset((schema.CLUSTER, schema.MEMBERS, schema.MEMBERS_REMOVED))
+"""No request depends on these, and a restore replaces the members."""
+
+
+class MayBeStale(Exception):
+    """Recent writes are lost, and nothing tells which keys they changed."""
+
+
+@value
+class Salvaged:
+    revision: int
+    keys: int
+    lost_keys: list[bytes]
+    unnamed: list[Gap]
+    """Ranges in which further keys may be missing, whose names are lost too."""
+    warnings: list[str]
+
+
+def salvage(
+    data: DataDir, output: Path, *, allows_stale: bool = False, progress: Progress = no_progress
+) -> Salvaged:
+    """Salvage a locked directory, which is not changed. The snapshot's folder needs twice its size.
+
+    Raises MayBeStale, BackendError, OSError, ValueError.
+    """
+    with (
+        closing(DamagedFile(data.backend)) as file,
+        TemporaryDirectory(prefix="salvage-", dir=output.parent) as scratch,
+        closing(LmdbBackend(Path(scratch) / data.backend.name, durable=False)) as backend,
+    ):
+        survey = Survey(file, progress)
+        entries, is_log_complete = entries_after(data.wal, survey.position[0])
+        doubts = [] if survey.is_complete else ["the newest revisions of the database are damaged"]
+        doubts += [] if is_log_complete else [f"the end of the log in {data.wal} is lost"]
+        if doubts and not allows_stale:
+            raise MayBeStale(" and ".join(doubts))
+        lost = survey.copy_intact(backend, keeps_doubtful=allows_stale)
+        warnings = [f"Keys may have outdated values: {doubt}." for doubt in doubts]
+        if allows_stale and survey.doubtful:
+            warnings.append(f"{len(survey.doubtful)} keys of the ranges above may be outdated.")
+        warnings += _patch_buckets(survey, backend)
+        commit(backend, *survey.position)
+        with closing(_Replayer(backend, survey, lost)) as replayer:
+            replayer.apply(entries)
+            store = replayer.node.stores.kv
+            if survey.gaps or lost or doubts:
+                _end_history(store, lost)
+                warnings.append(f"The history before revision {store.revision} is compacted.")
+            with closing(backend.view()) as view:
+                write_file(output, with_trailer(image_of(view).chunks()))
+        if file.unverified:
+            warnings.append(
+                f"The checksums of {len(file.unverified)} pages are lost. Their structure is "
+                "intact, but further damage to a value in them would not show."
+            )
+        return Salvaged(store.revision, store.keys_total, sorted(lost), survey.unindexed, warnings)
+
+
+def _patch_buckets(survey: Survey, backend: LmdbBackend) -> Iterator[str]:
+    """Make the loss of leases and of the auth settings safe, and yield what is missing."""
+    for name in sorted(set(survey.damaged_buckets) - _HARMLESS_BUCKETS):
+        yield f"Rows of the bucket {name} are lost."
+    if schema.AUTH in survey.damaged_buckets and survey.small[schema.AUTH_USERS]:
+        backend.put(schema.AUTH, b"authEnabled", b"\1")
+        backend.put(schema.AUTH, b"authRevision", schema.u64(1))
+        yield "Authentication is enabled, because there are users."
+    if schema.LEASE in survey.damaged_buckets:
+        commit(backend, *survey.position)
+        for lease in sorted({LeaseId(lease) for lease, _ in Store(backend).leased_keys()}):
+            if backend.get(schema.LEASE, bucket_key(lease)) is None:
+                backend.put(schema.LEASE, bucket_key(lease), encode_lease(lease, STAND_IN_TTL_S, 0))
+                yield f"The lease {lease:x} has a new TTL of {STAND_IN_TTL_S} s."
+
+
+def _end_history(store: Store, lost: set[bytes]) -> None:
+    """Delete the lost keys, and compact at a new revision, so that watchers read all keys again."""
+    write = store.begin(listed=False)
+    write.delete_keys(sorted(lost))
+    write.end()
+    store.reads.revision += 1
+    store.backend.put(schema.KEY, stored_key(store.revision, 0), b"")  # as for --bump-revision
+    store.compact(store.revision)
+
+
+class _Replayer(Runtime):
+    """A node on the scratch database, without ports and without turns."""
+
+    def __init__(self, backend: LmdbBackend, survey: Survey, lost: set[bytes]) -> None:
+        """`apply` updates `lost`."""
+        self._scratch = backend
+        self._lost = lost
+        self._position = survey.position
+        self._is_blind = not _HARMLESS_BUCKETS.issuperset(survey.damaged_buckets)
+        """Whether leases, permissions or alarms are lost, on which any write may depend."""
+        self._is_exact = not survey.unindexed
+        """Whether all entries so far have got the revisions and versions that they had."""
+        urls = ["http://localhost:2380"]
+        settings = Settings(NodeConfig(), None, {"default": urls}, urls, [], [])
+        super().__init__(settings, _quiet, embedded=True)
+
+    def _boot(self, first: FirstList | None) -> boot.Booted:
+        assert first is not None
+        self.backend, self.log = self._scratch, MemoryLog()
+        return boot.in_memory(first)
+
+    def apply(self, entries: list[Entry]) -> None:
+        for entry in entries:
+            if entry.type == EntryType.NORMAL and entry.data:
+                self._apply(entry)
+            if self.backend.pending_operations > _COMMIT_ROWS:
+                commit(self.backend, *self._position)
+
+    def _apply(self, entry: Entry) -> None:
+        _, operation, request = decode(entry)
+        if operation == op.V2_REQUEST:
+            return
+        store, lost = self.node.stores.kv, self._lost
+        steps = list(_flattened(_step_of(operation, request)))
+        written = {key for step in steps for key in self._written(step)}
+        is_unknown = self._is_blind or any(map(self._depends_on_lost, steps))
+        ends_lease = operation == op.LEASE_REVOKE
+        if is_unknown or (lost and ends_lease) or not lost.isdisjoint(written):
+            self._is_exact = False
+        before = store.revision
+        self.node.committed_entries.apply([entry])
+        if is_unknown:
+            lost |= written
+        else:
+            lost -= {key for key in lost & written if self._mod_revision(key) > before}
+
+    def _mod_revision(self, key: bytes) -> int:
+        return self.node.stores.kv.reads.describe(key).mod_revision
+
+    def _written(self, step: Step) -> list[bytes]:
+        """Return the keys, present or lost, that a step may change."""
+        if isinstance(step, Put):
+            return [step.key]
+        if not isinstance(step, Delete):
+            return []
+        keys = _span(step.key, step.range_end)
+        rows = self.node.stores.kv.buckets.current.range(keys.start, keys.end)
+        return [key for key, record in rows if not record[DEAD]] + [*filter(keys.holds, self._lost)]
+
+    def _depends_on_lost(self, step: Step) -> bool:
+        if isinstance(step, Plan):
+            spans = [_span(one.key, one.range_end) for one in step.compares]
+        elif isinstance(step, Put) and (step.ignore_value or step.ignore_lease):
+            spans = [_span(step.key, b"")]
+        else:
+            return isinstance(step, Range) and step.options.revision != 0 and not self._is_exact
+        return any(not self._is_exact or any(map(one.holds, self._lost)) for one in spans)
+
+
+def _quiet(level: str, message: str, /, **fields: object) -> None:
+    """Discard a log line."""
+
+
+def _span(key: bytes, range_end: bytes) -> Gap:
+    return Gap(*bounds(key, range_end)) if range_end else Gap(key, key + b"\0")
+
+
+def _step_of(operation: int, request: Any) -> Step:
+    if isinstance(request, Put | Delete | Plan):
+        return request
+    if operation == op.PUT and isinstance(request, tuple):
+        return Put(*cast("tuple[bytes, bytes]", request), 0, False, False, False)
+    if operation == op.PUT:
+        return put_of(request)
+    return delete_of(request) if operation == op.DELETE_RANGE else None
+
+
+def _flattened(step: Step) -> Iterator[Step]:
+    yield step
+    if isinstance(step, Plan):
+        for inner in (*step.success, *step.failure):
+            yield from _flattened(inner)
