@@ -264,6 +264,20 @@ def test_a_scrub_notices_that_the_file_is_gone(path: Path, backend: LmdbBackend)
         backend.scrub(SCRUB_START, PAGE)()
 
 
+def test_a_defragmented_file_needs_no_new_blocks_for_its_locks(
+    path: Path, backend: LmdbBackend
+) -> None:
+    """On a full disk, a store into a sparse page of the mapped lock file raises SIGBUS."""
+    job = backend.defragment()
+    assert job.run() is None
+    prepared = Path(f"{path}.tmp-lock").stat()
+    backend.defragmented(job)
+    job.free()
+    used = Path(f"{path}-lock").stat()
+    assert used.st_ino == prepared.st_ino
+    assert used.st_blocks * 512 >= used.st_size
+
+
 def test_damage_is_not_copied(path: Path, backend: LmdbBackend) -> None:
     """Neither by a defragmentation, nor to another member, nor by `etcdutl backup`."""
     damage(path, schema.KEY)

@@ -1,7 +1,9 @@
 """Scripts look for `member/snap/db`, copy it, and put copies back."""
 
+import os
 import shutil
 import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -93,6 +95,22 @@ def test_the_link_that_an_earlier_release_has_renamed_excuses_no_short_log(data:
     assert taken_over_index(data) == 0
     assert start(data) == 5
     assert data.backend.stat().st_nlink == 2
+
+
+@pytest.mark.process
+def test_the_link_survives_the_copy_that_overlayfs_makes(data: DataDir, tmp_path_factory) -> None:
+    root = tmp_path_factory.mktemp("overlay")
+    for name in ("upper", "work", "merged"):
+        (root / name).mkdir()
+    mount = f"mount -t overlay -o lowerdir={data.snap},upperdir=upper,workdir=work none merged"
+    opening = "from corum.backend.lmdb_backend import LmdbBackend as B; B('merged/db.lmdb').close()"
+    script = f'{mount} || exit 9; "$0" -c "$1" && test merged/db -ef merged/db.lmdb && echo linked'
+    user = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
+    words = ["unshare", *user, "--mount", "sh", "-c", script, sys.executable, opening]
+    ran = subprocess.run(words, cwd=root, capture_output=True, text=True, check=False)
+    if ran.returncode == 9 or ran.stderr.startswith("unshare:"):
+        pytest.skip("overlayfs cannot be mounted here")
+    assert ran.stdout == "linked\n", ran.stderr
 
 
 @pytest.mark.process

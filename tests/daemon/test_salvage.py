@@ -20,6 +20,7 @@ from corum.backend.saved import open_saved
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
 from corum.client import requests
+from corum.daemon import notes
 from corum.daemon.salvage import MayBeStale, Salvaged, salvage
 from corum.mvcc.revision import decode_kv, is_tombstone
 from corum.wal import DataDir
@@ -111,7 +112,7 @@ def damages(content: bytes, rng: random.Random) -> Iterator[bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_behind", [False, True])
-@pytest.mark.parametrize("places", [1, 3])
+@pytest.mark.parametrize("places", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_no_damaged_page_brings_an_older_value_back(
     original: Original, data: DataDir, is_behind: bool, places: int
 ) -> None:
@@ -143,6 +144,33 @@ def test_damage_to_the_checksums_alone_loses_nothing(original: Original, data: D
         found = checked(data, original.keys)
         assert keys_in(data.path.with_name("snapshot")) == original.keys
         assert "checksums" in found.warnings[0]
+
+
+def test_damaged_checksums_stay_known_although_the_member_has_written_since(
+    original: Original, data: DataDir
+) -> None:
+    alter_sum(data, 0x55555555)
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        client.put("new", "value")
+    assert checked(data, original.keys | {b"new": b"value"}).lost_keys == []
+
+
+def test_a_start_repairs_a_flipped_bit_in_a_checksum(original: Original, data: DataDir) -> None:
+    alter_sum(data, 1)
+    notes.DAMAGED.write(data, "a read has failed")
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        assert {pair.key: pair.value for pair in client.range("", prefix=True)} == original.keys
+
+
+def alter_sum(data: DataDir, bits: int) -> None:
+    """Flip bits in the checksum of the value of "large"."""
+    file, content = Checksums(data.backend), data.backend.read_bytes()
+    file.load(file.meta)
+    pages = range(0, len(content), PAGE)
+    page = next(at for at in pages if b"large 2;" in content[at : at + 64]) // PAGE
+    row = file.table(SUMS).get((page // 128).to_bytes(4, "big"))
+    altered = int.from_bytes(row, "little") ^ bits << 32 * (page % 128)
+    data.backend.write_bytes(content.replace(row, altered.to_bytes(len(row), "little")))
 
 
 def test_a_lost_root_leaves_the_leaves_within_reach(original: Original, data: DataDir) -> None:

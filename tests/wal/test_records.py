@@ -90,6 +90,17 @@ def test_a_torn_value_that_holds_records_proves_no_sync() -> None:
     assert found == Fault(offsets(data)[1], "wal: crc mismatch", torn=True)
 
 
+def test_records_in_a_torn_value_prove_no_sync_where_no_frame_can_begin() -> None:
+    """The power failure has also lost the head of the value's own record."""
+    data, proofs = writes(2)[0][:4_600], 0
+    for padding in range(1_000, 1_008):
+        whole = image(1, b"x" * padding + data)
+        start = offsets(whole)[1]
+        found = fault_of(changed(whole, start, bytes(512 - start)))
+        proofs += found is not None and not found.torn
+    assert proofs <= 1
+
+
 def test_only_the_last_segment_can_be_torn() -> None:
     """In an earlier segment, the same bytes count as corruption."""
     data = image()

@@ -46,6 +46,7 @@ CATALOG: Final = "catalog"
 _BOOKKEEPING: Final = (FREE_LIST, CATALOG, SUMS)
 _DERIVED: Final = frozenset((*schema.OWN_BUCKETS, OF_INDEX, FREE_LIST))
 """The trees that a copy of etcd's buckets does not need."""
+GROUP_BYTES: Final = 4 * Pages.GROUP_PAGES
 UNLIMITED: Final = (1 << 64) - 1
 
 META: Final = Struct("=24x48s48sQQ")
@@ -114,6 +115,8 @@ class Checksums:
         self._in_tables = self._in_bookkeeping = 0
         """The fingerprints of two sets of pages. The second is only right until a commit."""
         self._unsaved: dict[int, bytes] = {}
+        self._altered_groups: set[int] = set()
+        """Their rows failed `row_check`, and must go on failing it when they are rewritten."""
         self._damage: BackendCorrupt | None = None
         self._pin: Transaction | None = None
 
@@ -168,6 +171,9 @@ class Checksums:
             group = int.from_bytes(key, "big")
             if group * Pages.GROUP_PAGES <= self.meta.last_page:
                 self.pages.load_group(group, stored)
+                sums, check = stored[:GROUP_BYTES], stored[GROUP_BYTES:]
+                if check and check != row_check(key, sums):
+                    self._altered_groups.add(group)
         self._in_tables += sum(self._follow(name, summed, self.trees) for name in DATABASES)
         self.is_saved = is_final
         return True
@@ -262,7 +268,8 @@ class Checksums:
                     txn.drop(sums, delete=False)
                 for group, stored in self._unsaved.items():
                     key = _GROUP.pack(group)
-                    txn.put(key, stored + row_check(key, stored), db=sums)
+                    check = row_check(key, b"" if group in self._altered_groups else stored)
+                    txn.put(key, stored + check, db=sums)
             self._unsaved, self.digests = {}, {}
             self.is_saved = True
 

@@ -21,7 +21,7 @@ from zlib import crc32
 from corum._transport import Pages
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, Row
-from corum.backend.lmdb_checksums import META, STATE_KEY, SUMS, State, row_check
+from corum.backend.lmdb_checksums import GROUP_BYTES, META, STATE_KEY, SUMS, State, row_check
 from corum.common.values import value
 
 _MAGIC: Final = 0xBEEFC0DE
@@ -34,7 +34,6 @@ _NODE: Final = struct.Struct("=IHH")
 _TREE: Final = struct.Struct("=6xH24xQQ")
 """The depth, the number of rows and the root in a tree's record."""
 _DEPTH_MAX: Final = 32
-_GROUP: Final = struct.Struct(f"<{Pages.GROUP_PAGES}I")
 
 
 @value
@@ -71,6 +70,8 @@ class DamagedFile:
         self._sums: dict[int, bytes] = {}
         self.unverified: set[int] = set()
         """The pages that were read although their checksums are lost."""
+        self.has_altered_sums = False
+        """Whether a page matched its checksum but for one byte, so that only that is damaged."""
         try:
             for meta in self._metas():
                 if self._open(path, meta):
@@ -198,15 +199,14 @@ class DamagedFile:
             raise _Unreadable
         group, place = divmod(number, Pages.GROUP_PAGES)
         row = self._sums.get(group, b"")
-        sums, check = row[: _GROUP.size], row[_GROUP.size :]
+        sums, check = row[:GROUP_BYTES], row[GROUP_BYTES:]
         stored = int.from_bytes(sums[4 * place : 4 * place + 4], "little")
         difference = stored ^ max(crc32(block), 1)
-        if difference:
-            if check or len(sums) < _GROUP.size:
-                is_sum_lost = check != row_check(group.to_bytes(4, "big"), sums)
-            else:  # an altered page would change about half of the bits
-                is_sum_lost = not stored or difference.to_bytes(4, "big").count(0) == 3
-            if is_strict or not is_sum_lost:
+        if difference.to_bytes(4, "big").count(0) == 3:  # an altered page changes all four bytes
+            self.has_altered_sums = True
+        elif difference:
+            is_row_intact = check == row_check(group.to_bytes(4, "big"), sums)
+            if is_strict or is_row_intact or (stored and not check):
                 raise _Unreadable
             self.unverified.add(number)
         return block

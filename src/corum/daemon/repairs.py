@@ -94,7 +94,11 @@ def check_database(data: DataDir, logger: Logger) -> None:
             logger("warn", "the index is damaged: rebuilding it", error=str(error))
             repair_index(data)
         elif _drops_damage(data):
-            logger("warn", "dropped damaged revisions that were compacted", error=str(error))
+            logger(
+                "warn",
+                "rebuilt the database: the damage hit nothing that is needed",
+                error=str(error),
+            )
         else:
             raise
         record(data, "index", str(error))
@@ -102,10 +106,10 @@ def check_database(data: DataDir, logger: Logger) -> None:
 
 
 def _drops_damage(data: DataDir) -> bool:
-    from corum.datadir.database import drop_compacted_damage
+    from corum.datadir.database import drop_harmless_damage
 
     try:
-        return drop_compacted_damage(data)
+        return drop_harmless_damage(data)
     except BackendError:  # the file is beyond this repair, or the disk has no space for it
         return False
 

@@ -60,14 +60,14 @@ def repair_index(data: DataDir) -> None:
         rebuild_index(backend)
 
 
-def drop_compacted_damage(data: DataDir) -> bool:
-    """Like `repair_index`, if only revisions are damaged that a compaction has made obsolete.
+def drop_harmless_damage(data: DataDir) -> bool:
+    """Like `repair_index`, if only compacted revisions or single bytes of checksums are damaged.
 
     Returns False, and changes nothing, for other damage.
     """
     with closing(DamagedFile(data.backend)) as file:
         survey = Survey(file)
-        if not survey.gaps or not survey.is_harmless:
+        if not survey.is_harmless:
             return False
         with _replacing(data) as backend:
             survey.copy_uncompacted(backend)

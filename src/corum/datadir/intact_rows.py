@@ -142,14 +142,17 @@ class Survey:
 
     @property
     def is_harmless(self) -> bool:
-        """Whether the damage has hit only revisions that a compaction has made obsolete."""
+        """Whether the damage has hit only checksums, or revisions that are compacted."""
+        if not self.gaps:
+            is_explained = self._file.has_altered_sums and not self._file.unverified
+            return is_explained and not self.damaged_buckets
         is_rest_intact = not any(gaps for name, gaps in self._gaps.items() if name != schema.KEY)
         is_certain = self.is_complete and not self.unindexed and not self._file.unverified
         return is_rest_intact and is_certain and not self._is_needed_lost
 
     def copy_uncompacted(self, backend: Backend) -> None:
         """Fill an empty backend with all that the compaction keeps. Raises BackendError."""
-        bound = self._compacted
+        bound = self._compacted if self.gaps else b""
         kept = {stored for stored, is_kept in self._listed() if is_kept and stored[:8] <= bound}
         rows = self._revisions()
         self._fill(backend, (r for r in rows if r[0][:8] > bound or r[0] in kept or not r[1]))

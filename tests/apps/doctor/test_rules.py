@@ -199,6 +199,7 @@ def test_a_cluster_without_spare_voters_gets_a_repair_warning() -> None:
         (answer(3, size=GIB, in_use=GIB // 4), "note", "space", "free"),
         (answer(3, errors=("memberID:3 alarm:NOSPACE ",)), "critical", "alarm", "NOSPACE"),
         (answer(3, errors=("memberID:3 alarm:CORRUPT ",)), "critical", "alarm", "CORRUPT"),
+        (answer(3, QUIET + "corum_data_damaged 1\n"), "critical", "damage", "damaged data"),
         (answer(3, version="3.5.1"), "warning", "versions", "3.5.1: m3; 3.7.3: m1, m2"),
         (answer(3, ahead_s=9), "warning", "clocks", "m3 is 9 s ahead"),
         (answer(3, index=10_000, applied=10), "warning", "lag", "9990 log entries behind"),

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import signal
+import struct
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 
 import corum
 from corum.client.errors import ClientError
-from corum.daemon import notes
+from corum.daemon import faults, notes
 from corum.wal import DataDir
 from support import servers
 from support.member_run import MEMBER_RUN, member_ids, use_member_run, wait_until_voting
@@ -74,6 +75,19 @@ def test_member_run_begins_again_after_a_crash_but_not_in_a_loop(tmp_path: Path)
             os.kill(server.pid, signal.SIGSEGV)
         assert server.wait(WAIT_S) == 1
         assert not any(server.data_dir.glob("member.*"))
+
+
+def test_a_restart_needs_no_limit_of_open_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """macOS reports "unlimited" as a number that `os.closerange` does not take."""
+    monkeypatch.setattr(os, "environ", {})
+    monkeypatch.setattr(os, "sysconf", lambda name: 2**63 - 1)
+    monkeypatch.setattr(os, "closerange", lambda low, high: struct.pack("ii", low, high))
+    started: list[str] = []
+    monkeypatch.setattr(os, "execve", lambda program, *_: started.append(program))
+    faults.offer_restart(["corum"], {})
+    faults.restart()
+    monkeypatch.undo()
+    assert started == ["corum"]
 
 
 def test_a_sole_member_refuses_and_names_the_restore(tmp_path: Path) -> None:

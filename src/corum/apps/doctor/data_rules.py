@@ -19,6 +19,7 @@ from corum.common.values import NS_PER_S
 SCRUBBED: Final = "corum_scrub_last_success_timestamp_seconds"
 SCRUB_INTERVAL: Final = "corum_scrub_interval_seconds"
 REPAIRED: Final = "corum_last_repair_timestamp_seconds"
+DAMAGED: Final = "corum_data_damaged"
 SCRUB_GRACE_S: Final = 3_600
 RECENT_REPAIR_S: Final = 7 * 86_400
 REPAIRS: Final = {
@@ -75,8 +76,15 @@ def scrubs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def repairs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Report members that have had to repair their data recently."""
+    """Report members that run with damaged data, or have had to repair it recently."""
     for answer in cluster.answers:
+        if answer.metrics.total(DAMAGED):
+            yield Finding(
+                "critical", "damage", cluster.name_of(answer), "runs with damaged data",
+                "Calls that need that data fail there, and its compactions free no space.",
+                ("# Bring all other members up: it then leaves, and `corum member run` repairs it.",
+                 "# A sole member: restart it, or stop it and run etcdutl salvage."),
+            )  # fmt: skip
         times_s = answer.metrics.by_label(REPAIRED, "kind")
         for kind, text in _repairs(answer.metrics):
             if kind != "restore" and time.time() - times_s[kind] < RECENT_REPAIR_S:
