@@ -51,6 +51,7 @@ nav:
       - docs/operating/members.md
       - docs/operating/replicas.md
       - docs/operating/backup.md
+      - docs/operating/recovery.md
       - Upgrade: docs/operating/upgrade.md
       - docs/operating/capacity.md
       - docs/operating/monitoring.md

@@ -58,7 +58,13 @@ TROUBLES = [
     (SCALED_DOWN, ""),
     (vanished(2) | {"2 up": "1 0x19"}, "MemberDown QuorumAtRisk"),
     (vanished(2), "MemberMissing QuorumAtRisk"),
-    (vanished(0, 1, 2), "MemberMissing QuorumAtRisk"),
+    (vanished(0, 1, 2), "MemberMissing QuorumAtRisk QuorumLost"),
+    (
+        vanished(1, 2) | {"0 etcd_server_has_leader": "0x20"},
+        "MemberMissing QuorumAtRisk QuorumLost NoLeader",
+    ),
+    (vanished(1, 2), "MemberMissing QuorumAtRisk"),  # only Prometheus has lost them
+    ({"0 corum_data_damaged": "1x20"}, "DataDamaged"),
     ({"0 etcd_server_has_leader": "0x20"}, "NoLeader"),
     (REPLICAS, ""),
     (REPLICAS | REPLICAS_DOWN, "MemberDown"),

@@ -54,6 +54,18 @@ groups:
           summary: "Cluster {{ $labels.job }} stops accepting writes if one more member fails, or has stopped."
           action: "Run `corum doctor`, and start the members that are down."
 
+      - alert: EtcdQuorumLost
+        expr: >
+          (sum by (job, namespace) (etcd:member:up unless etcd_server_is_learner == 1)
+          or 0 * etcd:voters:count) <= floor(etcd:voters:count / 2)
+          unless on (job, namespace) etcd_server_has_leader == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Most voters of {{ $labels.job }} are down, so the cluster serves nothing."
+          action: "Start the members that are down. Only if they are lost for good, run `corum recover`."
+
       - alert: EtcdNoLeader
         expr: etcd_server_has_leader == 0 unless corum_is_read_replica == 1
         for: 1m
@@ -61,7 +73,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} knows no leader, so it refuses writes."
-          action: "Run `corum doctor`. Check the network between the members."
+          action: "Run `corum doctor`. Check the network between the members. If most are lost for good, run `corum recover`."
 
       - alert: EtcdReplicaBehind
         expr: corum_replica_behind == 1 or (corum_is_read_replica == 1 and etcd_server_has_leader == 0)
@@ -98,6 +110,14 @@ groups:
         annotations:
           summary: "A write to {{ $labels.path }} on {{ $labels.instance }} has been hanging for {{ $value | humanizeDuration }}."
           action: "Check that disk (dmesg, smartctl). Replace the member if the disk does not return."
+
+      - alert: EtcdDataDamaged
+        expr: corum_data_damaged == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} serves from a damaged database, because its cluster needs it."
+          action: "Bring all members up, so that it can rejoin. If it is the only member, run `etcdutl salvage`."
 
       - alert: EtcdDamageRepaired
         expr: time() - corum_last_repair_timestamp_seconds{kind=~"index|rejoin"} < 86400 and corum_last_repair_timestamp_seconds > 0

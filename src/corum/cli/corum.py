@@ -17,6 +17,7 @@ from corum.cli.edits import export, history, import_keys, rollback, undo
 from corum.cli.homes import init, invite, join, remove_member, use_store
 from corum.cli.member import member
 from corum.cli.metadata import metadata
+from corum.cli.recover import recover
 from corum.cli.run import run
 from corum.cli.top import top
 from corum.cli.usage import usage
@@ -88,7 +89,7 @@ backup.add_command(use_store)
 
 SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
     "Set up a secure cluster": (init, invite, join, access, authority),
-    "Run members": (run, cluster, member, discovery),
+    "Run members": (run, cluster, member, recover, discovery),
     "Examine a cluster": (doctor, top, usage, history),
     "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),
     "Serve keys to other programs": (confd, dns, metadata),

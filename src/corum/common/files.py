@@ -58,6 +58,26 @@ def remove_file(path: Path) -> None:
         sync_directory(path.parent)
 
 
+@contextmanager
+def as_owner_of(path: Path) -> Generator[None]:
+    """Let root act as the owner of a folder, or of its nearest parent that exists.
+
+    A service that runs as this owner can then use the new files.
+    """
+    found = next(one for one in (path, *path.absolute().parents) if one.exists()).stat()
+    group = os.getegid()
+    if os.geteuid() != 0 or found.st_uid == 0:
+        yield
+        return
+    os.setegid(found.st_gid)
+    os.seteuid(found.st_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(group)
+
+
 def make_directories(path: Path, mode: int = 0o700) -> None:
     """Create a directory and its missing parents, durably."""
     if not path.is_dir():

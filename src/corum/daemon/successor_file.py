@@ -14,7 +14,7 @@ from corum.common.files import remove_file, write_file
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.lineage import Replaced, Successor
 from corum.wal import DataDir
-from corum.wal.codec import decode_metadata
+from corum.wal.replay import ids_in
 
 NAME: Final = "successor"
 
@@ -47,12 +47,10 @@ def remove(data: DataDir) -> None:
 def check_start(data: DataDir) -> None:
     """Raise Replaced unless the member may start. The file has then done its job, and is deleted.
 
-    Raises OSError, WalError, BootstrapError.
+    Raises OSError, BootstrapError.
     """
     if successor := read(data):
-        from corum.datadir.stopped import read_log  # few starts need it
-
-        cluster = data.has_wal() and decode_metadata(read_log(data).replay.metadata)[1]
+        _, cluster = ids_in(data.wal)
         if not cluster or cluster in successor.replaces:
             raise Replaced(successor)
         remove(data)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.client.options import FLAGS, Options
-from corum.common.files import make_directories, remove_file, write_file
+from corum.common.files import as_owner_of, make_directories, remove_file, write_file
 
 DEFAULT: Final = Path("/var/lib/etcd")
 SETTINGS: Final = "etcd.env"
@@ -61,17 +61,8 @@ class Home:
     @contextmanager
     def as_owner(self) -> Generator[None]:
         """Let root act as the home's owner, so that the service can use the new files."""
-        found, group = self.path.stat(), os.getegid()
-        if os.geteuid() != 0 or found.st_uid == 0:
+        with as_owner_of(self.path):
             yield
-            return
-        os.setegid(found.st_gid)
-        os.seteuid(found.st_uid)
-        try:
-            yield
-        finally:
-            os.seteuid(0)
-            os.setegid(group)
 
     def variables(self, name: str) -> dict[str, str]:
         """Return the `NAME=value` lines of a file. Raises Refused if it is missing or invalid."""

@@ -19,6 +19,7 @@ from corum.wal.codec import (
     WalSnapshot,
     decode_entry,
     decode_hard_state,
+    decode_metadata,
     decode_wal_snapshot,
 )
 from corum.wal.errors import SnapshotNotFound, WalCorrupt, WalFilesMissing, WalTorn
@@ -75,6 +76,21 @@ def segment_names(directory: Path) -> list[SegmentName]:
                 f"wal: file not found (gap between {before.path} and {after.path})"
             )
     return names
+
+
+def ids_in(directory: Path) -> tuple[int, int]:
+    """Return the member and the cluster that a log names, or zeros. Reads only its beginning.
+
+    Raises OSError.
+    """
+    for path in sorted(directory.glob("*.wal"), reverse=True):
+        with path.open("rb") as file:
+            head = records.decode(file.read(records.SECTOR_BYTES), 0, is_last=True)
+        for _, kind, _, data in head.records:
+            if kind == records.METADATA:
+                with suppress(ValueError):
+                    return decode_metadata(data)
+    return 0, 0
 
 
 def segments_from(directory: Path, index: int) -> list[SegmentName]:

@@ -5,4 +5,7 @@ uses `local_data` (the member's files), `network` (the cluster) and a way to fou
 `founding` or `restoring`. Waiting members find each other by their `beacon`, and `answers` reads
 what the others say. `waiting` connects these parts. `admin` changes the member list, for `network`
 and for `replacement`.
+
+Before all that, `returning` follows a `corum recover`. It shares two modules with that command:
+`stored` reads how far the files reach, and `staging` puts recovered data in their place.
 """

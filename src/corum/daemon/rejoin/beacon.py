@@ -10,6 +10,7 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, Literal
 
 from corum import _transport
@@ -19,6 +20,7 @@ from corum.daemon.blocking_http import Answer, ask_all
 from corum.daemon.joining import CLUSTER_ID, Running, parse_members
 from corum.daemon.listeners import listen_all
 from corum.daemon.tls import PortTls
+from corum.membership.lineage import STANDING_PATH
 
 HEADER: Final = "x-corum-waiting"
 ASK_MS: Final = 2_000
@@ -56,8 +58,13 @@ class Beacon:
         client_tls: PortTls | None,
         peer_tls: PortTls | None,
         announcement: Callable[[], tuple[State, int, str]],
+        standing: str = "",
     ) -> None:
-        """Start listening. `announcement` returns state, cluster id and offer. Raises OSError."""
+        """Start listening. Raises OSError.
+
+        `announcement` returns state, cluster id and offer. `standing` is for `corum recover`.
+        """
+        self._standing = standing.encode()
         self.process = secrets.token_hex(8)
         self._called_s: dict[str, float] = {}
         self._started_s = time.monotonic()
@@ -65,12 +72,10 @@ class Beacon:
         self._closed = threading.Event()
         self._transport = transport = _transport.Transport()
         metrics_tls = client_tls and client_tls.server(ask_clients=False)
-        self._listeners = [
-            *listen_all(
-                transport, config.listen_peer_urls, peer_tls and peer_tls.server(), grpc=False
-            ),
-            *listen_all(transport, config.listen_metrics_urls, metrics_tls, grpc=False),
-        ]
+        listen = partial(listen_all, transport, grpc=False)
+        peers = listen(config.listen_peer_urls, peer_tls and peer_tls.server())
+        self._peer_listeners = {listener.id for listener in peers}
+        self._listeners = [*peers, *listen(config.listen_metrics_urls, metrics_tls)]
         self._thread = threading.Thread(target=self._serve, name="beacon", daemon=True)
         self._thread.start()
 
@@ -95,8 +100,14 @@ class Beacon:
         while not self._closed.is_set():
             for event in self._transport.poll(POLL_MS, 64):
                 if event[0] == _transport.HTTP:
-                    _, call, _, _, target, headers, *_ = event
-                    self._answer(call, target, dict(headers))
+                    _, call, listener, verb, target, headers, *_ = event
+                    if (verb, target) == (
+                        "GET",
+                        STANDING_PATH,
+                    ) and listener in self._peer_listeners:
+                        self._transport.http_reply(call, 200, (), self._standing)
+                    else:
+                        self._answer(call, target, dict(headers))
 
     def _answer(self, call: int, target: str, headers: dict[str, str]) -> None:
         if target.startswith("/raft") and CLUSTER_ID in headers:

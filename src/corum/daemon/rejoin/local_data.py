@@ -13,7 +13,7 @@ from corum.backend import BackendError, schema
 from corum.backend.bbolt_format import BboltError
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import MIB, value
-from corum.daemon import boot, failures, forcing, notes, repairs
+from corum.daemon import boot, failures, forcing, notes, repairs, successor_file
 from corum.daemon.received_databases import index_in, is_bbolt, whole_of
 from corum.datadir.force_new_cluster import members_after
 from corum.datadir.stopped import (
@@ -145,6 +145,8 @@ class LocalData:
         The log stands in for a damaged database: the flags of a founder may name no other member.
         """
         own = self.dir
+        if not own.has_wal() and (successor := successor_file.read(own)):
+            return list(successor.members)
         unreadable = (BackendError, BboltError, WalError, OSError, ValueError, KeyError)
         for folder in (own.member, *sorted(own.path.glob("member.damaged-*"))[-1:]):
             data = DataDir(own.path, folder / "wal")
@@ -197,8 +199,9 @@ class LocalData:
         return f"{data.member}{suffix}"
 
     def was_damaged(self) -> bool:
-        """Whether damaged files were set aside here, which proves that a cluster has existed."""
-        return any(self.dir.path.glob("member.damaged-*"))
+        """Whether files were given up here, which proves that a cluster has existed."""
+        is_replaced = successor_file.path(self.dir).exists()
+        return is_replaced or any(self.dir.path.glob("member.damaged-*"))
 
     def is_force_spent(self) -> bool:
         return forcing.is_spent(self.dir)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -15,10 +15,11 @@ from corum.config import Config
 from corum.daemon import notes, repairs, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.rejoin.admin import NO_PLACE, POLL_S, Blocked
-from corum.daemon.rejoin.beacon import Beacon
+from corum.daemon.rejoin.beacon import Beacon, State
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.network import Network
+from corum.daemon.rejoin.returning import LocalFiles, Recovered, Returning
 from corum.daemon.rejoin.start import Start
 from corum.daemon.settings import Settings
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
@@ -65,16 +66,10 @@ def prepare(
     directory.create()
     directory.lock()
     data = LocalData(directory, _log, sync=settings.sync)
-    if restore is None:
-        founding = Founding(config, data, _log)
-    else:
-        from corum.daemon.rejoin.restoring import Restoring
-
-        founding = Restoring(config, data, _log, restore)
-    start = Start(config, data, network, founding, _log)
-    if not start.is_ready(repair_only=repair_only and restore is None):
-        with closing(Beacon(config, client_tls, peer_tls, start.announcement)) as beacon:
-            _repeat(start, beacon)
+    while True:
+        with suppress(Recovered):
+            _settle(config, settings, data, network, restore, repair_only and restore is None)
+            break
     data.forget_agreements()
     if config.read_replica and any(directory.wal.glob("*.wal")):
         notes.REPLICA.write(directory, "started with --read-replica")
@@ -85,12 +80,45 @@ def prepare(
     return not repair_only or repairs.read(directory)["rejoin"].total > 0
 
 
-def _repeat(start: Start, beacon: Beacon) -> None:
+def _settle(
+    config: Config,
+    settings: Settings,
+    data: LocalData,
+    network: Network,
+    restore: Request | None,
+    repair_only: bool,
+) -> None:
+    """Block until the directory has data to start on. Raises Recovered, too."""
+    returning = Returning(config, LocalFiles(data, config.name), network, _log)
+
+    def announced(announcement: Callable[[], tuple[State, int, str]]) -> closing[Beacon]:
+        standing = returning.standing().encode()
+        tls = settings.client_tls, settings.peer_tls
+        return closing(Beacon(config, *tls, announcement, standing))
+
+    try:
+        returning.attempt(has_listened=False)
+    except Blocked:
+        with announced(lambda: ("joining", 0, "")) as waiting:
+            _repeat(lambda: returning.attempt(has_listened=waiting.has_listened()))
+    if restore is None:
+        founding = Founding(config, data, _log)
+    else:
+        from corum.daemon.rejoin.restoring import Restoring
+
+        founding = Restoring(config, data, _log, restore)
+    start = Start(config, data, network, founding, _log)
+    if not start.is_ready(repair_only=repair_only):
+        with announced(start.announcement) as beacon:
+            _repeat(lambda: returning.take_recovered_data() or start.attempt(beacon))
+
+
+def _repeat(attempt: Callable[[], None]) -> None:
     reported, remind_s = "", 0.0
     while True:
         pause_s = POLL_S
         try:
-            return start.attempt(beacon)
+            return attempt()
         except (AUTH_FAILED, AUTH_PERMISSION_DENIED, USER_EMPTY) as error:
             reason = f"{error}: log in as root, with --user or with --cert and --key"
             pause_s = LOGIN_PAUSE_S

@@ -1,0 +1,69 @@
+"""Carries out a plan, in an order that may be interrupted anywhere.
+
+1. The new data is built beside the old. Nothing else has changed yet.
+2. Each running survivor is stopped for good, unless it has found a leader or taken a write since
+   the survey. So the old cluster takes no write that the operator was not told of.
+3. One file commits the recovery. After that, a repeated command or `corum member run` finishes it.
+
+An interruption before step 3 leaves every copy as it was, and a repeated command starts over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from corum.daemon.recovery.choice import Plan, require_no_quorum
+from corum.daemon.recovery.survey import Refused, Survey
+from corum.daemon.standing import Standing
+from corum.membership.lineage import Successor
+
+
+class Site(Protocol):
+    """The machine that is recovered. `machine.Machine` documents the methods."""
+
+    def survey(self) -> Survey: ...
+    def build(self, source: Standing, plan: Plan) -> tuple[Successor, int]: ...
+    def stop(self, member: Standing, successor: Successor) -> bool: ...
+    def commit(self, successor: Successor) -> None: ...
+    def install(self) -> None: ...
+
+
+def carry_out(site: Site, seen: Survey, plan: Plan) -> Successor:
+    """Recover as the operator has agreed after seeing `seen`. Raises Refused."""
+    successor, revision = site.build(plan.source, plan)
+    if plan.fallback and revision < plan.fallback.revision:
+        successor, _ = site.build(plan.fallback, plan)
+    now = site.survey()
+    require_no_quorum(now)
+    if changed := _progress(now) - _progress(seen):
+        names = ", ".join(sorted({name for name, *_ in changed}))
+        raise Refused(f"the table is out of date ({names}). Nothing was changed: run this again")
+    stopped: list[str] = []
+    # All machines stop the members in the same order, so only one of two recoveries gets them all.
+    for member in sorted(now.machines, key=lambda one: one.member):
+        if member.state == "running":
+            if not site.stop(member, successor):
+                raise Refused(_not_stopped(member, stopped))
+            stopped.append(member.name)
+    site.commit(successor)
+    site.install()
+    return successor
+
+
+def _progress(survey: Survey) -> set[tuple[str, int, int, int]]:
+    """Return what must not change between the question and the act."""
+    return {
+        (one.name, one.cluster, one.reach, one.successor.cluster if one.successor else 0)
+        for one in survey.copies
+    }
+
+
+def _not_stopped(member: Standing, stopped: Sequence[str]) -> str:
+    text = f"{member.name} has found a leader or does not answer, so nothing was recovered"
+    if not stopped:
+        return f"{text}. Run this again"
+    return (
+        f"{text}. Run this again; or, if the cluster is back, delete the file `successor` in the "
+        f"data directory of {', '.join(stopped)}, and start what does not run"
+    )

@@ -1,0 +1,244 @@
+"""Chooses the copy that loses least, and puts the loss into words. It refuses rather than guess."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from corum.apps.backup.points import BUMP, REVISIONS_PER_S
+from corum.apps.backup.times import format_time
+from corum.common.values import NS_PER_S, value
+from corum.daemon.recovery.survey import Refused, Survey, name_of
+from corum.daemon.standing import Standing
+
+
+@value
+class Plan:
+    source: Standing
+    losses: tuple[str, ...]
+    warnings: tuple[str, ...]
+    replaces: tuple[int, ...]
+    revision: int
+    """The new cluster's first revision."""
+    fallback: Standing | None = None
+    """The backup, if the source beats it only by writes in its log, which may turn out to fail."""
+
+
+def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
+    """Plan a recovery from the copy named `wanted`, or else from the best. Raises Refused."""
+    require_no_quorum(survey)
+    source = _named(survey, wanted) if wanted else _best(survey)
+    if not wanted and source.state != "backup" and _has_majority(survey, source, with_local=True):
+        raise Refused(
+            f"no recovery is needed: start {survey.local.name}, and the cluster has a quorum. "
+            "To replace its data all the same, give --from or --time"
+        )
+    if source is not survey.local and source.state != "backup":
+        _require_fetchable(source, is_wanted=bool(wanted))
+    copies = survey.copies
+    lists = [(one.cluster,) for one in (source, *copies)] + [one.replaces for one in copies]
+    noted = [one.successor for one in survey.machines if one.successor]
+    lists += [(one.cluster, *one.replaces) for one in noted]
+    backup = next(iter(survey.backups), None)
+    is_close = backup and backup.cluster == source.cluster and backup.revision > source.revision
+    return Plan(
+        source,
+        tuple(_losses(survey, source)),
+        tuple(_warnings(survey)),
+        tuple(dict.fromkeys(cluster for ids in lists for cluster in ids if cluster)),
+        BUMP + max(_revision_by(one, now_ns) for one in copies),
+        backup if is_close and not wanted else None,
+    )
+
+
+def _revision_by(copy: Standing, now_ns: int) -> int:
+    """Return a revision that the copy's history cannot have passed, nor an earlier recovery."""
+    since_ns = max(0, now_ns - copy.time_ns) if copy.time_ns else 0
+    return copy.reach + since_ns * REVISIONS_PER_S // NS_PER_S
+
+
+# ---- refusals
+
+
+def require_no_quorum(survey: Survey) -> None:
+    """Raise Refused if a cluster takes writes, or is about to."""
+    for one in survey.machines:
+        if one.has_leader or _has_majority(survey, one, with_local=False):
+            raise _live(f"{one.name} (cluster {one.cluster:x})")
+    if survey.live:
+        raise _live(survey.live)
+    for one in survey.others.values():
+        if one.successor and one.successor.cluster == one.cluster and len(one.members) == 1:
+            raise Refused(f"{one.name} has been recovered already, and is starting: see its log")
+
+
+def _live(member: str) -> Refused:
+    return Refused(
+        f"{member} has a quorum, so there is nothing to recover. A lost member rejoins with "
+        "`corum member run`, and `corum doctor` finds other faults. To replace this cluster's "
+        "data, stop all its members first"
+    )
+
+
+def _has_majority(survey: Survey, copy: Standing, *, with_local: bool) -> bool:
+    """Whether most voters of the copy's cluster run, perhaps counting the stopped local one."""
+    voters = {member.id for member in copy.members if not member.is_learner}
+    able = [one for one in survey.machines if one.state in ("running", "foreign")]
+    local = survey.local
+    is_replaced = local.successor and local.cluster in local.successor.replaces
+    if with_local and local.state == "stopped" and not local.fault and not is_replaced:
+        able.append(local)
+    present = voters & {one.member for one in able if one.cluster == copy.cluster}
+    return len(present) > len(voters) // 2
+
+
+def _require_fetchable(source: Standing, *, is_wanted: bool) -> None:
+    """Raise Refused unless a snapshot has all that this other machine has, or is asked for."""
+    if source.state == "waiting" or (not is_wanted and _beyond_snapshot(source)):
+        raise Refused(f"{source.name} has the data to keep: run `corum recover` on that machine")
+
+
+def _beyond_snapshot(source: Standing) -> str:
+    """Name what a running member has, but would not send in a snapshot."""
+    if source.state == "foreign":
+        return "any v2 keys, and the last writes in its log"
+    parts = ["the v2 keys"] * source.has_v2_keys
+    parts += [f"the last {source.unapplied} writes in its log"] * bool(source.unapplied)
+    return " and ".join(parts)
+
+
+# ---- the choice
+
+
+def _named(survey: Survey, wanted: str) -> Standing:
+    if survey.store_error and wanted.startswith("backup"):
+        raise Refused(survey.store_error)
+    named = [one for one in survey.copies if one.name == wanted]
+    if len(named) != 1:
+        names = ", ".join(one.name for one in survey.copies) or "none"
+        raise Refused(f"--from must name one copy that has data. Those are: {names}")
+    return named[0]
+
+
+def _best(survey: Survey) -> Standing:
+    if unknown := [one for one in survey.copies if one.state == "foreign" and not one.revision]:
+        raise Refused(
+            f"{unknown[0].name} does not tell its revision: log in with --cert and --key, "
+            "or choose a copy with --from"
+        )
+    older = survey.backups[1:]
+    sound = [one for one in survey.copies if not one.fault and one not in older]
+    used = [one for one in sound if not _is_unused(one)]
+    current = [one for one in used if not any(_replaces(other, one) for other in survey.copies)]
+    reach = max((one.reach for one in current), default=0)
+    lost = [one for one in older if one.revision > reach]
+    if len(lost) == 1 and not current:
+        return lost[0]
+    if lost or len({one.cluster for one in current}) > 1 or (used and not current):
+        names = ", ".join(one.name for one in (*(current or used), *lost))
+        raise Refused(f"these copies have different histories: {names}. Choose one with --from")
+    if not current:
+        raise Refused(_nothing_found(survey))
+    floor = max(current, key=lambda one: (one.revision, one.term))
+    complete = [one for one in current if _may_hold(one, floor)]
+    best = max(complete, key=lambda one: (*_rank(one), one is survey.local))
+    if clash := next((one for one in survey.backups[:1] if _has_diverged(best, one)), None):
+        raise Refused(
+            f"{best.name} and the {clash.name} have different histories. Choose one with --from"
+        )
+    return best
+
+
+def _nothing_found(survey: Survey) -> str:
+    if survey.store_error:
+        return f"no member has data to recover, and the backup cannot be read: {survey.store_error}"
+    store = "" if survey.backups else ", or give --store"
+    if names := ", ".join(one.name for one in survey.copies):
+        return (
+            f"the only copies are empty or damaged: {names}. Run this on a machine that has data"
+            f"{store}. To take one of them all the same, give --from"
+        )
+    return f"no copy of the data was found: run this on a machine that has data{store}"
+
+
+def _is_unused(copy: Standing) -> bool:
+    return copy.reach <= 1 and not copy.has_v2_keys
+
+
+def _replaces(newer: Standing, older: Standing) -> bool:
+    return newer.cluster != older.cluster and older.cluster in newer.replaces
+
+
+def _may_hold(copy: Standing, floor: Standing) -> bool:
+    """Whether `copy` can have all that `floor` has applied. An older term's entries are void."""
+    if copy.revision >= floor.revision:
+        return True
+    return copy.reach >= floor.revision and copy.term >= floor.term
+
+
+def _rank(copy: Standing) -> tuple[bool, int, int]:
+    """Order as Raft's elections do. A member has more than the backup: v2 keys, leases, users."""
+    return copy.state != "backup", copy.term, copy.index
+
+
+def _has_diverged(member: Standing, backup: Standing) -> bool:
+    """Whether a member has passed the backup's revision in too few terms or entries."""
+    is_past = member.cluster == backup.cluster and member.revision > backup.revision > 1
+    is_short = member.term < backup.term or member.index < backup.index
+    return is_past and is_short and member.state != "foreign"
+
+
+# ---- words
+
+
+def _losses(survey: Survey, source: Standing) -> Iterator[str]:
+    for one in survey.copies:
+        if one is source or _is_unused(one):
+            continue
+        if one.cluster not in (0, source.cluster):
+            yield f"the data of cluster {one.cluster:x} in {one.name}, at revision {one.reach}"
+        elif one.reach > source.revision and (one.reach > source.reach or one.term > source.term):
+            doubt = f" (damaged: {one.fault})" if one.fault else ""
+            yield f"revisions {source.revision + 1} to {one.reach}, which {one.name} has{doubt}"
+        elif source.state == "backup" and one.state != "backup" and one.time_ns > source.time_ns:
+            yield f"anything that {one.name} got after the backup's end"
+    if source is not survey.local and source.state != "backup":
+        yield from (f"{part} of {source.name}" for part in [_beyond_snapshot(source)] if part)
+    if source.state == "backup":
+        yield f"every write after {format_time(source.time_ns)}"
+    else:
+        since = f" ({format_time(source.time_ns)})" if source.time_ns else ""
+        yield f"any write after revision {source.revision}{since} that never reached {source.name}"
+
+
+def _warnings(survey: Survey) -> Iterator[str]:
+    if survey.store_error:
+        yield f"The backup may be newer, but cannot be read: {survey.store_error}"
+    elif not survey.backups:
+        yield "No backup was compared. If there is one, give --store."
+    if survey.silent:
+        yield (
+            f"No answer from {_names([name_of(one) for one in survey.silent])}. If such a machine "
+            "still has its disk, it may have newer data: start it instead, or run this there."
+        )
+    foreign = [one.name for one in survey.others.values() if one.state == "foreign"]
+    if foreign:
+        yield (
+            f"Stop {_names(foreign)} first: Go etcd and earlier releases of corum do not notice "
+            "a recovery."
+        )
+    voters = [name_of(one) for one in survey.silent if not one.is_learner] + foreign
+    answered = sum(not one.is_learner for one in survey.machines) - len(foreign)
+    if len(voters) > answered:
+        yield (
+            f"{_names(voters)} are a quorum of the old cluster. If they run where they cannot "
+            "reach this machine, they take writes, which are lost when they reach it."
+        )
+    noted = (one.successor for one in survey.machines if one.successor)
+    makers = {name_of(one.members[0]) for one in noted if one.members}
+    for name in sorted(makers & set(map(name_of, survey.silent))):
+        yield f"A recovery was begun on {name}. If it was finished, start {name} instead."
+
+
+def _names(names: Sequence[str]) -> str:
+    *others, last = sorted(names)
+    return f"{', '.join(others)} and {last}" if others else last

@@ -1,0 +1,78 @@
+"""The copies of a cluster's data that one machine can see."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from corum.apps.backup.times import format_time
+from corum.common.values import value
+from corum.daemon.standing import Standing
+from corum.membership.members import Member
+
+COLUMNS: Final = ("COPY", "STATE", "CLUSTER", "REVISION", "TIME")
+
+
+class Refused(Exception):
+    """The recovery is not safe or not possible. The text says what to do."""
+
+
+@value
+class Survey:
+    local: Standing
+    others: Mapping[str, Standing]
+    """By peer URL."""
+    silent: tuple[Member, ...] = ()
+    backups: tuple[Standing, ...] = ()
+    """The point to restore, and then the ends of timelines whose data was replaced."""
+    live: str = ""
+    """Names a member that has a quorum, if there is one."""
+    store_error: str = ""
+
+    @property
+    def machines(self) -> list[Standing]:
+        return [self.local, *self.others.values()]
+
+    @property
+    def copies(self) -> list[Standing]:
+        return [one for one in (*self.machines, *self.backups) if one.cluster or one.revision]
+
+    @property
+    def is_recovered(self) -> bool:
+        """Whether this machine has the data of a recovery, and has yet to start on it."""
+        own = self.local
+        return bool(own.successor and own.successor.cluster == own.cluster and own.index == 1)
+
+    def rows(self) -> list[tuple[str, ...]]:
+        """Return the cells below `COLUMNS`."""
+        rows = [_row(self.local, " (here)"), *map(_row, self.others.values())]
+        rows += [(name_of(member), "no answer", "", "", "") for member in self.silent]
+        unread = [("backup", "unreadable", "", "", "")] * bool(self.store_error)
+        return [*sorted(rows), *map(_row, self.backups), *unread]
+
+
+def name_of(member: Member) -> str:
+    return member.name or ",".join(member.peer_urls)
+
+
+def silent_among(listed: Sequence[Member], answered: Sequence[Standing]) -> tuple[Member, ...]:
+    """Return the members that have not answered, each once. `listed` has none at a URL that has."""
+    names = {one.name for one in answered}
+    found: list[Member] = []
+    for member in listed:
+        is_known = member.name in names or any(member.id == one.member != 0 for one in answered)
+        urls = set(member.peer_urls)
+        if not is_known and all(urls.isdisjoint(one.peer_urls) for one in found):
+            found.append(member)
+            names.add(name_of(member))
+    return tuple(found)
+
+
+def _row(copy: Standing, mark: str = "") -> tuple[str, ...]:
+    if not copy.cluster and not copy.revision:
+        return copy.name + mark, "damaged" if copy.fault else "no data", "", "", ""
+    state = {"foreign": "running", "backup": "saved"}.get(copy.state, copy.state)
+    state += ", learner" * copy.is_learner + ", damaged" * bool(copy.fault)
+    revision = f"{copy.revision or '?'}" + f" +{copy.unapplied} logged" * bool(copy.unapplied)
+    time = format_time(copy.time_ns) if copy.time_ns else "?"
+    return copy.name + mark, state, f"{copy.cluster:x}" if copy.cluster else "?", revision, time

@@ -1,0 +1,127 @@
+"""Finds out how far the files of a stopped member reach. Nothing here writes."""
+
+from __future__ import annotations
+
+import struct
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from corum.backend import BackendError, schema
+from corum.backend.bbolt_format import BboltError
+from corum.backend.saved import Saved, open_saved, value_in
+from corum.common.values import value
+from corum.daemon import notes
+from corum.daemon.received_databases import index_in, whole_of
+from corum.daemon.standing import IS_CORRUPT, Standing, changed_ns, count_writes, has_v2_keys
+from corum.datadir.stopped import Log, applied_term, consistent_index, current_v2_store, read_log
+from corum.membership.lineage import parse_ids
+from corum.membership.members import Member
+from corum.mvcc.revision import main_of
+from corum.server.core.space import CORRUPT, alarm_bytes
+from corum.wal import DataDir, SnapshotFiles, WalError
+from corum.wal.replay import ids_in
+
+UNREADABLE: Final = (BackendError, BboltError, WalError, ValueError, KeyError, struct.error)
+
+
+@value
+class Stored:
+    """A member's files, as far as they can be read."""
+
+    standing: Standing
+    database: Path | None = None
+    applied: int = 0
+    """The last entry in the database."""
+    log: Log | None = None
+    """None unless it continues the database."""
+
+
+def read(data: DataDir, name: str) -> Stored:
+    """Raises OSError. Damage becomes the standing's `fault`."""
+    member, cluster = ids_in(data.wal)
+    standing = Standing(name, "stopped", cluster, member)
+    log, faults = None, [notes.LOST.read(data)]
+    try:
+        log = read_log(data) if data.has_wal() else None
+    except UNREADABLE as error:
+        faults.append(str(error))
+    try:
+        database = _newest_database(data, log)
+        if database is None and log is None:
+            return Stored(replace(standing, fault=next(filter(None, faults), "")))
+        standing, applied = replace(standing, revision=1), 0
+        if database is not None:
+            with open_saved(database) as saved:
+                standing, applied = _with_database(standing, saved), consistent_index(saved)
+            standing = replace(standing, time_ns=changed_ns(database))
+        first = log.snapshot.index if log and log.snapshot else 0
+        if log is None or not first <= applied <= first + len(log.replay.entries):
+            log = None
+            faults.append("its log and its database do not match")
+        else:
+            standing = _with_log(standing, log, applied)
+    except UNREADABLE as error:
+        return Stored(replace(standing, fault=str(error)))
+    fault = next(filter(None, faults), standing.fault)
+    return Stored(replace(standing, fault=fault), database, applied, log)
+
+
+def _newest_database(data: DataDir, log: Log | None) -> Path | None:
+    """Return the database that a start would use."""
+    own = [data.backend, data.bbolt] if data.has_other_database() else [data.backend]
+    own = [path for path in own if path.exists() and path.stat().st_size]
+    newest = own[0] if own else None
+    if len(own) > 1:
+        with suppress(*UNREADABLE):
+            newest = max(own, key=index_in)
+    first = log.snapshot.index if log and log.snapshot else 0
+    if first and (newest is None or index_in(newest) < first):
+        received = (whole_of(data.backend, first), SnapshotFiles(data.snap).database_path(first))
+        return next((path for path in received if path.exists()), newest)
+    return newest
+
+
+def revision_in(saved: Saved) -> int:
+    """Return a database's revision. A compaction may have removed its last row."""
+    marks = (schema.SCHEDULED_COMPACT, schema.FINISHED_COMPACT)
+    rows = (value_in(saved, schema.META, mark) for mark in marks)
+    return max(1, last_change_in(saved), *(main_of(row) for row in rows if row))
+
+
+def last_change_in(saved: Saved) -> int:
+    """Return the revision of a database's last row, or 0."""
+    keys = (one for one in saved.buckets() if one.name == schema.KEY.encode())
+    return max((main_of(row[0]) for one in keys if (row := one.last())), default=0)
+
+
+def replaced_in(saved: Saved) -> tuple[int, ...]:
+    return parse_ids((value_in(saved, schema.META, schema.REPLACES) or b"").decode("latin-1"))
+
+
+def _with_database(standing: Standing, saved: Saved) -> Standing:
+    listed = (one for one in saved.buckets() if one.name == schema.MEMBERS.encode())
+    rows = [row for bucket in listed for batch in bucket.scan() for _, row in batch]
+    alarm = value_in(saved, schema.ALARM, alarm_bytes(standing.member, CORRUPT))
+    return replace(
+        standing,
+        revision=revision_in(saved),
+        term=applied_term(saved),
+        index=consistent_index(saved),
+        fault="" if alarm is None else IS_CORRUPT,
+        replaces=replaced_in(saved),
+        members=tuple(map(Member.from_json, rows)),
+    )
+
+
+def _with_log(standing: Standing, log: Log, applied: int) -> Standing:
+    entries = log.replay.entries
+    end = entries[-1] if entries else log.snapshot
+    return replace(
+        standing,
+        unapplied=count_writes([entry for entry in entries if entry.index > applied]),
+        term=end.term if end else 0,
+        index=end.index if end else 0,
+        has_v2_keys=has_v2_keys(current_v2_store(log, end.index if end else 0)),
+    )

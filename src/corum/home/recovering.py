@@ -1,0 +1,94 @@
+"""What `corum recover` adds for a home: its settings, and a voter's home where there is none."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from corum import config
+from corum.apps.progress import Progress
+from corum.daemon.recovery.backups import Backups
+from corum.daemon.recovery.machine import Machine
+from corum.home import contents, layout, steps
+from corum.home.layout import Home, Refused, lines_of
+from corum.home.machine import ThisMachine
+from corum.home.roster import KEY, Place
+
+
+def machine_of(home: Home, backups: Backups | None) -> Machine:
+    """Renew certificates that have expired meanwhile, too. Raises Refused, ConfigError, OSError."""
+    settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
+    contents.install(home, roster, time.time())
+    place = contents.own_machine(home, roster).place
+    settings["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, place)
+    return Machine(config.parse([], settings), home.connection(), (), backups)
+
+
+class NewVoter:
+    """A machine that lacks the authorities' keys, and gets them with the backup's key.
+
+    That is a new machine, or a replica. Methods raise Refused, BackupError, OSError.
+    """
+
+    def __init__(self, home: Home, roster: bytes, key_file: Path, place: Place) -> None:
+        self._home = home
+        self._roster = roster
+        self._key = key_file.read_bytes()
+        self._place = place
+
+    @contextmanager
+    def for_survey(self) -> Generator[Home]:
+        """Yield a home whose certificates the survivors accept, without changing the real one."""
+        with TemporaryDirectory(prefix="corum-recover-") as folder:
+            trial = Home(Path(folder))
+            steps.rebuild(trial, self._roster, self._key, self._place, time.time())
+            yield self._home if self._home.has(layout.SETTINGS) else trial
+
+    def set_up(self) -> None:
+        """Write the real home. It has no data yet, so an interruption founds nothing."""
+        home = self._home
+        if not home.has(layout.SETTINGS):
+            ThisMachine(home).claim(self._place)
+        steps.rebuild(home, self._roster, self._key, self._place, time.time())
+        settings = home.variables(layout.SETTINGS)
+        if settings.pop("ETCD_READ_REPLICA", None):
+            home.write(layout.SETTINGS, lines_of(settings))
+
+
+def new_voter(
+    home: Home,
+    place: Place | None,
+    backups: Backups | None,
+    key_file: Path | None,
+    progress: Progress,
+) -> NewVoter | None:
+    """Return None if the home is a voter's already. `place` is the one that the user has named."""
+    if home.has(layout.SETTINGS):
+        roster = contents.own_roster(home)
+        own = contents.own_machine(home, roster).place
+        if place and place.peer_url != own.peer_url:
+            raise Refused(f"{home.path} is the home of {own.client_url}: leave out --address")
+        if contents.own_secrets(home, roster):
+            return None
+        if key_file is None:
+            raise Refused(
+                f"{own.name} lacks the authorities' keys, which a voter needs: give the backup's "
+                f"key with --key-file, or run `corum recover --from {own.name}` on a voter"
+            )
+        return NewVoter(home, home.read(layout.ROSTER) or b"", key_file, own)
+    if not (place and backups and key_file):
+        raise Refused(
+            f"{home.path} is not a member's home. To set one up from the backup, give --address, "
+            "--store and --key-file"
+        )
+    saved = backups.newest_value(os.fsencode(KEY), progress)
+    if saved is None:
+        raise Refused(
+            "this is not the backup of a cluster that `corum init` has set up: leave out --home "
+            "and --address, and give the member's settings, as to etcd"
+        )
+    return NewVoter(home, saved, key_file, place)

@@ -1,0 +1,245 @@
+"""`corum recover` on the production cluster that is set up by hand, with real processes."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import open_store
+from corum.apps.backup.times import format_time
+from corum.client.errors import ClientError, Compacted
+from support import production
+from support.backups import wait_saved
+from support.member_run import spawn_until, use_member_run, wait_until_voting
+from support.production import Production
+from support.servers import Server, go_newest, ours
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(8 * WAIT_S)]
+CORUM = str(Path(sys.executable).with_name("corum"))
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Production]:
+    with production.running(tmp_path, "--max-learners=3") as running:
+        yield running
+
+
+def recover(cluster: Production, member: Server, *words: object, status: int = 0) -> str:
+    flags = member.argv()[len(member.program.argv) :]
+    done = cluster.run("corum", "recover", *words, "--", *flags, stdin="y\n")
+    assert done.returncode == status, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def put(cluster: Production, value: str) -> int:
+    """Write through the leader, and wait until all that run have applied it."""
+    with cluster.client(cluster.leader(), user="app") as app:
+        revision = app.put("/app/key", value).header.revision
+    for member in filter(Server.alive, cluster.members.values()):
+        assert read(cluster, member) == value
+    return revision
+
+
+def read(cluster: Production, member: Server) -> str:
+    def served() -> bytes | None:
+        with contextlib.suppress(ClientError), cluster.client(member, user="app") as app:
+            return (found := app.get("/app/key", timeout_s=3)) and found.value
+        return None
+
+    return until(served, complaint=member.tail).decode()
+
+
+def lose(*members: Server) -> None:
+    for member in members:
+        member.kill()
+    for member in members:
+        shutil.rmtree(member.data_dir)
+
+
+def start(cluster: Production, *members: Server) -> None:
+    for member in members:
+        use_member_run(cluster, member)
+        member.spawn()
+
+
+def cluster_id(cluster: Production, member: Server) -> int:
+    with cluster.client(member) as root:
+        return root.status().header.cluster_id
+
+
+def set_aside(member: Server) -> list[Path]:
+    return list(member.data_dir.glob("member.replaced-*"))
+
+
+@contextlib.contextmanager
+def saving(cluster: Production) -> Iterator[subprocess.Popen[bytes]]:
+    """Run the agent meanwhile, and at the end wait until it has saved everything."""
+    store = cluster.folder / "store"
+    agent = subprocess.Popen([CORUM, "backup", "run", store], env=cluster.environment())
+    try:
+        yield agent
+        until(store.exists)
+        with cluster.client() as root:
+            wait_saved(Log(open_store(str(store))), root)
+    finally:
+        agent.terminate()
+        agent.wait(WAIT_S)
+
+
+def test_a_running_survivor_that_is_newer_than_the_backup_becomes_the_cluster(
+    cluster: Production,
+) -> None:
+    m1, m2, m3 = cluster.members.values()
+    m1.stop()
+    start(cluster, m1)
+    wait_until_voting(m1)
+    with saving(cluster):
+        saved = put(cluster, "saved")
+    newest, old_id = put(cluster, "newest"), cluster_id(cluster, m1)
+    assert "has a quorum" in recover(cluster, m1, "--yes", status=1)
+    lose(m2, m3)
+
+    said = recover(cluster, m1, "--store", "store")
+    rows = [line.split() for line in said.splitlines()]
+    assert ["m1", "(here)", "running", f"{old_id:x}", str(newest)] in [row[:5] for row in rows]
+    assert ["backup", "saved", f"{old_id:x}", str(saved)] in [row[:4] for row in rows]
+    assert "with the data of m1" in said
+    assert "m2 and m3 are a quorum" in said
+    assert read(cluster, m1) == "newest"  # nobody has started it again
+    assert cluster_id(cluster, m1) != old_id
+    assert set_aside(m1)
+    with cluster.client(m1, user="app") as app:
+        with pytest.raises(Compacted):
+            app.get("/app/key", revision=newest + 1)
+        with pytest.raises(ClientError, match="permission denied"):
+            app.put("/other", "no")
+    start(cluster, m2)
+    wait_until_voting(m2)
+    with saving(cluster) as agent:
+        assert put(cluster, "later") > newest + 10**9
+        assert agent.poll() is None
+
+
+def test_the_old_majority_stops_and_returns_after_a_recovery_from_a_newer_backup(
+    cluster: Production,
+) -> None:
+    m1, m2, m3 = cluster.members.values()
+    put(cluster, "old")
+    m1.stop()
+    with saving(cluster):
+        put(cluster, "saved")
+    put(cluster, "never saved")
+    m2.stop()
+    m3.stop()
+    before = sorted(m1.data_dir.rglob("*"))
+    assert "Nothing was changed" in recover(cluster, m1, "--store", "store", "--dry-run")
+    assert sorted(m1.data_dir.rglob("*")) == before
+
+    said = recover(cluster, m1, "--store", "store", "--yes")
+    assert "with the data of backup" in said
+    assert "every write after" in said
+    assert "recovered already" in recover(cluster, m1, "--store", "store", "--yes")
+    m1.start()  # as plain etcd
+    assert read(cluster, m1) == "saved"
+
+    m2.spawn()
+    assert m2.wait() == 1
+    assert "has replaced this member's cluster" in m2.log()
+    m1.stop()
+    m2.spawn()
+    assert m2.wait() == 1  # it remembers, also while the new cluster is down
+    m1.start()
+    start(cluster, m2, m3)
+    for member in (m2, m3):
+        wait_until_voting(member)
+        assert read(cluster, member) == "saved"
+        assert set_aside(member)
+        assert cluster_id(cluster, member) == cluster_id(cluster, m1)
+
+
+def test_a_surviving_replica_gives_its_data_to_an_empty_machine_and_stays_a_replica(
+    cluster: Production,
+) -> None:
+    m1, m2, m3 = cluster.members.values()
+    replica = cluster.add(ours(), "r1", "--read-replica", "--max-learners=3")
+    use_member_run(cluster, replica)
+    cluster.spawn("r1", "existing")
+    replica.wait_ready(WAIT_S)
+    put(cluster, "newest")
+    lose(m1, m2, m3)
+    use_member_run(cluster, m1)
+    spawn_until(m1, "waiting to start")
+    m1.flags = [*m1.flags, replica.flags[-2]]  # the list of members that has the replica
+
+    said = recover(cluster, m1, "--yes")
+    assert "running, learner" in said
+    assert "with the data of r1" in said
+    assert read(cluster, m1) == "newest"
+    until(lambda: set_aside(replica), complaint=replica.tail)
+    assert read(cluster, replica) == "newest"
+    with cluster.client(m1) as root:
+        assert {one.name: one.is_learner for one in root.members()} == {"m1": False, "r1": True}
+
+
+@pytest.mark.long
+def test_all_machines_come_back_to_a_time_of_the_backup(cluster: Production) -> None:
+    m1, m2, m3 = cluster.members.values()
+    with saving(cluster):
+        put(cluster, "good")
+    good = Log(open_store(str(cluster.folder / "store"))).head().time_ns
+    with saving(cluster):
+        newest = put(cluster, "mistake")
+    lose(m1, m2, m3)
+    assert "give --store" in recover(cluster, m2, "--yes", status=1)
+
+    said = recover(cluster, m2, "--store", "store", "--time", format_time(good))
+    assert f"to {newest}, which backup-1 has" in said
+    start(cluster, m1, m3, m2)
+    for member in (m1, m2, m3):
+        wait_until_voting(member)
+        assert read(cluster, member) == "good"
+
+
+@pytest.mark.long
+def test_of_two_recoveries_that_did_not_see_each_other_only_one_starts(cluster: Production) -> None:
+    m1, m2, _ = members = cluster.members.values()
+    put(cluster, "value")
+    for member in members:
+        member.kill()
+    for member in (m1, m2):
+        recover(cluster, member, "--yes")
+    start(cluster, m1)
+    assert read(cluster, m1) == "value"
+    use_member_run(cluster, m2)
+    spawn_until(m2, "has also made a cluster on")
+    m2.stop()
+    (m2.data_dir / "member").rename(m2.folder / "aside")
+    m2.spawn()
+    wait_until_voting(m2)
+    assert cluster_id(cluster, m2) == cluster_id(cluster, m1)
+
+
+@pytest.mark.compat
+def test_a_cluster_of_go_etcd_is_recovered_from_its_survivor(tmp_path: Path) -> None:
+    theirs = go_newest()
+    if theirs is None:
+        pytest.skip("Go etcd is not built: make bench")
+    with production.running(tmp_path, programs=[theirs] * 3) as cluster:
+        m1, m2, m3 = cluster.members.values()
+        put(cluster, "value")
+        assert "has a quorum" in recover(cluster, m1, "--yes", status=1)
+        lose(m2, m3)
+        assert "run `corum recover` on that machine" in recover(cluster, m2, "--yes", status=1)
+        assert "stop the member" in recover(cluster, m1, "--yes", status=1)
+        m1.kill()
+        recover(cluster, m1, "--yes")
+        start(cluster, m1)
+        assert read(cluster, m1) == "value"
