@@ -167,9 +167,11 @@ class LocalData:
         revision = 0
         unreadable = (BackendError, BboltError, OSError, ValueError, struct.error)
         with suppress(*unreadable), open_backend(self.dir) as saved:
-            found = (bucket for bucket in saved.buckets() if bucket.name == schema.KEY.encode())
-            for batch in (batch for bucket in found for batch in bucket.scan()):
-                revision = main_of(batch[-1][0])
+            for keys in (one for one in saved.buckets() if one.name == schema.KEY.encode()):
+                with suppress(*unreadable):
+                    return main_of(last[0]) if (last := keys.last()) else 0
+                for batch in keys.scan():  # as far as the damage allows
+                    revision = main_of(batch[-1][0])
         return revision
 
     def newest_write(self, cluster: int) -> int:

@@ -15,13 +15,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from corum.client.results import Member
-from corum.common.addresses import parse
 from corum.common.values import ClusterId, MemberId
 from corum.config import Config
 from corum.daemon import failures, repairs
 from corum.daemon.joining import Running
-from corum.daemon.rejoin.admin import NO_PLACE, Blocked, NoLogin, View, label
+from corum.daemon.rejoin import old_identity
+from corum.daemon.rejoin.admin import NO_PLACE, Blocked, NoLogin, View
 from corum.daemon.rejoin.answers import (
     Answers,
     has_run,
@@ -31,6 +30,7 @@ from corum.daemon.rejoin.answers import (
     running,
 )
 from corum.daemon.rejoin.beacon import Beacon, State, Waiting
+from corum.daemon.rejoin.flags import Flags
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.daemon.rejoin.network import Network
@@ -60,10 +60,7 @@ class Start:
         self._founding = founding
         self._logger = logger
         self._urls = list(config.initial_advertise_peer_urls)
-        self._own_urls = {*self._urls, *config.members.get(config.name, ())}
-        """As --initial-cluster spells them, too."""
-        self._others = {name: urls for name, urls in config.members.items() if name != config.name}
-        self._other_urls = [url for urls in self._others.values() for url in urls]
+        self._flags = Flags(config, network.given, founding)
         self._known: dict[int, Sequence[str]] = {}
         """The peer URLs of the other members that the old data lists, by id."""
         self._learners: set[int] = set()
@@ -76,7 +73,6 @@ class Start:
         self._may_found = self._is_sole_voter = False
         self._is_left_to_etcd = False
         """Whether etcd gets this empty directory, unless a cluster turns out to exist."""
-        self._has_force_flag = config.force_new_cluster
         self._is_forced = config.force_new_cluster and not data.is_force_spent()
 
     def is_ready(self, *, repair_only: bool = False) -> bool:
@@ -84,16 +80,17 @@ class Start:
 
         With `repair_only`, the first start of a member is left to etcd.
         """
-        config, founding = self._config, self._founding
+        config, flags, founding = self._config, self._flags, self._founding
         found = self._examine(repair_only)
-        has_discovery = config.discovery or config.discovery_srv or config.discovery_endpoints
         is_unused = found.state == "empty" and not self._data.was_damaged()
         is_new = is_unused and config.initial_cluster_state == "new"
-        if is_unused and (repair_only or (has_discovery and not founding.replaces_data)):
+        if is_unused and (repair_only or (flags.has_discovery and not founding.replaces_data)):
             answers = self._ask()
-            if has_run(answers, self._urls) or (is_new and is_left_out(answers, self._own_urls)):
+            if has_run(answers, self._urls) or (
+                is_new and is_left_out(answers, self._flags.own_urls)
+            ):
                 self._cause = LOST
-            elif is_new and self._others and not running(answers):
+            elif is_new and self._flags.others and not running(answers):
                 self._is_left_to_etcd = True
             else:
                 return True
@@ -111,9 +108,8 @@ class Start:
         elif found.reason:
             self._logger("warn", "the data is damaged", error=found.reason)
             self._unusable = found.reason
-        is_listed = config.name in config.members and not has_discovery
         is_wanted = (is_new and not repair_only) or founding.replaces_data
-        self._may_found = is_wanted and is_listed and not self._objection()
+        self._may_found = is_wanted and flags.is_listed and not flags.objection()
         return False
 
     def _examine(self, repair_only: bool) -> Examined:
@@ -123,7 +119,11 @@ class Start:
             self._can_run = not self._founding.discards(found.cluster_id)
             if not self._can_run or (not self._is_forced and majority_runs(self._ask())):
                 return Examined("damaged", found.damage)
-        elif found.is_alone and not self._is_forced and self._is_leftover(found, repair_only):
+        elif (
+            found.is_alone
+            and not self._is_forced
+            and self._flags.is_leftover(self._data, found.cluster_id, repair_only=repair_only)
+        ):
             path = self._data.set_aside("replaced")
             self._logger("warn", "set the files of another, empty cluster aside", path=path)
             return Examined("empty")
@@ -140,45 +140,6 @@ class Start:
                 return Examined("damaged", reason)
         return found
 
-    def _is_leftover(self, found: Examined, repair_only: bool) -> bool:
-        """Whether the data is that of an unused lone member, which must not take this one's place.
-
-        Debian's package starts such a member when it is installed. Raises BootstrapError if the
-        lone member of another cluster has been used.
-        """
-        config, restores = self._config, self._founding.replaces_data
-        if not (restores or self._others or config.read_replica or self._foreign_endpoints()):
-            return False
-        stored = self._data.known_members()
-        is_elsewhere = any(self._own_urls.isdisjoint(one.peer_urls) for one in stored)
-        if (restores or is_elsewhere) and self._data.holds_nothing():
-            return True
-        is_renamed = any(one.name not in ("", config.name) for one in stored)
-        # Plain etcd starts on such data, and so does the Debian package that takes its place.
-        is_refused = (is_renamed and not repair_only) or (restores and self._others)
-        if is_elsewhere and is_refused and not self._founding.discards(found.cluster_id):
-            raise BootstrapError(
-                f"{config.data_dir} holds the keys of a cluster ({found.cluster_id:x}) whose only "
-                f"member is {stored[0].name} at {stored[0].peer_urls[0]}, but --initial-cluster "
-                "describes another: correct the flags, or move that directory aside"
-            )
-        return False
-
-    def _objection(self) -> str:
-        """Return which flag keeps this member from founding a cluster, or "".
-
-        It is no error, because the flag may be left over while the member only has to rejoin.
-        """
-        config = self._config
-        if self._has_force_flag:
-            return "it has --force-new-cluster, but no good data"
-        if config.read_replica:
-            return "it is a read replica"
-        has_discovery = config.discovery or config.discovery_srv or config.discovery_endpoints
-        if self._founding.replaces_data and (has_discovery or config.name not in config.members):
-            return "--restore-from needs all members in --initial-cluster"
-        return ""
-
     def _recall_members(self) -> None:
         """Learn the members from the old data, because the flags may be outdated."""
         members = self._data.known_members()
@@ -190,7 +151,9 @@ class Start:
             self._is_sole_voter = all(member.is_learner for member in others)
         else:
             is_new = self._config.initial_cluster_state == "new" and not self._config.read_replica
-            self._is_sole_voter = is_new and not self._others and not self._foreign_endpoints()
+            self._is_sole_voter = (
+                is_new and not self._flags.others and not self._flags.foreign_endpoints
+            )
 
     def _votes_alone(self) -> bool:
         return self._is_sole_voter or self._is_forced
@@ -207,7 +170,7 @@ class Start:
         if self._can_run and self._unusable and not majority_runs(answers):
             return self._logger("warn", "starting with damaged data, so that there is a quorum")
         if self._is_left_to_etcd:
-            exists = has_run(answers, self._urls) or is_left_out(answers, self._own_urls)
+            exists = has_run(answers, self._urls) or is_left_out(answers, self._flags.own_urls)
             if not exists and not (self._strangers(beacon) and self._reaches_endpoint()):
                 return None if running(answers) else self._require_no_caller(beacon)
             self._is_left_to_etcd, self._cause = False, LOST
@@ -223,12 +186,12 @@ class Start:
         if self._unusable and self._is_sole_voter:
             raise failures.NoOtherCopy(self._unusable)
         self._require_silent_are_down(answers)
-        why = f", because {objection}" if (objection := self._objection()) else ""
+        why = f", because {objection}" if (objection := self._flags.objection()) else ""
         raise Blocked(f"no other member runs, and this one may only join{why}. {IF_MOST_ARE_LOST}")
 
     def _require_silent_are_down(self, answers: Answers) -> None:
         """Raise Blocked if a member accepts connections but does not answer: it may be healthy."""
-        for urls in (*self._others.values(), *self._known.values()):
+        for urls in (*self._flags.others.values(), *self._known.values()):
             if answers.keys().isdisjoint(urls) and not self._network.connect_error(urls[0]):
                 raise Blocked(
                     f"{urls[0]} is open, but gives no answer: {CHECK_PEER_TLS}; corum doctor"
@@ -237,11 +200,11 @@ class Start:
     def _ask(self) -> Answers:
         """Ask the other members. An address from the old data may now be another cluster's."""
         known = [url for urls in self._known.values() for url in urls]
-        answers = self._network.ask(list(dict.fromkeys([*self._other_urls, *known])))
+        answers = self._network.ask(list(dict.fromkeys([*self._flags.other_urls, *known])))
         return {
             url: answer
             for url, answer in answers.items()
-            if url in self._other_urls
+            if url in self._flags.other_urls
             or (isinstance(answer, Running) and any(m.id in self._known for m in answer.members))
         }
 
@@ -251,7 +214,7 @@ class Start:
         founding = self._founding
         waiting = {
             name: answer
-            for name, urls in self._others.items()
+            for name, urls in self._flags.others.items()
             for answer in map(answers.get, urls)
             if isinstance(answer, Waiting)
         }
@@ -266,7 +229,7 @@ class Start:
         founding.found()
 
     def _require_no_data(self, waiting: Mapping[str, Waiting]) -> None:
-        for name, urls in self._others.items():
+        for name, urls in self._flags.others.items():
             if name not in waiting:
                 cause = self._network.connect_error(urls[0])
                 cause = cause or f"no answer; {CHECK_PEER_TLS}"
@@ -284,18 +247,14 @@ class Start:
             if answer.state not in states:
                 raise Blocked(f"{name} has not agreed to a new cluster yet")
 
-    def _foreign_endpoints(self) -> set[tuple[str, int]]:
-        own = (*self._config.advertise_client_urls, *self._config.listen_client_urls)
-        return set(map(_host_port, self._network.given)) - set(map(_host_port, own))
-
     def _require_no_survivor(self, beacon: Beacon) -> None:
         """Raise Blocked if there may be running members that --initial-cluster does not name."""
-        foreign = self._foreign_endpoints()
-        if foreign and (not self._others or len(foreign) > len(self._config.members)):
+        foreign = self._flags.foreign_endpoints
+        if foreign and (not self._flags.others or len(foreign) > len(self._config.members)):
             raise Blocked(f"{UNSURE}: --endpoints names further members, and none answers")
         for member, urls in self._known.items() if self._unusable else ():
             # Learners cannot keep the old cluster alive.
-            if member not in self._learners and set(urls).isdisjoint(self._other_urls):
+            if member not in self._learners and set(urls).isdisjoint(self._flags.other_urls):
                 raise Blocked(
                     f"{UNSURE}: the old data lists a member at {urls[0]}. "
                     "Name it in --initial-cluster, or move the data directory aside"
@@ -304,7 +263,9 @@ class Start:
 
     def _strangers(self, beacon: Beacon) -> list[str]:
         """Return the callers that --initial-cluster does not name."""
-        return [one for one in beacon.callers if set(one.split(",")).isdisjoint(self._other_urls)]
+        return [
+            one for one in beacon.callers if set(one.split(",")).isdisjoint(self._flags.other_urls)
+        ]
 
     def _require_no_caller(self, beacon: Beacon) -> None:
         """Raise Blocked if a member that the flags do not name has called, or might yet call."""
@@ -344,7 +305,9 @@ class Start:
             )
         if any(answer.cluster != view.cluster_id for answer in found):
             raise Blocked("the other members belong to different clusters: run corum doctor")
-        is_known = view.at([*self._urls, *self._other_urls]) or any(map(view.by_id, self._known))
+        is_known = view.at([*self._urls, *self._flags.other_urls]) or any(
+            map(view.by_id, self._known)
+        )
         if not is_known and not self._reaches_endpoint():
             raise Blocked(
                 f"cluster {view.cluster_id:x} answers, but has no peer URL of --initial-cluster: "
@@ -371,9 +334,9 @@ class Start:
         """Join under a new id. Even an old id that looks unused may have acknowledged entries."""
         network, data = self._network, self._data
         network.check_version([url for m in view.voters if view.serves(m) for url in m.peer_urls])
-        old = self._old_identity(view)
+        old = old_identity.find(self._config, view)
         if old is not None:
-            self._require_stopped(view, old, beacon)
+            old_identity.require_stopped(network, view, old, beacon)
         if sum(m.is_learner and m != old for m in view.members) >= self._config.max_learners:
             raise Blocked(NO_PLACE)
         if self._unusable and data.rejoins_too_often():
@@ -396,40 +359,6 @@ class Start:
         self._logger("info", "joining as a learner", member_id=f"{new_id:x}")
         if self._cause or data.was_damaged():
             data.count_rejoin(self._cause or LOST)
-        if self._has_force_flag:
+        if self._config.force_new_cluster:
             data.spend_force()
         data.create(FirstList(ClusterId(view.cluster_id), new_id, ()))
-
-    def _old_identity(self, view: View) -> Member | None:
-        name = self._config.name
-        old = view.at(self._urls)
-        if old is not None and old.name not in ("", name):
-            raise Blocked(
-                f"this peer URL belongs to {label(old)}: correct the flags, "
-                f"or run etcdctl member remove {old.member_id:x}"
-            )
-        if old is not None or "name" not in self._config.given:
-            return old
-        named = [member for member in view.members if member.name == name]
-        if len(named) > 1:
-            raise Blocked(f"several members are called {name}: choose another --name")
-        return named[0] if named else None
-
-    def _require_stopped(self, view: View, old: Member, beacon: Beacon) -> None:
-        """Raise Blocked if the old member is still running.
-
-        A frozen member answers no requests, so this also checks whether its peer port is open.
-        """
-        answers = self._network.ask(old.peer_urls)
-        for url in old.peer_urls:
-            answer = answers.get(url)
-            is_own = isinstance(answer, Waiting) and answer.process == beacon.process
-            if not is_own and not self._network.connect_error(url):
-                raise Blocked(f"{label(old)} still runs at {url}: stop it, or use another --name")
-        if self._network.is_connected(view, old):
-            raise Blocked(f"{label(old)} still runs: the cluster is connected to it")
-
-
-def _host_port(url: str) -> tuple[str, int]:
-    _, host, port = parse(url)
-    return "127.0.0.1" if host in ("localhost", "0.0.0.0") else host, port
