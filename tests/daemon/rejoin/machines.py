@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, cast
 
+import corum
 from corum import config
 from corum.apps.backup.points import BUMP
 from corum.backend import schema
@@ -25,6 +26,7 @@ from corum.datadir.stopped import open_backend
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
 from corum.wal import DataDir
+from support.waiting import until
 
 URLS = {name: f"http://127.0.0.1:{port}" for port, name in enumerate(("m1", "m2", "m3"), 1)}
 LEFT_TO_ETCD = -1
@@ -129,6 +131,25 @@ def run(every: Sequence[Machine]) -> set[int]:
     finally:
         for machine in every:
             machine.stop()
+
+
+def run_alone(folder: Path, writes: int) -> int:
+    """Run a lone member at another address, as a package does, and return its cluster."""
+    member = corum.Member(name="host", data_dir=folder)
+    with member, corum.Client(member.endpoint) as client:
+        for _ in range(writes):
+            client.put("key", "value")
+        cluster, data = client.status().header.cluster_id, LocalData(DataDir(folder), print)
+
+    def is_in_database() -> bool:
+        """A stop does not wait for a slow disk."""
+        if data.known_members() and max(data.newest_revision(), 1) > writes:
+            return True
+        with member:
+            return False
+
+    until(is_in_database)
+    return cluster
 
 
 def restored_revisions(every: Sequence[Machine]) -> tuple[int, int]:

@@ -20,7 +20,7 @@ from corum.membership.bootstrap import BootstrapError
 from corum.wal import DataDir
 from support.backups import agent_thread, wait_saved
 
-from .machines import URLS, Killed, machines, restored_revisions, run
+from .machines import URLS, Killed, machines, restored_revisions, run, run_alone
 
 pytestmark = pytest.mark.usefixtures("no_syncs")
 
@@ -99,10 +99,7 @@ def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) ->
 def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
     tmp_path: Path, backup: Any, writes: int
 ) -> None:
-    member = corum.Member(name="m1", data_dir=tmp_path / "m1")
-    with member, corum.Client(member.endpoint) as client:
-        for _ in range(writes):
-            client.put("key", "value")
+    run_alone(tmp_path / "m1", writes)
     shutil.rmtree(tmp_path / "m1/member/wal")
     request = backup[0]
     if writes > 3:

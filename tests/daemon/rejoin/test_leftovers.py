@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-import corum
 from corum.apps.backup import points
 from corum.apps.backup.log import Kept, Log
 from corum.apps.backup.stores import open_store
@@ -26,20 +25,11 @@ from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
 from support.certificates import Authority
 
-from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run
+from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run, run_alone
 
 pytestmark = pytest.mark.usefixtures("no_syncs")
 REPLICA = "http://127.0.0.1:4"
 EVERY_MEMBER = [Member(MemberId(n), [url]) for n, url in enumerate(URLS.values(), 1)]
-
-
-def run_alone(folder: Path, writes: int) -> int:
-    """Run a lone member at another address, as a package does, and return its cluster."""
-    with corum.Member(name="host", data_dir=folder) as member:  # noqa: SIM117
-        with corum.Client(member.endpoint) as client:
-            for _ in range(writes):
-                client.put("key", "value")
-            return client.status().header.cluster_id
 
 
 def continued(backup: Any, folder: Path, **changes: Any) -> Request:
