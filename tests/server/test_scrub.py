@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
@@ -153,7 +154,7 @@ def test_a_member_finds_damage_that_no_client_reads(
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_a_lone_member_reports_damage_in_its_log_and_still_serves(
+def test_a_lone_member_outlives_damage_in_its_log(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
     with servers.running(our_program, tmp_path, "--scrub-interval=200ms") as server:
@@ -167,4 +168,8 @@ def test_a_lone_member_reports_damage_in_its_log_and_still_serves(
             file.write(b"V")
         until(lambda: "save a snapshot now" in server.log())
         assert path.name in server.log()
-        assert server.http("POST", "/v3/kv/put", b'{"key":"aw=="}')[0] == 200
+        until(lambda: '"msg":"the damage is gone"' in server.log())
+        assert server.http("POST", "/v3/kv/put", b'{"key":"aw==","value":"bmV3"}')[0] == 200
+        server.stop(signal.SIGKILL)
+        answer = server.start().http("POST", "/v3/kv/range", b'{"key":"aw=="}')[1]
+        assert b'"version":"4","value":"bmV3"' in answer

@@ -26,6 +26,7 @@ from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
 from corum.wal import Cut, Wal, WalSnapshot, Write
+from corum.wal.replay import segment_names
 
 RETRY_NS: Final = NS_PER_S
 SLOW_SYNC_NS: Final = NS_PER_S
@@ -275,13 +276,24 @@ class LogFiles:
             for go_on in later:
                 go_on()
 
+    def leave_segment(self, path: Path) -> int:
+        """Return the first index of the present segment, or 0 and begin another if it is `path`."""
+        if path == self.wal.path or self._cutting:
+            if self.idle and not self._saving:
+                self._cut()
+            return 0
+        return segment_names(self.wal.directory)[-1].first_index
+
     def _maybe_cut(self) -> None:
         if self.wal.housekeeping_due:
             self._housekeep()
         if not self._in_flight and not self._cutting and self.wal.cut_due:
-            self._cutting = True
-            cut = self.wal.begin_cut()
-            self._jobs.start_log(cut.run, lambda result: self._cut_done(cut, result))
+            self._cut()
+
+    def _cut(self) -> None:
+        self._cutting = True
+        cut = self.wal.begin_cut()
+        self._jobs.start_log(cut.run, lambda result: self._cut_done(cut, result))
 
     def _cut_done(self, cut: Cut, result: object) -> None:
         if isinstance(result, OSError) and result.filename is None:

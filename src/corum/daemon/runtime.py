@@ -186,6 +186,7 @@ class Runtime(Host[_transport.Transport]):
             wal_path=str(self._data.wal) if self._data else "",
             backend_path=str(self._data.backend) if self._data else "",
             check_log=self._check_log,
+            leave_segment=self._leave_segment,
             scrub_place=notes.scrub_place(self._data) if self._data else SCRUB_START,
             save_scrub_place=partial(notes.save_scrub_place, self._data) if self._data else tuple,
             client_urls=urls,
@@ -196,6 +197,9 @@ class Runtime(Host[_transport.Transport]):
         if self._data is None or not isinstance(self.log, LogFiles):
             return iter(())
         return check_live(self._data, *self.log.synced_end)
+
+    def _leave_segment(self, path: Path) -> int:
+        return self.log.leave_segment(path) if isinstance(self.log, LogFiles) else 0
 
     def _listen_to_peers(self) -> None:
         settings, peer_tls = self.settings, self.settings.peer_tls

@@ -44,6 +44,7 @@ from corum.server.upkeep.corruption import Corruption
 from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
+from corum.server.upkeep.log_renewal import LogRenewal
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import Maintenance
 from corum.server.upkeep.scrub import Scrub
@@ -198,5 +199,6 @@ class Node:
             ReadReplica(context, self.reads),
             *(upkeep, self.deadlines, upkeep.commits),
             *(Scrub(context, self.damage), self.damage),
+            LogRenewal(context, self.damage, upkeep.snapshotting, self.proposals),
         )
         return Ticks(context.config.tick_ns, self.state, self.raft, slowness, parts)

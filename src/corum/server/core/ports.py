@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
@@ -23,6 +24,10 @@ from corum.server.core.peering import Peering
 from corum.telemetry.metrics import Metrics
 
 Tokens: TypeAlias = SimpleTokens | JwtTokens
+
+
+def _no_segment(path: Path) -> int:
+    return 0
 
 
 @value
@@ -52,6 +57,8 @@ class NodeConfig:
     """Time between two checks of the database and the log on the disk; 0: never."""
     check_log: Callable[[], Iterator[int]] = partial(iter, ())
     """Begins a check of the log. A worker runs each step, which yields the bytes that it read."""
+    leave_segment: Callable[[Path], int] = _no_segment
+    """Returns the first index of the log's present segment, or 0 while it is leaving this one."""
     scrub_place: ScrubPlace = SCRUB_START
     """Where the first scrub continues."""
     save_scrub_place: Callable[[ScrubPlace], object] = tuple

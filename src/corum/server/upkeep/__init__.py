@@ -5,5 +5,6 @@
   `snapshot_install` takes a leader's.
 - Space: `space_recovery` watches the quota, and `disk_space` the disk.
 - Damage: `scrub` checks this member's disk, and `corruption` compares it with the other members.
-  `damage` decides whether a member that has found some goes on or leaves.
+  `damage` decides whether a member that has found some goes on or leaves, and `log_renewal` lets
+  one that goes on do without a damaged log file.
 """

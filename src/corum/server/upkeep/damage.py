@@ -35,8 +35,8 @@ IN_DATABASE: Final = (
     "and run etcdutl salvage"
 )
 IN_LOG: Final = (
-    f"{_WHEN_ALONE}it may not start again, so bring the other members back, or save a snapshot "
-    "now (etcdctl snapshot save) and restore it"
+    f"{_WHEN_ALONE}until it logs that the damage is gone, it may not start again, so save a "
+    "snapshot now (etcdctl snapshot save)"
 )
 _ANSWERS: Final[dict[bytes, Health]] = {b'"intact"': "intact", b'"damaged"': "damaged"}
 _HTTP_OK: Final = 200
@@ -56,6 +56,8 @@ class Damage:
         self._handover = handover
         self.in_log: BaseException | None = None
         """Set by the scrub. The backend keeps its own record."""
+        self.stays = False
+        """Whether the member has found that it cannot leave for the present damage."""
         self._is_reported = self._is_leaving = False
         self._next_ns = self._next_handover_ns = 0
 
@@ -79,6 +81,7 @@ class Damage:
         self._is_reported = error is not None
         self._ports.metrics.repairs.damaged.set(int(self._is_reported))
         if error is None:
+            self.stays = False
             self._ports.logger("info", "the damage is gone")
             return
         remedy = IN_DATABASE if isinstance(error, BackendCorrupt) else IN_LOG
@@ -96,6 +99,7 @@ class Damage:
                 self._decide(error, answers)
 
         self._is_leaving = bool(others)
+        self.stays |= not others
         headers = [("X-Etcd-Cluster-ID", f"{members.cluster:x}")]
         for member in others:
             done = partial(answered, member)
@@ -116,6 +120,8 @@ class Damage:
         elif intact and len(staying) > len(voters) // 2:
             self._ports.fatal(LEAVES, error)
             return
+        else:
+            self.stays = True
         self._is_leaving = False
         self._next_ns = now_ns + self._ports.rng.randrange(ASK_PAUSE_NS, 2 * ASK_PAUSE_NS)
 
