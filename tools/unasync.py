@@ -26,6 +26,7 @@ WORDS = (
     (r"\basync for\b", "for"),
     (r"\bawait ", ""),
     (r"\bAwaitable\[([^\[\]]*)\]", r"\1"),
+    (r"\basynccontextmanager\b", "contextmanager"),
     (r"\banext\(", "next("),
     (r"\b__aenter__\b", "__enter__"),
     (r"\b__aexit__\b", "__exit__"),

@@ -3,18 +3,21 @@
 `etcd` is a member in this process, empty for every test; `etcd_client` and `etcd_async_client` talk
 to it; `etcd_cluster` is three real processes that can be killed, paused and cut off;
 `etcd_simulated` runs in virtual time. The rest of corum is imported only when a test uses one of
-these.
+these. `Client.from_environment` connects to the running test's member.
 """
 
 from __future__ import annotations
 
-from contextlib import closing
+import os
+from contextlib import ExitStack, closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from corum.client import environment
+
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator, Iterator
 
     from corum import AsyncClient, Client, LocalCluster, Member
     from corum.sim.playground import SimulatedEtcd
@@ -23,6 +26,7 @@ MARK = "etcd"
 CLUSTER_MARK = "etcd_cluster"
 SIMULATED_MARK = "etcd_simulated"
 CLUSTER_MEMBERS = 3
+_SOURCES = ("etcd_cluster", "etcd", "etcd_shared")  # the first that a test uses is its etcd
 NO_V2_API = "HTTP 404"  # the text in the v2 client's error
 
 
@@ -113,6 +117,68 @@ class Etcd:
                 client.auth.delete_role(role)
 
 
+class _Run:
+    """The shared etcd of a test run, and the running test."""
+
+    def __init__(self, endpoint: str | None) -> None:
+        self.request: pytest.FixtureRequest | None = None
+        self.stack = ExitStack()
+        self._shared = Etcd(endpoint) if endpoint else None
+
+    def shared(self) -> Etcd:
+        if self._shared is None:
+            from corum import Member
+
+            member = Member().start()
+            shared = self._shared = Etcd(member.endpoint, member)
+            self.stack.callback(lambda: shared.member and shared.member.stop())
+            shared.clean()  # records the v2 index of the empty store
+        return self._shared
+
+    def endpoints(self) -> str:
+        """Set up the running test's etcd if necessary. Outside a test, it is the shared one."""
+        request, self.request = self.request, None
+        if request is not None:
+            used = [name for name in _SOURCES if name in request.fixturenames]
+            request.getfixturevalue(used[0] if used else "etcd")
+        # Neither `etcd_shared` nor a project's own fixture of the same name sets the variable.
+        return os.environ.get(environment.TEST_ENDPOINTS) or self.shared().endpoint
+
+
+_RUN = pytest.StashKey[_Run]()
+
+
+def _run(config: pytest.Config) -> _Run:
+    """Return the run's state. The first call redirects `from_environment`."""
+    if _RUN not in config.stash:
+        options = vars(config.known_args_namespace)
+        run = config.stash[_RUN] = _Run(options.get("etcd_endpoint"))
+        config.add_cleanup(run.stack.close)
+        patch = run.stack.enter_context(pytest.MonkeyPatch.context())
+        patch.delenv(environment.TEST_IGNORES, raising=False)  # another test may have run pytest
+        patch.delenv(environment.TEST_ENDPOINTS, raising=False)
+        if not options.get("etcd_keep_environment"):
+            patch.setenv(environment.TEST_IGNORES, environment.ALL)
+            patch.setattr(environment, "find_test_endpoint", run.endpoints)
+    return config.stash[_RUN]
+
+
+@contextmanager
+def _reached_by_default(endpoints: str) -> Generator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(environment.TEST_ENDPOINTS, endpoints)
+        yield
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    _run(early_config)  # a conftest.py may import a module that makes a client
+
+
+def pytest_collection_finish() -> None:
+    if os.environ.get(environment.TEST_IGNORES) == environment.ALL:
+        os.environ[environment.TEST_IGNORES] = environment.fingerprints()
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("etcd", "etcd for tests (corum)")
     group.addoption(
@@ -125,9 +191,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="start a new member for every test (about 0.1 s) instead of emptying one",
     )
+    group.addoption(
+        "--etcd-keep-environment",
+        action="store_true",
+        help="let Client.from_environment() use the ETCDCTL_* variables, not the test's member",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    _run(config)
     config.addinivalue_line(
         "markers",
         f"{MARK}(**options): a member of the test's own, with these options of corum.Member",
@@ -142,23 +214,18 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
-@pytest.fixture(scope="session")
-def etcd_shared(request: pytest.FixtureRequest) -> Iterator[Etcd]:
-    """One etcd for the whole run, which is not emptied; the fixture `etcd` builds on it."""
-    from corum import Member
+@pytest.fixture(autouse=True)
+def _etcd_on_demand(request: pytest.FixtureRequest) -> Iterator[None]:
+    run = _run(request.config)
+    run.request = request
+    yield
+    run.request = None
 
-    endpoint = request.config.getoption("--etcd-endpoint")
-    if endpoint:
-        yield Etcd(str(endpoint))
-        return
-    member = Member().start()
-    shared = Etcd(member.endpoint, member)
-    try:
-        shared.clean()  # records the v2 index of the empty store
-        yield shared
-    finally:
-        assert shared.member is not None, "an own member stays one"
-        shared.member.stop()
+
+@pytest.fixture(scope="session")
+def etcd_shared(request: pytest.FixtureRequest) -> Etcd:
+    """One etcd for the whole run, which is not emptied; the fixture `etcd` builds on it."""
+    return _run(request.config).shared()
 
 
 @pytest.fixture
@@ -172,12 +239,13 @@ def etcd(request: pytest.FixtureRequest) -> Iterator[Etcd]:
     if mark is None and not request.config.getoption("--etcd-own-member"):
         shared: Etcd = request.getfixturevalue("etcd_shared")
         shared.clean()
-        yield shared
+        with _reached_by_default(shared.endpoint):
+            yield shared
         return
     from corum import Member
 
     options: dict[str, Any] = mark.kwargs if mark is not None else {}
-    with Member(**options) as member:
+    with Member(**options) as member, _reached_by_default(member.endpoint):
         yield Etcd(member.endpoint, member)
 
 
@@ -221,7 +289,8 @@ def etcd_cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
     options: dict[str, Any] = {"members": CLUSTER_MEMBERS, **(mark.kwargs if mark else {})}
     with LocalCluster(**options) as cluster:
         cluster.leader()
-        yield cluster
+        with _reached_by_default(",".join(cluster.endpoints)):
+            yield cluster
 
 
 @pytest.fixture

@@ -81,7 +81,7 @@ def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
         with pytest.raises(DeadlineExceeded, match="connection refused"), client.watch("k"):
             pass
         with pytest.raises(TimeoutError, match=r"0.01 s for a change of k \(127.0.0.1:1: conn"):
-            client.watch("k").receive(0.01)
+            client.watch("k", revision=1).receive(0.01)
 
 
 def test_a_watch_whose_first_login_times_out_can_be_read_later() -> None:
@@ -117,7 +117,7 @@ def test_a_watch_works_once_the_cause_of_unreachable_is_gone(tmp_path: Path) -> 
     cert, key = authority.issue("server", "server")
     url = f"https://127.0.0.1:{free_port()}"
     with Client(url, tls=Tls(ca_file=other.file), timeout_s=WAIT_S) as client:
-        watch = client.watch("k")
+        watch = client.watch("k", revision=1)
         with Transport() as transport:
             transport.listen(url, tls=ServerTls(cert_file=cert, key_file=key))
             with pytest.raises(Unreachable, match="not trusted"):

@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from io import BytesIO
 from pathlib import Path
-from typing import Literal, NewType, TypedDict
+from typing import Any, Literal, NewType, TypedDict
 from uuid import UUID
 
 import pydantic
@@ -51,6 +51,39 @@ def test_a_namespace_covers_keys_transactions_watches_and_recipes(client: Client
         app.txn([], [delete("", from_key=True)])
         assert pickle.loads(pickle.dumps(app)).session.options.namespace == b"app/"
     assert [kv.key for kv in client.range("", prefix=True)] == [b"app", b"app0"]
+
+
+def test_a_view_shares_its_clients_connections_in_a_namespace(client: Client) -> None:
+    with client.namespaced("a/").namespaced("b/") as view, view.watch("", prefix=True) as watch:
+        view.put("k", "v", ttl_s=60)
+        assert (next(watch).key, client.get_text("a/b/k")) == (b"k", "v")
+        assert [kv.key for kv in view.scan("", prefix=True)] == [b"k"]
+        assert view.session.network is client.session.network
+        with Session(view) as session, Mutex(session, "l"):
+            assert client.lock("a/b/l").try_acquire() is None
+        assert pickle.loads(pickle.dumps(view)).session.options.namespace == b"a/b/"
+    assert client.get("a/b/k") is not None
+    client.close()
+    with pytest.raises(Canceled, match="closed"):
+        view.get("k")
+
+
+def test_many_keys_are_read_at_one_revision(client: Client, patch_io: pytest.MonkeyPatch) -> None:
+    client.txn([], [put("0", "old"), put("299", "old")])
+    read = client.txn
+
+    def read_and_change(*parts: Any, **options: Any) -> object:
+        done = read(*parts, **options)
+        client.put("299", "new")
+        return done
+
+    patch_io.setattr(client, "txn", read_and_change)
+    patch_io.setattr("corum.client._sync.keys.TXN_OPS_MAX", 256)  # more than the server takes
+    found = client.get_many(str(number) for number in range(300))
+    assert [kv and kv.text for kv in found] == ["old", *[None] * 298, "old"]
+    assert client.get_many([]) == []
+    with pytest.raises(TypeError, match="list of keys"):
+        client.get_many("key")
 
 
 def test_a_lease_of_none_means_no_lease(client: Client) -> None:
@@ -204,6 +237,21 @@ def test_settings_have_types_and_a_typo_gives_the_default(
         assert config.get_as("l", list[int], []) == [1]
         assert config.get_as("bad", int, 5) == config.get_as("bad", int, 5) == 5
     assert caplog.text.count("c/bad is no int") == 1
+
+
+def test_a_typo_leaves_the_last_good_setting_in_effect(client: Client) -> None:
+    with Config(client, "c/") as config:
+        config.publish({"n": "1"})
+        assert config.get_as("n", int, 5) == 1
+        for text in ("2", "3O"):  # nobody reads the 2
+            config.publish({"n": text})
+        assert (config.get_as("n", int, 5), config.get("n")) == (2, "3O")
+        for number in range(20):
+            config.publish({"n": f"{number}O"})
+        assert config.get_as("n", int, 5) == 2
+        config.publish({"n": None})
+        config.publish({"n": "4O"})
+        assert config.get_as("n", int, 5) == 5
 
 
 def test_a_setting_may_be_one_of_several_words_or_types(client: Client) -> None:

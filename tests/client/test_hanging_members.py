@@ -1,5 +1,6 @@
 """Deadlines and failover while a member accepts calls but does not answer them."""
 
+import asyncio
 import threading
 import time
 from collections.abc import Iterator
@@ -9,10 +10,10 @@ import pytest
 
 import corum
 from corum.client import Lease
-from corum.client.errors import DeadlineExceeded
+from corum.client.errors import DeadlineExceeded, WatchCanceled
 from corum.pb import rpc
 from support.fake_services import serving
-from support.waiting import WAIT_S, beside, until
+from support.waiting import WAIT_S, beside, run, until
 
 
 class Hang:
@@ -69,6 +70,62 @@ def test_a_watch_keeps_its_timeout_while_the_login_hangs() -> None:
     ):
         waiting = beside(client.watch("k", revision=1).receive, 0.01)
         assert isinstance(waiting.exception(WAIT_S), TimeoutError)
+
+
+def silent_watches() -> dict[str, grpc.RpcMethodHandler]:
+    def watch(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
+        for _request in requests:
+            pass
+        yield from ()
+
+    put = grpc.unary_unary_rpc_method_handler(lambda *_: b"")
+    return {"Watch/Watch": grpc.stream_stream_rpc_method_handler(watch), "KV/Put": put}
+
+
+def test_a_watch_leaves_a_member_that_does_not_create_it(
+    member: corum.Member, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr("corum.client._sync.watches.ANSWER_MAX_S", 0.1)
+    with (
+        serving(silent_watches()) as silent,
+        corum.Client([silent, member.endpoint], timeout_s=WAIT_S) as client,
+        corum.Client(member.endpoint, timeout_s=WAIT_S) as other,
+    ):
+        watch = client.watch("k")
+        other.put("k", "v")
+        assert watch.receive(WAIT_S)[0].text == "v"
+
+
+def test_a_watch_that_cannot_start_fails_instead_of_starting_later() -> None:
+    async def main(address: str) -> None:
+        async with corum.AsyncClient(address, timeout_s=0.05) as client:
+            watch = client.watch("k")
+            with pytest.raises(DeadlineExceeded):
+                await anext(watch)
+            with pytest.raises(WatchCanceled, match="could not start"):
+                await watch.receive(WAIT_S)
+        async with corum.AsyncClient(address, timeout_s=None) as client:
+            watch = client.watch("k")
+            await asyncio.gather(client.put("k", timeout_s=0.05), return_exceptions=True)
+            with pytest.raises(DeadlineExceeded, match="did not start before a write"):
+                await anext(watch)
+
+    with serving(silent_watches()) as silent, corum.Client(silent, timeout_s=0.05) as client:
+        with pytest.raises(DeadlineExceeded):
+            client.watch("k")
+        run(main(silent))
+
+
+def test_a_watch_made_outside_the_event_loop_sees_its_clients_writes(member: corum.Member) -> None:
+    client = corum.AsyncClient(member.endpoint, timeout_s=WAIT_S)
+    watch = client.watch("k")
+
+    async def main() -> None:
+        async with client:
+            await client.put("k", "v")
+            assert (await anext(watch)).text == "v"
+
+    run(main())
 
 
 def grant(delay_s: float) -> grpc.RpcMethodHandler:

@@ -97,8 +97,10 @@ def test_a_watch_repeats_a_first_login_that_was_refused_as_too_many() -> None:
         serving({"Auth/Authenticate": grpc.unary_unary_rpc_method_handler(refuse)}) as address,
         corum.Client(address, user="u", password="pw", timeout_s=WAIT_S) as client,
     ):
-        watch = client.watch("k")
+        with pytest.raises(ClientError, match="too many requests"):
+            client.watch("k")
+        watch = client.watch("k", revision=1)
         for _ in range(2):
             with pytest.raises(ClientError, match="too many requests"):
                 next(watch)
-        assert len(logins) == 3  # one when the watch starts, and one for each read
+        assert len(logins) == 3  # one for the first watch, and one for each read

@@ -22,7 +22,7 @@ def test_the_example_programs_run() -> None:
     with contextlib.redirect_stdout(printed):
         for snippet in snippets:
             exec(compile(snippet, "testing.md", "exec"), {})
-    assert printed.getvalue().startswith("b'hello'\n127.0.0.1:")
+    assert printed.getvalue().startswith("hello\n127.0.0.1:")
 
 
 def test_the_commands_of_the_section_exist() -> None:

@@ -134,6 +134,62 @@ def test_etcd_endpoint_selects_an_external_server(pytester: pytest.Pytester) -> 
         result.stdout.fnmatch_lines(["*must disable it at its end*"])
 
 
+@pytest.mark.process
+def test_from_environment_reaches_the_tests_member(
+    pytester: pytest.Pytester, patch_io: pytest.MonkeyPatch
+) -> None:
+    """This holds at import, in an earlier fixture, without a fixture and in a child process."""
+    patch_io.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1")
+    patch_io.setenv("ETCDCTL_USER", "developer:secret")
+    pytester.makeconftest(
+        """
+        import corum, os, pytest
+
+        os.environ["ETCDCTL_ENDPOINTS"] = "127.0.0.1:2"  # as from a .env file
+        early = corum.Client.from_environment().endpoints
+
+        @pytest.fixture
+        def at_import():
+            return early
+        """
+    )
+    pytester.makepyfile(
+        """
+        import corum, pytest, subprocess, sys
+
+        @pytest.fixture
+        def app():
+            with corum.Client.from_environment(timeout_s=60) as client:
+                yield client
+
+        def test_without_a_fixture(app):
+            app.put("k", "v")
+            assert app.session.options.user is None
+
+        def test_shared(at_import, app, etcd):
+            assert at_import == app.endpoints == (etcd.endpoint,)
+            assert app.get("k") is None
+
+        @pytest.mark.etcd()
+        def test_own(at_import, app, etcd):
+            assert at_import != app.endpoints == (etcd.endpoint,)
+            child = "import corum; print(*corum.Client.from_environment().endpoints, end='')"
+            assert subprocess.check_output([sys.executable, "-c", child]).decode() == etcd.endpoint
+
+        def test_chosen(monkeypatch):
+            monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:3")
+            assert corum.Client.from_environment().endpoints == ("127.0.0.1:3",)
+        """
+    )
+    pytester.runpytest_subprocess(*PLUGIN, "-W", "error").assert_outcomes(passed=4)
+    kept = pytester.makepyfile(
+        test_kept="def test_kept(at_import): assert at_import == ('127.0.0.1:2',)"
+    )
+    pytester.runpytest_subprocess(*PLUGIN, "--etcd-keep-environment", kept).assert_outcomes(
+        passed=1
+    )
+
+
 def test_the_async_client_leaves_a_loop_of_wider_scope_usable(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -164,6 +164,10 @@ class NotHeld(RecipeError):
     """The operation needs a lock, leadership or claim that the caller does not hold."""
 
 
+class LockLost(NotHeld):
+    """A `with` block has ended after its lock was lost: others may have held it meanwhile."""
+
+
 _BY_CODE: dict[int, type[ClientError]] = {
     c.code: c
     for c in (

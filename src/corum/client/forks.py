@@ -2,16 +2,19 @@
 
 Objects passed to `register` reset themselves in the child before anything else runs. Every `Lock`
 is released there, so the child never waits for a thread that exists only in the parent.
+
+A signal handler runs between any two calls of the main thread, and may use the client too. Locks
+are therefore reentrant. A critical section that a handler can reach must not rely on a check that
+it made before a call.
 """
 
 from __future__ import annotations
 
 import _thread
 import os
-from _thread import LockType
 from _weakref import ref  # `weakref` costs every command a millisecond
 
-from corum.common.hints import TYPE_CHECKING, Protocol
+from corum.common.hints import TYPE_CHECKING, Any, Protocol
 
 
 class Forkable(Protocol):
@@ -22,8 +25,13 @@ class Forkable(Protocol):
         ...
 
 
+def are_greenlets() -> bool:
+    """Whether gevent or eventlet has replaced threads with greenlets."""
+    return type(_thread.start_new_thread) is not type(len)
+
+
 class Lock:
-    """A lock that is released in a forked child.
+    """A reentrant lock that is released in a forked child.
 
     The underlying lock is created on first use, because a worker may apply gevent's patches after
     the fork. A native lock would then block all greenlets.
@@ -32,27 +40,32 @@ class Lock:
     __slots__ = ("__weakref__", "_made")
 
     def __init__(self) -> None:
-        self._made: dict[None, LockType] = {}
+        self._made: dict[None, Any] = {}
         register(self)
 
     def forked(self) -> None:
         self._made = {}
 
-    def _lock(self) -> LockType:
+    def _lock(self) -> Any:
         # `setdefault` ensures that racing threads get the same lock.
-        return self._made.get(None) or self._made.setdefault(None, _thread.allocate_lock())
+        return self._made.get(None) or self._made.setdefault(None, _new_lock())
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         return self._lock().acquire(blocking, timeout)
 
-    def locked(self) -> bool:
-        return self._lock().locked()
-
     def release(self) -> None:
-        made = self._made.get(None)
-        # In a child that was forked inside the `with` block, the lock is already released.
-        if made is not None and made.locked():
-            made.release()
+        lock = self._lock()
+        if lock._is_owned():  # not in a child that was forked inside the `with` block
+            lock.release()
+
+    def locked(self) -> bool:
+        """Whether another thread holds the lock."""
+        if self._lock()._is_owned():
+            return False
+        try:
+            return not self.acquire(blocking=False)
+        finally:
+            self.release()
 
     if TYPE_CHECKING:
 
@@ -63,6 +76,33 @@ class Lock:
         # Use the native lock's methods: Ctrl-C inside a Python wrapper could leave it locked.
         __enter__ = property(lambda self: self._lock().__enter__)
         __exit__ = property(lambda self: self._lock().__exit__)
+
+
+class Guard(Lock):
+    """A lock for short critical sections that never wait."""
+
+    __slots__ = ()
+
+
+def _new_lock() -> object:
+    if not are_greenlets():
+        return _thread.RLock()
+    from threading import RLock
+
+    return RLock()
+
+
+def has_interrupted_guard() -> bool:
+    """Whether the caller is a signal handler that has interrupted a critical section.
+
+    Other threads may be waiting for that section's end, so the handler must not wait for them.
+    """
+    from threading import current_thread, main_thread
+
+    if current_thread() is not main_thread():
+        return False
+    found = (known() for known in list(_registered.values()))
+    return any(type(one) is Guard and one._lock()._is_owned() for one in found)
 
 
 _registered: dict[int, ref[Forkable]] = {}

@@ -160,9 +160,10 @@ class Options:
         )
 
     @classmethod
-    def from_environment(cls) -> Options:
+    def from_environment(cls, variables: Mapping[str, str] | None = None) -> Options:
         """Read the variables `ETCDCTL_<FLAG>`. Raises ValueError."""
-        return cls.from_flags({name: os.environ.get(f"ETCDCTL_{name.upper()}") for name in FLAGS})
+        variables = os.environ if variables is None else variables
+        return cls.from_flags({name: variables.get(f"ETCDCTL_{name.upper()}") for name in FLAGS})
 
     def arguments(self) -> Changes:
         """Return the arguments that make a copy."""

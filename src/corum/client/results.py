@@ -18,6 +18,8 @@ from corum.pb.wire import varint
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
+    from typing_extensions import TypeForm
+
     from corum.pb import kv as kvpb
     from corum.pb import rpc
 
@@ -53,7 +55,7 @@ class KeyValue(NamedTuple):
     @overload
     def json(self) -> Any: ...
     @overload
-    def json(self, kind: type[T]) -> T: ...
+    def json(self, kind: TypeForm[T]) -> T: ...
     def json(self, kind: Any = object) -> Any:
         """Decode the value as JSON of a type such as `list[int]`, a dataclass or a pydantic model.
 
@@ -135,12 +137,12 @@ class TxnResult:
     """The result of a transaction.
 
     `succeeded` tells which branch ran, and `results` has one item for each operation of that
-    branch.
+    branch: a RangeResult, PutResult, DeleteResult or TxnResult. Only the caller knows which.
     """
 
     header: Header
     succeeded: bool
-    results: tuple[RangeResult | PutResult | DeleteResult | TxnResult, ...]
+    results: tuple[Any, ...]
 
     def __bool__(self) -> bool:
         return self.succeeded
@@ -160,6 +162,21 @@ class Event(NamedTuple):
     @property
     def value(self) -> bytes:
         return self.kv.value
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8; empty for a deletion."""
+        return self.kv.text
+
+
+@value
+class Contender:
+    """A holder of a lock, or a waiter. `owner` is the name that it gave, by default "host:pid"."""
+
+    key: bytes
+    owner: str
+    lease: int
+    token: int
 
 
 @value

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
-from corum.client.errors import NotHeld, RecipeError, SessionExpired
+from corum.client.errors import LockLost, NotHeld, RecipeError, SessionExpired
 
-__all__ = ["AlreadyThere", "NotHeld", "RecipeError", "SessionExpired", "TaskFailed", "TooMany"]
+__all__ = [
+    "AlreadyThere",
+    "LockLost",
+    "NotHeld",
+    "RecipeError",
+    "SessionExpired",
+    "TaskFailed",
+    "TooMany",
+]
 
 
 class AlreadyThere(RecipeError):

@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING
 from corum.common.values import value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from corum.client.results import Event, KeyValue
+
+EARLIER_MAX = 8  # values per key
 
 
 @value
@@ -55,6 +57,35 @@ class RangeState:
                 changes.append(Change(event.key, old, event.kv))
             self.revision = max(self.revision, event.kv.mod_revision)
         return changes
+
+
+class Earlier:
+    """The last few values of each key since it was created, and the one that was last in use."""
+
+    __slots__ = ("_kept", "_values")
+
+    def __init__(self) -> None:
+        self._values: dict[bytes, tuple[KeyValue, ...]] = {}  # newest first
+        self._kept: dict[bytes, dict[object, KeyValue]] = {}
+
+    def add(self, changes: Iterable[Change]) -> None:
+        for change in changes:
+            if change.new is not None:
+                values = (change.new, *self._values.get(change.key, ()))
+                self._values[change.key] = values[:EARLIER_MAX]
+            else:
+                self._values.pop(change.key, None)
+                self._kept.pop(change.key, None)
+
+    def keep(self, kv: KeyValue, use: object) -> None:
+        """Keep a value until another has the same use, however many follow it."""
+        self._kept.setdefault(kv.key, {})[use] = kv
+
+    def newest_first(self, kv: KeyValue, use: object) -> Iterator[KeyValue]:
+        """Yield `kv`, and then the values before it."""
+        yield kv
+        known = [*self._values.get(kv.key, ()), self._kept.get(kv.key, {}).get(use)]
+        yield from (one for one in known if one and one.mod_revision < kv.mod_revision)
 
 
 class Unseen:

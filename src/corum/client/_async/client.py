@@ -97,10 +97,16 @@ class AsyncClient(AsyncKeys):
 
     @classmethod
     def from_environment(cls, **changes: Unpack[Changes]) -> Self:
-        """Connect as etcdctl would with the `ETCDCTL_*` variables. Arguments take precedence."""
-        if os.environ.get("ETCDCTL_DISCOVERY_SRV") and "endpoints" not in changes:
+        """Connect as etcdctl would with the `ETCDCTL_*` variables. Arguments take precedence.
+
+        Under pytest, it connects to the test's member instead (docs/testing.md).
+        """
+        from corum.client import environment
+
+        variables = os.environ if "endpoints" in changes else environment.variables()
+        if variables.get("ETCDCTL_DISCOVERY_SRV") and "endpoints" not in changes:
             raise ValueError("ETCDCTL_DISCOVERY_SRV is not supported: pass endpoints, or unset it")
-        return cls.from_options(Options.from_environment().replace(**changes))
+        return cls.from_options(Options.from_environment(variables).replace(**changes))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the options only, so that a `multiprocessing` child gets its own client."""
@@ -120,13 +126,33 @@ class AsyncClient(AsyncKeys):
     def endpoints(self) -> tuple[str, ...]:
         return self.session.endpoints
 
+    def namespaced(self, prefix: Bytes) -> Self:
+        """Return a view of this client that sees only the keys below `prefix`, without the prefix.
+
+        It shares this client's connections and ends with them; closing the view does nothing.
+        """
+        from corum.client._async.views import view_of
+
+        view = object.__new__(type(self))
+        vars(view).update(vars(self))
+        view.session = view_of(self.session, to_bytes(prefix))
+        view._options = view.session.options
+        return view
+
     def lock(
-        self, name: Bytes, *, ttl_s: Seconds = 60, timeout_s: Seconds | None = None
+        self,
+        name: Bytes,
+        *,
+        ttl_s: Seconds = 60,
+        timeout_s: Seconds | None = None,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
     ) -> AsyncNamedLock:
         """Return a mutex that needs no session: each acquisition has a lease of its own.
 
         It excludes `recipes.Mutex` and `etcdctl lock` of the same name. ttl_s: how long others wait
-        for a dead holder. timeout_s: how long `with` and `acquire` wait.
+        for a dead holder. timeout_s: how long `with` and `acquire` wait. For the other arguments
+        see `AsyncNamedLock`.
         """
         from corum.client._async.holds import Line
         from corum.client._async.locks import AsyncNamedLock
@@ -134,7 +160,15 @@ class AsyncClient(AsyncKeys):
 
         prefix = to_bytes(name) + b"/"
         tenure = partial(Tenure.begin, self, ttl_s)
-        return AsyncNamedLock(Line(prefix, prefix), tenure, owns_leases=True, timeout_s=timeout_s)
+        return AsyncNamedLock(
+            self,
+            Line(prefix, prefix),
+            tenure,
+            owns_leases=True,
+            timeout_s=timeout_s,
+            owner=owner,
+            raise_if_lost=raise_if_lost,
+        )
 
     # Members ---------------------------------------------------------------------------------
 

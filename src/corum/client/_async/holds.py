@@ -12,6 +12,7 @@ No transition goes back. Each acquisition has its own hold, so none can act for 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING
@@ -23,21 +24,25 @@ from corum.client.errors import (
     ClientError,
     Compacted,
     DeadlineExceeded,
+    LockLost,
     SessionExpired,
     Unavailable,
 )
 from corum.client.requests import create_revision, get, put
-from corum.client.results import RangeResult
+from corum.client.results import Contender, RangeResult
 from corum.common.values import Seconds, value
 from corum.errors import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
+    from corum.client._async.keys import AsyncKeys
+    from corum.client._async.runtime import Work
     from corum.client._async.tenure import Tenure
     from corum.client._async.watch import AsyncWatch
     from corum.client.requests import Condition
     from corum.client.results import KeyValue, TxnResult
 
 State = Enum("State", ("WAITING", "HELD", "LOST", "RELEASED"))
+EXPLAIN_S = 0.25  # how long a waiter that has timed out looks for the holder
 
 
 @value
@@ -56,6 +61,19 @@ class Line:
         return self.limit == 1 and self.own.startswith(self.ahead)
 
 
+async def contenders(client: AsyncKeys, line: Line) -> tuple[list[Contender], list[Contender]]:
+    """Return the holders and the waiters of a line, oldest first."""
+    reads = [get(line.own, prefix=True), get(line.ahead, prefix=True)]
+    found = (await client.txn([], reads[: 1 if line.own == line.ahead else 2])).results
+    ahead = sorted(kv.create_revision for kv in found[-1])
+    holders: list[Contender] = []
+    waiters: list[Contender] = []
+    for kv in sorted(found[0], key=lambda kv: kv.create_revision):
+        one = Contender(kv.key, kv.value.decode(errors="replace"), kv.lease, kv.create_revision)
+        (holders if bisect_left(ahead, one.token) < line.limit else waiters).append(one)
+    return holders, waiters
+
+
 class AsyncHold:
     """One acquisition of a lock. Any thread (task) may use it. Leaving its block releases it.
 
@@ -63,7 +81,9 @@ class AsyncHold:
     `token` is the fencing token, which is larger than that of any earlier holder.
     """
 
-    def __init__(self, tenure: Tenure, line: Line, *, owns_lease: bool = False) -> None:
+    def __init__(
+        self, tenure: Tenure, line: Line, *, owns_lease: bool = False, raise_if_lost: bool = False
+    ) -> None:
         tenure.check()
         self.key = tenure.reserve(line.own)
         self.token = 0
@@ -74,6 +94,10 @@ class AsyncHold:
         self._client = tenure.client
         self._line = line
         self._owns_lease = owns_lease
+        self._raise_if_lost = raise_if_lost
+        self._predecessor = b""  # the key that it has last waited for
+        self._checks_key = False  # whether the release finds out if the key was still there
+        self._was_lost = False
         self._guard = Guard()  # protects the next two fields
         self._state = State.WAITING
         self._watch: AsyncWatch | None = None  # of the key's deletion; see `wait_lost`
@@ -81,8 +105,23 @@ class AsyncHold:
     async def __aenter__(self) -> AsyncHold:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.release()
+    async def __aexit__(self, *error: object) -> None:
+        await self.end_block(self.release, has_failed=any(error))
+
+    async def end_block(self, release: Work, *, has_failed: bool) -> None:
+        """Run `release`, and report it if the lock was lost. The block's own error comes first."""
+        if self.is_released or self.lease.is_left:
+            return await release()
+        self._was_lost, self._checks_key = not self.held, self.held
+        await release()
+        if self._was_lost:
+            message = f"the lock {shown(self._line.own)} was lost before its block ended"
+            if self._raise_if_lost and not has_failed:
+                raise LockLost(message)
+            import logging
+
+            logging.getLogger("corum.recipes").warning("%s", message)
+        return None
 
     @property
     def held(self) -> bool:
@@ -136,8 +175,29 @@ class AsyncHold:
 
         Raises TimeoutError, SessionExpired, ClientError. No key stays unless the result is True.
         """
-        with self._tenure.unless_closed(self._give_up):
-            return await self._enter(content, deadline, waits=waits)
+        try:
+            with self._tenure.unless_closed(self._give_up):
+                return await self._enter(content, deadline, waits=waits)
+        except TimeoutError as error:
+            if isinstance(error, ClientError) or not self._predecessor:
+                raise
+            raise TimeoutError(f"{error}, behind {await self._obstacle()}") from None
+
+    async def _obstacle(self) -> str:
+        """Describe the key at the front of the queue, or else the last one waited for."""
+        first = get(self._line.ahead, prefix=True, limit=1, order="ascend", sort_by="create")
+        with suppress(ClientError):
+            for kv in _range_of(await self._client.txn([], [first], timeout_s=EXPLAIN_S)):
+                if not kv.lease:
+                    return (
+                        f"the key {shown(kv.key)}, which has no lease and never expires: "
+                        f"keep data out of {shown(self._line.ahead)}/, or choose another name"
+                    )
+                if kv.create_revision < self.token:
+                    is_lock_key = b"%x" % kv.lease in kv.key  # else the value may be a secret
+                    owner = f" of {shown(kv.value[:100])}" if kv.value and is_lock_key else ""
+                    return f"the key {shown(kv.key)}{owner}"
+        return f"the key {shown(self._predecessor)}"
 
     async def _give_up(self, timeout_s: float | None) -> None:
         await self._move(State.RELEASED, State.WAITING)
@@ -181,13 +241,21 @@ class AsyncHold:
             self._tenure.free(self.key)
 
     async def _repair(self, timeout_s: float | None) -> None:
-        if self.is_released and self._owns_lease:
-            with suppress(LEASE_NOT_FOUND):
-                await self._client.revoke(self.lease, timeout_s=timeout_s)
-            self.lease.is_gone = True
-            await self._tenure.end()
-        elif self.is_released:
-            await self._client.delete(self.key, timeout_s=timeout_s)
+        if not self.is_released:
+            return
+        client = self._client
+        # A repeat cannot check, because the first attempt may have deleted the key.
+        checks_key, self._checks_key = self._checks_key, False
+        if not self._owns_lease:
+            deleted = (await client.delete(self.key, timeout_s=timeout_s)).deleted
+            self._was_lost |= checks_key and not deleted
+            return
+        if checks_key:
+            self._was_lost |= not await client.txn([self.condition()], timeout_s=timeout_s)
+        with suppress(LEASE_NOT_FOUND):
+            await client.revoke(self.lease, timeout_s=timeout_s)
+        self.lease.is_gone = True
+        await self._tenure.end()
 
     async def _put(self, content: bytes, deadline: Deadline) -> bool:
         """Create the key, and return whether it is admitted already.
@@ -220,7 +288,7 @@ class AsyncHold:
         if len(older) >= limit and waits:
             # With one holder, only the predecessor is watched, so a release wakes only one waiter.
             watched = older[0].key if limit == 1 else self._line.ahead
-            keys = {kv.key for kv in older}
+            keys, self._predecessor = {kv.key for kv in older}, older[0].key
             watch = await self._watch_deletions(watched, prefix=limit > 1)
             try:
                 while len(keys) >= limit:

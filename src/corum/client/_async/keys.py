@@ -2,25 +2,35 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import asynccontextmanager
 from math import ceil
 from operator import index
 from time import monotonic_ns
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, Unpack, overload
 
 from corum.client import methods, requests, results
+from corum.client._async import expiry
 from corum.client._async.downloads import PAGE_KEYS, pages
 from corum.client._async.leases import AsyncLease
 from corum.client._async.runtime import enterable
 from corum.client._async.watch import AsyncWatch
-from corum.client.errors import ClientError
+from corum.client.errors import (
+    ClientError,
+    Compacted,
+    DeadlineExceeded,
+    PermissionDenied,
+    Unavailable,
+)
 from corum.client.options import DEFAULT, seconds
 from corum.client.watch_state import WatchState
 from corum.common.values import Seconds
+from corum.errors import TOO_MANY_OPS
 from corum.pb import rpc
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable
+    from collections.abc import AsyncGenerator, AsyncIterator, Iterable
+
+    from typing_extensions import TypeForm
 
     from corum.client._async.session import Session
     from corum.client.requests import Bytes, Condition, Operation, RangeOptions
@@ -34,6 +44,9 @@ if TYPE_CHECKING:
     )
 
 T = TypeVar("T")
+TXN_OPS_MAX = 128  # the default of --max-txn-ops
+RESTARTS_MAX = 3  # of a read in several parts whose revision gets compacted
+KEEP = -1  # as a lease: the one that the key has
 
 
 class AsyncKeys:
@@ -74,7 +87,7 @@ class AsyncKeys:
     async def get_json(self, key: Bytes, *, timeout_s: Seconds | None = DEFAULT) -> Any: ...
     @overload
     async def get_json(
-        self, key: Bytes, kind: type[T], *, timeout_s: Seconds | None = DEFAULT
+        self, key: Bytes, kind: TypeForm[T], *, timeout_s: Seconds | None = DEFAULT
     ) -> T | None: ...
     async def get_json(
         self, key: Bytes, kind: Any = object, *, timeout_s: Seconds | None = DEFAULT
@@ -82,6 +95,34 @@ class AsyncKeys:
         """Return the key's value as with `KeyValue.json`, or None if the key does not exist."""
         found = await self.get(key, timeout_s=timeout_s)
         return None if found is None else found.json(kind)
+
+    async def get_many(
+        self, keys: Iterable[Bytes], *, timeout_s: Seconds | None = DEFAULT
+    ) -> list[KeyValue | None]:
+        """Return what `get` would for each key, all from a single revision.
+
+        `timeout_s` applies to each request, which reads up to 128 keys.
+        """
+        if isinstance(keys, str | bytes):
+            raise TypeError("get_many takes a list of keys: use get for a single one")
+        wanted = list(keys)
+        found: list[KeyValue | None] = []
+        revision, size, restarts = 0, TXN_OPS_MAX, 0
+        while part := wanted[len(found) : len(found) + size]:
+            reads = [requests.get(key, revision=revision) for key in part]
+            try:
+                done = await self.txn([], reads, timeout_s=timeout_s)
+            except TOO_MANY_OPS:
+                if not (size := size // 2):
+                    raise
+            except Compacted:
+                found, revision, restarts = [], 0, restarts + 1
+                if restarts > RESTARTS_MAX:
+                    raise
+            else:
+                revision = revision or done.header.revision
+                found += [next(iter(one), None) for one in done.results]
+        return found
 
     async def range(
         self,
@@ -134,10 +175,22 @@ class AsyncKeys:
     ) -> PutResult:
         """Store a value. `ignore_value` and `ignore_lease` keep the value or lease of the key.
 
-        ttl_s: delete the key after this time, by a lease of its own that is not renewed.
+        ttl_s: delete the key after this time, by a lease of its own that is not renewed. Without
+        it, the key loses its TTL.
         """
         if ttl_s is not None:
-            lease = await self._own_lease(lease, ttl_s, timeout_s)
+            async with self._own_lease(key, lease, ttl_s, timeout_s) as own:
+                put = requests.put_request(key, value, lease=own, prev_kv=True)
+                put.ignore_value, put.ignore_lease = ignore_value, ignore_lease
+                try:
+                    answer = await self.session.call(methods.PUT, put, timeout_s=timeout_s)
+                except PermissionDenied:  # the user may be allowed to write, but not to read
+                    put.prev_kv = prev_kv
+                    answer = await self.session.call(methods.PUT, put, timeout_s=timeout_s)
+            await self._moved(key, results.PutResult(answer), own, timeout_s)
+            if not prev_kv:
+                answer.ClearField("prev_kv")
+            return results.PutResult(answer)
         request = requests.put_bytes(
             key,
             value,
@@ -146,7 +199,10 @@ class AsyncKeys:
             ignore_value=ignore_value,
             ignore_lease=ignore_lease,
         )
-        return results.PutResult(await self.session.call_bytes(methods.PUT, request, timeout_s))
+        done = results.PutResult(await self.session.call_bytes(methods.PUT, request, timeout_s))
+        if self.session.ttl_leases and not ignore_lease:
+            await self._moved(key, done, 0, timeout_s)
+        return done
 
     async def put_json(
         self,
@@ -157,7 +213,7 @@ class AsyncKeys:
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> PutResult:
-        """Store a JSON value, a dataclass or a pydantic model as JSON."""
+        """Store a value of any type that `get_json` can read."""
         from corum.client.codec import to_json
 
         return await self.put(key, to_json(value), lease=lease, ttl_s=ttl_s, timeout_s=timeout_s)
@@ -180,38 +236,92 @@ class AsyncKeys:
         old: Bytes,
         new: Bytes,
         *,
-        lease: SupportsIndex | None = 0,
+        lease: SupportsIndex | None = KEEP,
         ttl_s: Seconds | None = None,
         timeout_s: Seconds | None = DEFAULT,
     ) -> bool:
-        """Store `new` if the key's value is `old`. Returns whether it was stored."""
+        """Store `new` if the key's value is `old`. Returns whether it was stored.
+
+        The key keeps its lease or TTL, unless another is given. `lease=0` removes it.
+        """
         is_old = requests.value(key) == requests.to_bytes(old)
         return await self._put_if(is_old, key, new, lease, ttl_s, timeout_s)
+
+    async def ttl(self, key: Bytes, *, timeout_s: Seconds | None = DEFAULT) -> int | None:
+        """Return the whole seconds until the key expires; None if it has no TTL or is missing."""
+        found = await self.get(key, timeout_s=timeout_s)
+        while found is not None and found.lease:
+            left_s = (await self.time_to_live(found.lease, timeout_s=timeout_s)).left_s
+            if left_s >= 0:
+                return left_s
+            ended, found = found.lease, await self.get(key, timeout_s=timeout_s)
+            if found is not None and found.lease == ended:  # else it was refreshed meanwhile
+                return 0
+        return None
+
+    async def expire(
+        self, key: Bytes, ttl_s: Seconds | None, *, timeout_s: Seconds | None = DEFAULT
+    ) -> bool:
+        """Give the key a new TTL from now on, or with None remove it. Returns whether it exists.
+
+        The value stays, but watches see a put. Other keys of its former lease are not affected.
+        """
+        return await self._put_if(requests.version(key) > 0, key, None, 0, ttl_s, timeout_s)
 
     async def _put_if(
         self,
         condition: Condition,
         key: Bytes,
-        value: Bytes,
+        value: Bytes | None,
         lease: SupportsIndex | None,
         ttl_s: Seconds | None,
         timeout_s: Seconds | None,
     ) -> bool:
-        if ttl_s is not None:
-            lease = await self._own_lease(lease, ttl_s, timeout_s)
-        put = requests.put(key, value, lease=lease)
-        done = await self.txn([condition], [put], timeout_s=timeout_s)
-        if ttl_s is not None and not done:
-            with suppress(ClientError):  # the lease expires anyway
-                await self.revoke(lease or 0, timeout_s=timeout_s)
+        """Store `value`, or with None only change the lease, if the condition holds."""
+        keeps_lease = ttl_s is None and lease == KEEP
+        async with self._own_lease(key, lease, ttl_s, timeout_s) as own:
+            put = requests.put(
+                key,
+                b"" if value is None else value,
+                lease=own or (0 if keeps_lease else lease),
+                prev_kv=not keeps_lease,
+                ignore_value=value is None,
+                ignore_lease=keeps_lease,
+            )
+            done = await self.txn([condition], [put], timeout_s=timeout_s)
+        if done and not keeps_lease:
+            await self._moved(key, done.results[0], own, timeout_s)
+        elif own:
+            await expiry.revoke_if_empty(self.session, own, timeout_s)
         return done.succeeded
 
+    @asynccontextmanager
     async def _own_lease(
-        self, given: SupportsIndex | None, ttl_s: Seconds, timeout_s: Seconds | None
-    ) -> AsyncLease:
-        if index(given or 0):
-            raise ValueError("give one of: lease, ttl_s")
-        return await self.lease(ttl_s, timeout_s=timeout_s)
+        self,
+        key: Bytes,
+        given: SupportsIndex | None,
+        ttl_s: Seconds | None,
+        timeout_s: Seconds | None,
+    ) -> AsyncGenerator[int]:
+        """Grant a lease for `key` (0 without a TTL), and revoke it if the block is refused."""
+        own = 0
+        if ttl_s is not None:
+            if index(given or 0) not in (0, KEEP):
+                raise ValueError("give one of: lease, ttl_s")
+            own = expiry.new_id(self.session, requests.to_bytes(key))
+            await self.lease(ttl_s, lease_id=own, timeout_s=timeout_s)
+        try:
+            yield own
+        except (ClientError, TypeError) as error:
+            if own and not isinstance(error, Unavailable | DeadlineExceeded):
+                await expiry.revoke_if_empty(self.session, own, timeout_s)
+            raise
+
+    async def _moved(
+        self, key: Bytes, done: PutResult, own: int, timeout_s: Seconds | None
+    ) -> None:
+        old = done.previous.lease if done.previous else 0
+        await expiry.moved(self.session, requests.to_bytes(key), old, own, timeout_s)
 
     async def delete(
         self,
@@ -226,9 +336,10 @@ class AsyncKeys:
         request = requests.delete_request(
             key, end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
         )
-        return results.delete_result(
-            await self.session.call(methods.DELETE_RANGE, request, timeout_s=timeout_s)
-        )
+        answer = await self.session.call(methods.DELETE_RANGE, request, timeout_s=timeout_s)
+        if self.session.ttl_leases:
+            await expiry.deleted(self.session, request.key, request.range_end, timeout_s)
+        return results.delete_result(answer)
 
     async def txn(
         self,
@@ -267,6 +378,9 @@ class AsyncKeys:
 
         prev_kv: events have the previous value, too. progress: the server sends the revision of a
         quiet watch every ten minutes, so that it resumes from there after a broken connection.
+
+        Without a revision, it raises DeadlineExceeded if the watch cannot start in time; with
+        asyncio, reading or entering the watch raises that.
         """
         begin, stop = requests.key_range(key, end, prefix=prefix, from_key=from_key)
         filters = [f for f, wanted in ((0, puts), (1, deletes)) if not wanted]

@@ -155,11 +155,12 @@ class LeaseRenewer:
     """Renews the leases of one session in the background."""
 
     def __init__(self, session: Session) -> None:
-        self._guard = Guard()  # protects the next five fields
+        self._guard = Guard()  # protects the next six fields
         self._plan = RenewalPlan()
         self._leases: dict[int, AsyncLease] = {}
         self._streams: dict[Stream, dict[int, int]] = {}  # with their unanswered renewals
         self._background: Background | None = None
+        self._is_running = False
         self._closed = False
         # Items are a stream with its error (None: it has answered), or None to wake the loop.
         self._mailbox: Mailbox[tuple[Stream, RpcError | None] | None] = Mailbox()
@@ -169,7 +170,8 @@ class LeaseRenewer:
         with self._guard:
             self._leases[lease.lease_id] = lease
             self._plan.add(lease.lease_id, lease.clock)
-            if self._background is None and not self._closed:
+            was_running, self._is_running = self._is_running, True
+            if not (was_running or self._closed):
                 self._background = Background(partial(self._run, lease._session))
         self._mailbox.put(None)
 
@@ -218,7 +220,7 @@ class LeaseRenewer:
                 for stream in streams:
                     del self._streams[stream]
                 if is_done:
-                    self._background = None
+                    self._background, self._is_running = None, False
                 lost_ns = min((lease.clock.lost_ns for lease in self._leases.values()), default=0)
             for stream in streams:
                 stream.cancel()

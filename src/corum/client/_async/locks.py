@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from contextvars import ContextVar
+from functools import partial
 from typing import TYPE_CHECKING
 from weakref import ref
 
-from corum.client._async.holds import AsyncHold
+from corum.client._async.holds import AsyncHold, contenders
 from corum.client._async.runtime import Guard, enterable
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import NotHeld
@@ -18,8 +20,10 @@ if TYPE_CHECKING:
     from types import FrameType
 
     from corum.client._async.holds import Line
+    from corum.client._async.keys import AsyncKeys
     from corum.client._async.tenure import Tenure
     from corum.client.requests import Condition
+    from corum.client.results import Contender
 
 # Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
 _own_holds: ContextVar[tuple[ref[AsyncHold], ...]] = ContextVar("corum_lock_holds", default=())
@@ -33,22 +37,32 @@ class AsyncNamedLock:
     `threading.Lock`, any of them may release. Methods without a `token` act on the newest hold that
     the caller has acquired. Other callers get a lost hold if there is one, so that nobody acts for
     a successor by mistake, and otherwise the newest.
+
+    owner: the name that `holder` and `waiters` show to others; "host:pid" by default.
+    raise_if_lost: raise LockLost when a `with` block ends after the lock was lost. Without it, that
+    is logged.
     """
 
     def __init__(
         self,
+        client: AsyncKeys,
         line: Line,
         tenure: Callable[[Deadline], Awaitable[Tenure]],
         *,
         owns_leases: bool = False,
         timeout_s: Seconds | None = None,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
     ) -> None:
+        self._client = client
+        self._owner = owner
+        self._raise_if_lost = raise_if_lost
         self._line = line
         self._tenure = tenure
         self._owns_leases = owns_leases
         self._timeout_s = timeout_s
         self._guard = Guard()  # protects the next two fields
-        self._holds: list[AsyncHold] = []  # oldest first
+        self._holds: dict[AsyncHold, None] = {}  # oldest first
         self._blocks: dict[AsyncHold, FrameType] = {}  # the frame of each `with` statement
 
     @enterable
@@ -76,7 +90,7 @@ class AsyncNamedLock:
             hold = self._find(token)
             if hold is None:
                 raise NotHeld("released without being held")
-            self._holds.remove(hold)
+            self._holds.pop(hold, None)
         await hold.release()
 
     @property
@@ -94,6 +108,18 @@ class AsyncNamedLock:
         """Return a transaction condition that holds while the lock is held. Raises NotHeld."""
         return self._require(token).condition()
 
+    async def holder(self) -> Contender | None:
+        """Return the holder in any process, the oldest of several, or None if there is none."""
+        return next(iter(await self.holders()), None)
+
+    async def holders(self) -> list[Contender]:
+        """Return all holders of a semaphore or a read lock, oldest first."""
+        return (await contenders(self._client, self._line))[0]
+
+    async def waiters(self) -> list[Contender]:
+        """Return the waiters in all processes, in the order in which they get the lock."""
+        return (await contenders(self._client, self._line))[1]
+
     async def __aenter__(self) -> int:
         frame = sys._getframe(1)
         hold = self._require(await self.acquire())  # a subclass may override `acquire`
@@ -101,12 +127,12 @@ class AsyncNamedLock:
             self._blocks[hold] = frame
         return hold.token
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, *error: object) -> None:
         # A generator's block can be left on another thread or task, but it keeps its frame. Only
         # helpers such as ExitStack enter and leave in different frames.
         frame = sys._getframe(1)
         with self._guard:
-            same = [hold for hold, entered in self._blocks.items() if entered is frame]
+            same = [hold for hold, entered in self._blocks.copy().items() if entered is frame]
             hold = same[-1] if same else _likeliest(list(self._blocks))
             if hold is not None:
                 del self._blocks[hold]
@@ -114,25 +140,33 @@ class AsyncNamedLock:
                 hold = _newest_own([one for one in self._open_holds() if one not in self._blocks])
         if hold is None:
             raise NotHeld("released without being held")
-        await self.release(hold.token)
+        await hold.end_block(partial(self.release, hold.token), has_failed=any(error))
 
     async def _enter(self, timeout_s: Seconds | None, *, waits: bool) -> AsyncHold | None:
         deadline = Deadline(timeout_s, f"the lock {shown(self._line.own)}")
-        hold = AsyncHold(await self._tenure(deadline), self._line, owns_lease=self._owns_leases)
-        if not await hold.enter(b"", deadline, waits=waits):
+        owner = f"{os.uname().nodename}:{os.getpid()}" if self._owner is None else self._owner
+        content, tenure = owner.encode(), await self._tenure(deadline)
+        hold = AsyncHold(
+            tenure, self._line, owns_lease=self._owns_leases, raise_if_lost=self._raise_if_lost
+        )
+        if not await hold.enter(content, deadline, waits=waits):
             return None
         earlier = [one for one in _own_holds.get() if one()]
         _own_holds.set((*earlier, ref(hold))[-OWN_HOLDS_MAX:])
         with self._guard:
             others = self._open_holds()
-            self._holds = [*others, hold]
+            self._holds[hold] = None
         for other in others if self._line.is_exclusive else ():
             if other.token < hold.token:
                 await other.lose()  # or this one would not have been admitted
         return hold
 
     def _open_holds(self) -> list[AsyncHold]:
-        return [hold for hold in self._holds if not hold.is_released]
+        """Return the holds that are not released, and forget the others."""
+        for hold in list(self._holds):
+            if hold.is_released:
+                self._holds.pop(hold, None)
+        return list(self._holds)
 
     def _find(self, token: int | None) -> AsyncHold | None:
         holds = self._open_holds()

@@ -30,11 +30,11 @@ from corum.common.hints import TYPE_CHECKING, TypeVar, cast
 from corum.errors import EtcdError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from google.protobuf.message import Message
 
-    from corum.client._async.runtime import Background, Channel, Sink, Work
+    from corum.client._async.runtime import Channel, Sink, Work
     from corum.client.methods import Method
     from corum.client.namespace import Namespace
     from corum.client.options import Options
@@ -71,8 +71,8 @@ class Session:
         self._begin()
         forks.register(self)
 
-    def __del__(self) -> None:
-        if not sys.is_finalizing():
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():  # bound early: the module may be cleared by now
             self._network.abandon()
 
     def forked(self) -> None:
@@ -104,8 +104,9 @@ class Session:
         self._last_calls: list[Work] = []
         self._is_leaving = False  # closed, but the last calls are still being made
         self._making = Guard()  # protects the parts and the endpoints
-        self.starting: dict[object, Background] = {}
-        """The watches that are being created. Writes wait for them, so that they see the writes."""
+        self.starting: dict[object, Callable[[float | None], Awaitable[None]]] = {}
+        """Waits for each watch that is being created. Writes call them, so that they are seen."""
+        self.ttl_leases: dict[bytes, int] = {}  # by key; see `expiry`
         self.trouble = Causes()  # stream failures since the last success
         self.was_reached = False
         self.is_closed = False
@@ -133,7 +134,7 @@ class Session:
         for network in [*self._downloads.values(), self._network]:
             await network.aclose()
         for start in list(self.starting.values()):
-            await start.aclose()
+            await start(None)
 
     # Calls -----------------------------------------------------------------------------------
 
@@ -163,11 +164,17 @@ class Session:
         answer = await self._call(method, request, timeout_s)
         return namespace.answers.get(method.path, bytes)(answer)
 
+    async def call_plain(
+        self, method: Method[T], request: bytes, timeout_s: Seconds | None
+    ) -> bytes:
+        """Like `call_bytes`, for a read outside the namespace."""
+        return await self._call(method, request, self._or_default(timeout_s))
+
     async def _after_watches(self, timeout_s: float | None) -> float | None:
         """Wait for the starting watches, for half of a call's time at most. Returns the rest."""
         end_ns, half_ns = _end_ns(timeout_s), _end_ns(timeout_s and timeout_s / 2)
         for start in list(self.starting.values()):
-            await start.wait(_left_s(half_ns))
+            await start(_left_s(half_ns))
         return _left_s(end_ns)
 
     async def _call(self, method: Method[T], request: bytes, timeout_s: float | None) -> bytes:

@@ -5,18 +5,26 @@ from __future__ import annotations
 import sys
 from collections import deque
 from contextlib import suppress
-from time import monotonic
 from typing import TYPE_CHECKING
 
 from corum.client._async.runtime import begin
 from corum.client._async.watching import Watching
-from corum.client.deadline import Deadline
-from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
-from corum.client.options import TIMEOUT_S, seconds
+from corum.client.deadline import Deadline, shown
+from corum.client.errors import (
+    DEADLINE_EXCEEDED,
+    DEADLINE_TEXT,
+    ClientError,
+    DeadlineExceeded,
+    WatchCanceled,
+    from_status,
+)
+from corum.client.options import seconds
 from corum.common.values import Seconds
 
 if TYPE_CHECKING:
-    from corum.client._async.runtime import Work
+    from collections.abc import Callable
+
+    from corum.client._async.runtime import Background, Work
     from corum.client._async.session import Session
     from corum.client.results import Event
     from corum.client.watch_state import WatchState
@@ -26,8 +34,10 @@ class AsyncWatch:
     """An iterator of events that survives reconnections without losing or repeating any.
 
     A watch without a revision starts at once, and sees all later writes of its client. Entering it
-    as a context manager makes sure that it has started, for the writes of all clients. All watches
-    of a client share one stream. Close it, or use it as a context manager.
+    as a context manager makes sure that it has started, for the writes of all clients. If it cannot
+    start within the client's `timeout_s`, it fails for good with DeadlineExceeded, since a later
+    start would miss writes. All watches of a client share one stream. Close it, or use it as a
+    context manager.
 
     Raises Compacted if the next revision is gone, and WatchCanceled if the server cancels the
     watch. Raises DeadlineExceeded if the client has never reached its cluster and cannot do so
@@ -39,12 +49,16 @@ class AsyncWatch:
         self._session = session
         self._watching = Watching(session, state)
         self._events: deque[Event] = deque()
-        self._spent_s = 0.0  # how long the start has waited in vain
-        if state.next_revision == 0 and (start := begin(self._start)):
-            session.starting[self] = start
+        self._failure: ClientError | None = None  # of the start
+        self._is_starting = state.next_revision == 0
+        self._starter: Background | None = begin(self._start) if self._is_starting else None
+        if self._failure is not None:
+            raise self._failure
+        if self._is_starting:
+            session.starting[self] = self._precede_write
 
-    def __del__(self) -> None:
-        if not sys.is_finalizing():
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():
             self._watching.abandon()
 
     def follows_read(self, on_resume: Work | None = None) -> AsyncWatch:
@@ -68,10 +82,9 @@ class AsyncWatch:
         return self._state.next_revision
 
     async def __aenter__(self) -> AsyncWatch:
-        timeout_s = self._session.options.timeout_s
         try:
             await self._started(None)
-            await self._open(timeout_s and max(timeout_s - self._spent_s, 0))
+            await self._open(self._session.options.timeout_s)
         except BaseException:
             await self.aclose()
             raise
@@ -81,6 +94,8 @@ class AsyncWatch:
         await self.aclose()
 
     async def aclose(self) -> None:
+        if self._starter is None:
+            self._session.starting.pop(self, None)
         await self._watching.aclose()
 
     def __aiter__(self) -> AsyncWatch:
@@ -107,7 +122,14 @@ class AsyncWatch:
         `timeout_s` seconds (None: wait for ever); the watch continues.
         """
         deadline = Deadline(timeout_s)
-        if not await self._started(deadline.left_s()):
+        try:
+            has_started = await self._started(deadline.left_s())
+        except DeadlineExceeded as failure:
+            if timeout_s is None:
+                raise
+            # As a TimeoutError, it would look like a quiet watch to a caller that polls.
+            raise WatchCanceled("the watch could not start", detail=str(failure)) from None
+        if not has_started:
             raise TimeoutError(self._nothing(timeout_s))
         if timeout_s is None and not self._session.was_reached:
             await self._open(self._session.options.timeout_s)
@@ -126,20 +148,35 @@ class AsyncWatch:
         return events
 
     async def _start(self) -> None:
-        """Try to create the watch for a few seconds. A failure is left to its reader."""
-        began_s = monotonic()
         try:
-            await self._watching.open(min(self._session.options.timeout_s or TIMEOUT_S, TIMEOUT_S))
-        except ClientError:
-            pass
-        except TimeoutError:
-            self._spent_s = monotonic() - began_s
+            await self._open(self._session.options.timeout_s)
+        except ClientError as failure:
+            await self._fail(failure)
         finally:
+            self._is_starting = False
             self._session.starting.pop(self, None)
 
+    async def _fail(self, failure: ClientError) -> None:
+        if not self._watching.closed:
+            self._failure = failure
+            await self._watching.aclose()
+
     async def _started(self, timeout_s: float | None) -> bool:
-        start = self._session.starting.get(self)
-        return start is None or await start.wait(timeout_s)
+        """Wait for the start, and return whether it is done. Raises its ClientError."""
+        if self._is_starting:
+            self._starter = self._starter or begin(self._start)  # if made outside an event loop
+            if self._starter is not None and not await self._starter.wait(timeout_s):
+                return False
+        if self._failure is not None:
+            raise self._failure
+        return True
+
+    async def _precede_write(self, timeout_s: float | None) -> None:
+        """Wait for the start. Fail if the write cannot wait longer, since it might be missed."""
+        with suppress(ClientError):
+            if not await self._started(timeout_s) and not self._state.created:
+                why = f"the watch of {shown(self._state.key)} did not start before a write"
+                await self._fail(from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why))
 
     async def _open(self, timeout_s: float | None) -> None:
         """Wait until the server creates or rejects the watch. Raises DeadlineExceeded."""

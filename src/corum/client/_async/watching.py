@@ -169,7 +169,7 @@ class Watching:
                 raise self._failure
             if self.closed or not await self._resume(deadline):
                 return None
-            return self._handle(await self._mailbox.get(deadline.left_s()))
+            return self._handle(await self._next_item(deadline))
         except ClientError as failure:
             if self._joined:  # a failed login may be tried again
                 self._failure = failure
@@ -177,6 +177,16 @@ class Watching:
             raise
         finally:
             turn.put(None)
+
+    async def _next_item(self, deadline: Deadline) -> Arrival | ClientError | None:
+        while True:
+            left_s, patience_s = deadline.left_s(), self._watches.patience_s()
+            if patience_s is None or (left_s is not None and left_s < patience_s):
+                return await self._mailbox.get(left_s)
+            try:
+                return await self._mailbox.get(patience_s)
+            except TimeoutError:
+                self._watches.leave_if_silent()
 
     async def _resume(self, deadline: Deadline) -> bool:
         """Join a stream and verify the cluster's history. Returns False if no member answers.

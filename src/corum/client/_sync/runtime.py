@@ -10,10 +10,8 @@ responses also arrive through the inbox, and the pump waits with `select`.
 
 from __future__ import annotations
 
-import _thread
 import time
 from time import monotonic
-from types import BuiltinFunctionType
 
 from corum._transport import (
     RESPONSE,
@@ -26,7 +24,7 @@ from corum._transport import (
     TransportError,
 )
 from corum.client.errors import CLOSED_TEXT, Canceled
-from corum.client.forks import Lock
+from corum.client.forks import Guard, Lock, are_greenlets, has_interrupted_guard
 from corum.client.streams import (
     PATIENT_BYTES_MAX,
     PENDING_BYTES_MAX,
@@ -35,7 +33,7 @@ from corum.client.streams import (
     StreamState,
     channel_settings,
 )
-from corum.common.hints import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from corum.common.hints import TYPE_CHECKING, Any, Generic, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -57,6 +55,7 @@ __all__ = [
     "Sink",
     "Stream",
     "Work",
+    "are_greenlets",
     "begin",
     "enterable",
     "graced",
@@ -65,7 +64,6 @@ __all__ = [
 ]
 
 T = TypeVar("T")
-Guard = Lock  # for short critical sections that never block
 
 Work: TypeAlias = "Callable[[], None]"  # a job for `Background`
 
@@ -73,6 +71,10 @@ LOOK_UP_S = 1.0
 """Waiting threads wake up at this interval to check for signals, because a Ctrl-C that arrives just
 before a wait starts does not interrupt it.
 """
+INTERRUPTED = (
+    "a signal handler has interrupted the client and cannot wait for it: "
+    "let the handler set a flag, and wait in the main program"
+)
 
 
 def sleep(seconds: float) -> None:
@@ -97,9 +99,18 @@ def shielded(work: Callable[[], T]) -> T:
 graced = shielded
 
 
-def are_greenlets() -> bool:
-    """Whether gevent or eventlet has replaced threads with greenlets."""
-    return not isinstance(_thread.start_new_thread, BuiltinFunctionType)
+def _join(thread: Thread, timeout_s: float | None = None) -> bool:
+    """Wait for a thread, unless it may be waiting for the caller. Returns whether it has ended."""
+    end_s = None if timeout_s is None else monotonic() + timeout_s
+    while thread.is_alive():
+        thread.join(_slice_s(end_s))
+        if thread.is_alive() and (_slice_s(end_s) == 0 or has_interrupted_guard()):
+            return False
+    return True
+
+
+def _slice_s(end_s: float | None) -> float:
+    return LOOK_UP_S if end_s is None else min(LOOK_UP_S, max(0.0, end_s - monotonic()))
 
 
 class Network:
@@ -114,7 +125,7 @@ class Network:
         self._patient = patient
         self._transport: Transport | None = None  # made when first needed, see `forks`
         self._streams: dict[int, Stream] = {}
-        self._lock = Lock()
+        self._lock = Guard()
         self._pump: Thread | None = None
         self._closed = False
         self._is_green = False
@@ -145,7 +156,8 @@ class Network:
             self._check_open()
             if self._transport is None:
                 inbox_bytes = PATIENT_BYTES_MAX if self._patient else PENDING_BYTES_MAX
-                self._transport = Transport(Settings(inbox_bytes_max=inbox_bytes))
+                made = Transport(Settings(inbox_bytes_max=inbox_bytes))
+                self._transport = self._transport or made  # a signal handler may have been faster
                 self._is_green = are_greenlets()
             return self._transport
 
@@ -206,7 +218,7 @@ class Network:
         if self._transport is not None:
             self._transport.close()
         if pump is not None:
-            pump.join()
+            _join(pump)
         for stream in list(self._streams.values()):
             stream.ended(RpcError(1, "the client was closed"))
 
@@ -269,25 +281,27 @@ class Notifier:
     """
 
     def __init__(self) -> None:
-        from threading import Condition
-
         self.version = 0
-        self._condition = Condition(cast("Any", Guard()))
+        self._guard = Guard()
+        # Not a Condition: a signal handler could notify between its check and its wait.
+        self._waiters: dict[Mailbox[None], None] = {}
 
     def notify(self) -> None:
-        with self._condition:
+        with self._guard:
             self.version += 1
-            self._condition.notify_all()
+        for waiter in list(self._waiters):
+            waiter.put(None)
 
     def wait(self, seen: int, timeout_s: float | None = None) -> None:
         """Wait until `version` exceeds `seen`. Raises TimeoutError."""
-        end = None if timeout_s is None else monotonic() + timeout_s
-        with self._condition:
+        end_s = None if timeout_s is None else monotonic() + timeout_s
+        waiter = Mailbox[None]()
+        self._waiters[waiter] = None
+        try:
             while self.version <= seen:
-                left = None if end is None else end - monotonic()
-                if left is not None and left <= 0:
-                    raise TimeoutError
-                self._condition.wait(left)
+                waiter.get(None if end_s is None else end_s - monotonic())
+        finally:
+            del self._waiters[waiter]
 
 
 class Mailbox(Generic[T]):
@@ -307,12 +321,13 @@ class Mailbox(Generic[T]):
 
         end_s = None if timeout_s is None else monotonic() + timeout_s
         while True:
-            left_s = LOOK_UP_S if end_s is None else min(LOOK_UP_S, max(0.0, end_s - monotonic()))
             try:
-                return self._queue.get(timeout=left_s)
+                return self._queue.get(timeout=_slice_s(end_s))
             except Empty:
                 if end_s is not None and monotonic() >= end_s:
                     raise TimeoutError from None
+                if has_interrupted_guard():
+                    raise RuntimeError(INTERRUPTED) from None
 
 
 class Stream(StreamState):
@@ -340,9 +355,8 @@ class Background:
 
     def close(self) -> None:
         """Wait for the thread to finish. The caller must have told it to stop."""
-        self._thread.join()
+        _join(self._thread)
 
     def wait(self, timeout_s: float | None) -> bool:
         """Wait for the thread, and return whether it has finished."""
-        self._thread.join(timeout_s)
-        return not self._thread.is_alive()
+        return _join(self._thread, timeout_s)

@@ -6,18 +6,26 @@ from __future__ import annotations
 import sys
 from collections import deque
 from contextlib import suppress
-from time import monotonic
 from typing import TYPE_CHECKING
 
 from corum.client._sync.runtime import begin
 from corum.client._sync.watching import Watching
-from corum.client.deadline import Deadline
-from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
-from corum.client.options import TIMEOUT_S, seconds
+from corum.client.deadline import Deadline, shown
+from corum.client.errors import (
+    DEADLINE_EXCEEDED,
+    DEADLINE_TEXT,
+    ClientError,
+    DeadlineExceeded,
+    WatchCanceled,
+    from_status,
+)
+from corum.client.options import seconds
 from corum.common.values import Seconds
 
 if TYPE_CHECKING:
-    from corum.client._sync.runtime import Work
+    from collections.abc import Callable
+
+    from corum.client._sync.runtime import Background, Work
     from corum.client._sync.session import Session
     from corum.client.results import Event
     from corum.client.watch_state import WatchState
@@ -27,8 +35,10 @@ class Watch:
     """An iterator of events that survives reconnections without losing or repeating any.
 
     A watch without a revision starts at once, and sees all later writes of its client. Entering it
-    as a context manager makes sure that it has started, for the writes of all clients. All watches
-    of a client share one stream. Close it, or use it as a context manager.
+    as a context manager makes sure that it has started, for the writes of all clients. If it cannot
+    start within the client's `timeout_s`, it fails for good with DeadlineExceeded, since a later
+    start would miss writes. All watches of a client share one stream. Close it, or use it as a
+    context manager.
 
     Raises Compacted if the next revision is gone, and WatchCanceled if the server cancels the
     watch. Raises DeadlineExceeded if the client has never reached its cluster and cannot do so
@@ -40,12 +50,16 @@ class Watch:
         self._session = session
         self._watching = Watching(session, state)
         self._events: deque[Event] = deque()
-        self._spent_s = 0.0  # how long the start has waited in vain
-        if state.next_revision == 0 and (start := begin(self._start)):
-            session.starting[self] = start
+        self._failure: ClientError | None = None  # of the start
+        self._is_starting = state.next_revision == 0
+        self._starter: Background | None = begin(self._start) if self._is_starting else None
+        if self._failure is not None:
+            raise self._failure
+        if self._is_starting:
+            session.starting[self] = self._precede_write
 
-    def __del__(self) -> None:
-        if not sys.is_finalizing():
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():
             self._watching.abandon()
 
     def follows_read(self, on_resume: Work | None = None) -> Watch:
@@ -69,10 +83,9 @@ class Watch:
         return self._state.next_revision
 
     def __enter__(self) -> Watch:
-        timeout_s = self._session.options.timeout_s
         try:
             self._started(None)
-            self._open(timeout_s and max(timeout_s - self._spent_s, 0))
+            self._open(self._session.options.timeout_s)
         except BaseException:
             self.close()
             raise
@@ -82,6 +95,8 @@ class Watch:
         self.close()
 
     def close(self) -> None:
+        if self._starter is None:
+            self._session.starting.pop(self, None)
         self._watching.close()
 
     def __iter__(self) -> Watch:
@@ -108,7 +123,14 @@ class Watch:
         `timeout_s` seconds (None: wait for ever); the watch continues.
         """
         deadline = Deadline(timeout_s)
-        if not self._started(deadline.left_s()):
+        try:
+            has_started = self._started(deadline.left_s())
+        except DeadlineExceeded as failure:
+            if timeout_s is None:
+                raise
+            # As a TimeoutError, it would look like a quiet watch to a caller that polls.
+            raise WatchCanceled("the watch could not start", detail=str(failure)) from None
+        if not has_started:
             raise TimeoutError(self._nothing(timeout_s))
         if timeout_s is None and not self._session.was_reached:
             self._open(self._session.options.timeout_s)
@@ -127,20 +149,35 @@ class Watch:
         return events
 
     def _start(self) -> None:
-        """Try to create the watch for a few seconds. A failure is left to its reader."""
-        began_s = monotonic()
         try:
-            self._watching.open(min(self._session.options.timeout_s or TIMEOUT_S, TIMEOUT_S))
-        except ClientError:
-            pass
-        except TimeoutError:
-            self._spent_s = monotonic() - began_s
+            self._open(self._session.options.timeout_s)
+        except ClientError as failure:
+            self._fail(failure)
         finally:
+            self._is_starting = False
             self._session.starting.pop(self, None)
 
+    def _fail(self, failure: ClientError) -> None:
+        if not self._watching.closed:
+            self._failure = failure
+            self._watching.close()
+
     def _started(self, timeout_s: float | None) -> bool:
-        start = self._session.starting.get(self)
-        return start is None or start.wait(timeout_s)
+        """Wait for the start, and return whether it is done. Raises its ClientError."""
+        if self._is_starting:
+            self._starter = self._starter or begin(self._start)  # if made outside an event loop
+            if self._starter is not None and not self._starter.wait(timeout_s):
+                return False
+        if self._failure is not None:
+            raise self._failure
+        return True
+
+    def _precede_write(self, timeout_s: float | None) -> None:
+        """Wait for the start. Fail if the write cannot wait longer, since it might be missed."""
+        with suppress(ClientError):
+            if not self._started(timeout_s) and not self._state.created:
+                why = f"the watch of {shown(self._state.key)} did not start before a write"
+                self._fail(from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why))
 
     def _open(self, timeout_s: float | None) -> None:
         """Wait until the server creates or rejects the watch. Raises DeadlineExceeded."""

@@ -4,19 +4,24 @@
 The server creates watches in request order, so a "created" response belongs to the oldest pending
 request. When the stream breaks, each watch is notified and joins the next stream itself, at its
 first missing revision. Idle watches need no background task.
+
+If a member neither answers a create request nor sends anything else, the stream moves to another.
 """
 
 from __future__ import annotations
 
 from _weakref import ref
 from collections import deque
+from math import inf
+from time import monotonic
 from typing import TYPE_CHECKING, Protocol
 
 from google.protobuf.message import DecodeError
 
 from corum.client import methods
 from corum.client._sync.runtime import Guard, Lock, RpcError
-from corum.client.errors import INTERNAL
+from corum.client.causes import NO_ANSWER
+from corum.client.errors import INTERNAL, UNAVAILABLE
 from corum.client.results import split_events
 from corum.pb import rpc
 
@@ -30,6 +35,8 @@ if TYPE_CHECKING:
     from corum.client.watch_state import WatchState
 
 GOING_AWAY = "the stream was closed"
+SWITCHES_MAX = 3
+ANSWER_MAX_S = 2.0  # or a third of the client's timeout, if that is less
 
 
 class Watching(Protocol):
@@ -55,6 +62,9 @@ class Watches:
         self._asked: deque[Watching] = deque()  # not created yet, in the order of the requests
         self._members: dict[int, Watching] = {}  # by the server's watch id
         self._numbers: dict[Watching, int] = {}
+        self._silent_s = 0.0  # the time since which the stream has owed an answer and sent nothing
+        self._answer_s = min((session.options.timeout_s or inf) / 3, ANSWER_MAX_S)
+        self._switches = 0  # silent members in a row; each doubles the wait, in case all are slow
 
     @property
     def is_open(self) -> bool:
@@ -71,19 +81,39 @@ class Watches:
             if stream is None:
                 stream = session.stream(methods.WATCH, self)
                 with self._guard:
-                    self._stream = stream
+                    self._stream = self._stream or stream  # a signal handler may have been faster
+                if self._stream is not stream:
+                    stream.cancel()
         create = watching.state.request()
         if session.namespace is not None:
             create.key, create.range_end = session.namespace.interval(create.key, create.range_end)
         request = rpc.WatchRequest(create_request=create)
         with self._guard:
             if self._stream is stream and not stream.is_over:
+                self._silent_s = self._silent_s if self._asked else monotonic()
                 self._asked.append(watching)
                 stream.post(request.SerializeToString())  # in the order of `_asked`
                 return stream.token
         self.ended(stream, stream._end)  # the stream may have ended before it was registered
         watching.parted(None)
         return stream.token
+
+    def patience_s(self) -> float | None:
+        """Return the time until `leave_if_silent` acts, or None if it will not."""
+        session = self._session()
+        if not self._asked or session is None or len(session.endpoints) < 2:
+            return None
+        return max(self._silent_s + self._answer_s * 2**self._switches - monotonic(), 0)
+
+    def leave_if_silent(self) -> None:
+        """Move all watches to another member if this one's answer is overdue."""
+        with self._guard:
+            stream = self._stream
+            if stream is None or self.patience_s() != 0:
+                return
+            self._switches = min(self._switches + 1, SWITCHES_MAX)
+        self.ended(stream, RpcError(UNAVAILABLE, NO_ANSWER))
+        stream.cancel()
 
     def abandon(self, watching: Watching) -> None:
         """Like `leave`, but without the guard, which a finalizer must not take.
@@ -134,6 +164,8 @@ class Watches:
         with self._guard:
             if stream is not self._stream:
                 return
+            if self._asked:
+                self._silent_s, self._switches = monotonic(), 0
             if response.created:
                 self._created(stream, response, size)
             elif response.watch_id < 0:

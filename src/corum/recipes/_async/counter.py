@@ -39,7 +39,7 @@ class AsyncCounter:
     results of `add(1)` are unique, increasing and usable as ids. When the answer to an `add` is
     lost (Unavailable, DeadlineExceeded) it may or may not have been applied, and is not repeated.
     Callers that share a client take turns, so each `add` costs one log entry. Different clients
-    back off after a conflict.
+    back off after a conflict. `add` keeps the TTL of the key.
     """
 
     def __init__(self, client: AsyncClient, key: Bytes) -> None:
@@ -74,7 +74,7 @@ class AsyncCounter:
             began_s = monotonic()
             done = await self.client.txn(
                 [mod_revision(self._key) == revision],
-                [put(self._key, str(value + amount))],
+                [put(self._key, str(value + amount), ignore_lease=revision > 0)],
                 [get(self._key)],
             )
             if done.succeeded:

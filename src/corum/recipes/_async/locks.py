@@ -16,6 +16,7 @@ holder already has the lock. Therefore:
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from corum.client._async.holds import Line
@@ -30,10 +31,22 @@ if TYPE_CHECKING:
 class AsyncLock(AsyncNamedLock):
     """A lock of a session. After the session is lost, `acquire` continues on a new lease."""
 
-    def __init__(self, session: AsyncSession, own: bytes, ahead: bytes, limit: int = 1) -> None:
+    def __init__(
+        self,
+        session: AsyncSession,
+        own: bytes,
+        ahead: bytes,
+        limit: int = 1,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         if limit < 1:
             raise ValueError(f"limit {limit} is not positive")
-        super().__init__(Line(own, ahead, limit), session._usable)
+        line = Line(own, ahead, limit)
+        super().__init__(
+            session.client, line, session._usable, owner=owner, raise_if_lost=raise_if_lost
+        )
         self.session = session
 
 
@@ -47,9 +60,16 @@ class AsyncMutex(AsyncLock):
     Not reentrant: a second `acquire` waits, in the same thread too.
     """
 
-    def __init__(self, session: AsyncSession, name: Bytes) -> None:
+    def __init__(
+        self,
+        session: AsyncSession,
+        name: Bytes,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         prefix = to_bytes(name) + b"/"
-        super().__init__(session, prefix, prefix)
+        super().__init__(session, prefix, prefix, owner=owner, raise_if_lost=raise_if_lost)
 
 
 class AsyncSemaphore(AsyncLock):
@@ -61,9 +81,17 @@ class AsyncSemaphore(AsyncLock):
     numeric suffix if a session acquires more than once. Every release is seen by every waiter.
     """
 
-    def __init__(self, session: AsyncSession, name: Bytes, limit: int) -> None:
+    def __init__(
+        self,
+        session: AsyncSession,
+        name: Bytes,
+        limit: int,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         prefix = to_bytes(name) + b"/"
-        super().__init__(session, prefix, prefix, limit)
+        super().__init__(session, prefix, prefix, limit, owner=owner, raise_if_lost=raise_if_lost)
 
 
 class AsyncReadWriteLock:
@@ -78,7 +106,15 @@ class AsyncReadWriteLock:
     itself.
     """
 
-    def __init__(self, session: AsyncSession, name: Bytes) -> None:
+    def __init__(
+        self,
+        session: AsyncSession,
+        name: Bytes,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         prefix = to_bytes(name) + b"/"
-        self.reader = AsyncLock(session, prefix + b"read/", prefix + b"write/")
-        self.writer = AsyncLock(session, prefix + b"write/", prefix)
+        lock = partial(AsyncLock, session, owner=owner, raise_if_lost=raise_if_lost)
+        self.reader = lock(prefix + b"read/", prefix + b"write/")
+        self.writer = lock(prefix + b"write/", prefix)

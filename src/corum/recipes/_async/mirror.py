@@ -15,7 +15,7 @@ from corum.client.requests import range_request, to_bytes
 from corum.common.values import Seconds
 from corum.recipes._async.waiting import require_real_time
 from corum.recipes.errors import RecipeError
-from corum.recipes.range_state import Change, RangeState, Unseen
+from corum.recipes.range_state import Change, Earlier, RangeState, Unseen
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -56,6 +56,7 @@ class AsyncMirror:
         self._guard = Guard()
         self._changed = Notifier()
         self._readers: WeakSet[AsyncChanges] = WeakSet()
+        self._earlier: Earlier | None = None
         self._watch: AsyncWatch | None = None
         self._background: Background | None = None
         self._closed = False
@@ -165,6 +166,10 @@ class AsyncMirror:
             self._readers.add(reader)
         return reader
 
+    def record(self, earlier: Earlier) -> None:
+        """Keep the values that changes replace in `earlier`."""
+        self._earlier = earlier
+
     # Following -------------------------------------------------------------------------------
 
     def _check(self) -> None:
@@ -253,6 +258,8 @@ class AsyncMirror:
         self._changed.notify()
 
     def _notify_readers(self, changes: list[Change]) -> None:
+        if self._earlier is not None:
+            self._earlier.add(changes)
         for reader in self._readers:
             reader.unseen.add(changes)
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from corum.client.codec import from_text
 from corum.client.deadline import shown
@@ -12,9 +12,12 @@ from corum.client.requests import delete, put, to_bytes
 from corum.client.results import DeleteResult
 from corum.common.values import Seconds
 from corum.recipes._sync.mirror import Mirror
+from corum.recipes.range_state import Earlier
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+
+    from typing_extensions import TypeForm
 
     from corum.client._sync.client import Client
     from corum.client.requests import Bytes
@@ -48,13 +51,15 @@ class Config:
     Guarantees: settings that were published together are seen together, and never older ones after
     newer ones. Reading is local and does not fail while the cluster cannot be reached; then the
     settings are the last ones known. A slow reader may skip intermediate values, but always sees
-    the latest. A value that is not UTF-8 is logged and treated as missing.
+    the latest. A value that cannot be read is logged, and the last good one stays in effect.
     """
 
     def __init__(self, client: Client, prefix: Bytes) -> None:
         self._mirror = Mirror(client, prefix)
         self._changes = self._mirror.changes()
         self._unreadable: dict[bytes, int] = {}  # revisions that were logged, by key
+        self._earlier = Earlier()
+        self._mirror.record(self._earlier)
 
     def open(self) -> Config:
         self._mirror.open()
@@ -78,10 +83,11 @@ class Config:
     def get(self, name: str, default: str = "") -> str:
         return self.get_as(name, str, default)
 
-    def get_as(self, name: str, kind: type[T], default: D) -> T | D:
+    def get_as(self, name: str, kind: TypeForm[T], default: D) -> T | D:
         """Return a setting as an int, float, bool, timedelta ("1m30s"), or from JSON as any type.
 
-        A value that does not fit is logged and treated as missing, so a typo stops no service.
+        A value that does not fit is logged, and the last one that did is returned, so a typo
+        changes nothing. `default` is for a missing setting, or one that was never seen to fit.
         """
         found = self._mirror.get(self._mirror.prefix + name.encode())
         decoded = self._decoded(found, kind) if found else None
@@ -106,7 +112,7 @@ class Config:
     def changed(self, timeout_s: Seconds | None = None) -> dict[str, str | None]:
         """Wait for changes since the last call, or since `open`, and return the new values.
 
-        A deleted or non-UTF-8 value is None. Allows only one reader. Raises TimeoutError, or
+        A deleted value is None. Allows only one reader. Raises TimeoutError, or
         RecipeError when closed.
         """
         changes = self._changes.receive(timeout_s)
@@ -122,14 +128,24 @@ class Config:
         texts = {self._name(key): self._decoded(kv, str) for key, kv in kvs.items()}
         return {name: text for name, text in texts.items() if text is not None}
 
-    def _decoded(self, kv: KeyValue, kind: type[T]) -> T | None:
-        """Decode the value. If that fails, log it once and return None."""
-        try:
-            return from_text(kv.value, kind)
-        except ValueError as error:
-            if self._unreadable.get(kv.key) != kv.mod_revision:
-                self._unreadable[kv.key] = kv.mod_revision
-                name = kind.__name__ if type(kind) is type else kind
-                wanted = "UTF-8 text" if isinstance(error, UnicodeError) else name
-                log.warning("%s is no %s (revision %d)", shown(kv.key), wanted, kv.mod_revision)
-            return None
+    def _decoded(self, kv: KeyValue, kind: Any) -> Any:
+        """Decode the value or, if that fails, the last good one. Returns None without one."""
+        for one in self._earlier.newest_first(kv, kind):
+            try:
+                decoded = from_text(one.value, kind)
+            except ValueError as error:
+                if one is kv:
+                    self._report(kv, kind, error)
+            else:
+                self._earlier.keep(one, kind)
+                return decoded
+        return None
+
+    def _report(self, kv: KeyValue, kind: Any, error: ValueError) -> None:
+        if self._unreadable.get(kv.key) != kv.mod_revision:
+            self._unreadable[kv.key] = kv.mod_revision
+            name = kind.__name__ if type(kind) is type else kind
+            wanted = "UTF-8 text" if isinstance(error, UnicodeError) else name
+            log.warning(
+                "%s is no %s (revision %d) and is ignored", shown(kv.key), wanted, kv.mod_revision
+            )

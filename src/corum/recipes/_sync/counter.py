@@ -40,7 +40,7 @@ class Counter:
     results of `add(1)` are unique, increasing and usable as ids. When the answer to an `add` is
     lost (Unavailable, DeadlineExceeded) it may or may not have been applied, and is not repeated.
     Callers that share a client take turns, so each `add` costs one log entry. Different clients
-    back off after a conflict.
+    back off after a conflict. `add` keeps the TTL of the key.
     """
 
     def __init__(self, client: Client, key: Bytes) -> None:
@@ -75,7 +75,7 @@ class Counter:
             began_s = monotonic()
             done = self.client.txn(
                 [mod_revision(self._key) == revision],
-                [put(self._key, str(value + amount))],
+                [put(self._key, str(value + amount), ignore_lease=revision > 0)],
                 [get(self._key)],
             )
             if done.succeeded:

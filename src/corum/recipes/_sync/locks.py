@@ -17,6 +17,7 @@ holder already has the lock. Therefore:
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from corum.client._sync.holds import Line
@@ -31,10 +32,22 @@ if TYPE_CHECKING:
 class Lock(NamedLock):
     """A lock of a session. After the session is lost, `acquire` continues on a new lease."""
 
-    def __init__(self, session: Session, own: bytes, ahead: bytes, limit: int = 1) -> None:
+    def __init__(
+        self,
+        session: Session,
+        own: bytes,
+        ahead: bytes,
+        limit: int = 1,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         if limit < 1:
             raise ValueError(f"limit {limit} is not positive")
-        super().__init__(Line(own, ahead, limit), session._usable)
+        line = Line(own, ahead, limit)
+        super().__init__(
+            session.client, line, session._usable, owner=owner, raise_if_lost=raise_if_lost
+        )
         self.session = session
 
 
@@ -48,9 +61,16 @@ class Mutex(Lock):
     Not reentrant: a second `acquire` waits, in the same thread too.
     """
 
-    def __init__(self, session: Session, name: Bytes) -> None:
+    def __init__(
+        self,
+        session: Session,
+        name: Bytes,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         prefix = to_bytes(name) + b"/"
-        super().__init__(session, prefix, prefix)
+        super().__init__(session, prefix, prefix, owner=owner, raise_if_lost=raise_if_lost)
 
 
 class Semaphore(Lock):
@@ -62,9 +82,17 @@ class Semaphore(Lock):
     numeric suffix if a session acquires more than once. Every release is seen by every waiter.
     """
 
-    def __init__(self, session: Session, name: Bytes, limit: int) -> None:
+    def __init__(
+        self,
+        session: Session,
+        name: Bytes,
+        limit: int,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         prefix = to_bytes(name) + b"/"
-        super().__init__(session, prefix, prefix, limit)
+        super().__init__(session, prefix, prefix, limit, owner=owner, raise_if_lost=raise_if_lost)
 
 
 class ReadWriteLock:
@@ -79,7 +107,15 @@ class ReadWriteLock:
     itself.
     """
 
-    def __init__(self, session: Session, name: Bytes) -> None:
+    def __init__(
+        self,
+        session: Session,
+        name: Bytes,
+        *,
+        owner: str | None = None,
+        raise_if_lost: bool = False,
+    ) -> None:
         prefix = to_bytes(name) + b"/"
-        self.reader = Lock(session, prefix + b"read/", prefix + b"write/")
-        self.writer = Lock(session, prefix + b"write/", prefix)
+        lock = partial(Lock, session, owner=owner, raise_if_lost=raise_if_lost)
+        self.reader = lock(prefix + b"read/", prefix + b"write/")
+        self.writer = lock(prefix + b"write/", prefix)

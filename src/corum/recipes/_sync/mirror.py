@@ -16,7 +16,7 @@ from corum.client.requests import range_request, to_bytes
 from corum.common.values import Seconds
 from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.errors import RecipeError
-from corum.recipes.range_state import Change, RangeState, Unseen
+from corum.recipes.range_state import Change, Earlier, RangeState, Unseen
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -57,6 +57,7 @@ class Mirror:
         self._guard = Guard()
         self._changed = Notifier()
         self._readers: WeakSet[Changes] = WeakSet()
+        self._earlier: Earlier | None = None
         self._watch: Watch | None = None
         self._background: Background | None = None
         self._closed = False
@@ -166,6 +167,10 @@ class Mirror:
             self._readers.add(reader)
         return reader
 
+    def record(self, earlier: Earlier) -> None:
+        """Keep the values that changes replace in `earlier`."""
+        self._earlier = earlier
+
     # Following -------------------------------------------------------------------------------
 
     def _check(self) -> None:
@@ -254,6 +259,8 @@ class Mirror:
         self._changed.notify()
 
     def _notify_readers(self, changes: list[Change]) -> None:
+        if self._earlier is not None:
+            self._earlier.add(changes)
         for reader in self._readers:
             reader.unseen.add(changes)
 
