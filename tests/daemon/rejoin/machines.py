@@ -133,9 +133,9 @@ def run(every: Sequence[Machine]) -> set[int]:
             machine.stop()
 
 
-def run_alone(folder: Path, writes: int) -> int:
+def run_alone(folder: Path, writes: int, name: str = "host") -> int:
     """Run a lone member at another address, as a package does, and return its cluster."""
-    member = corum.Member(name="host", data_dir=folder)
+    member = corum.Member(name=name, data_dir=folder)
     with member, corum.Client(member.endpoint) as client:
         for _ in range(writes):
             client.put("key", "value")

@@ -99,7 +99,7 @@ def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) ->
 def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
     tmp_path: Path, backup: Any, writes: int
 ) -> None:
-    run_alone(tmp_path / "m1", writes)
+    run_alone(tmp_path / "m1", writes, "m1")
     shutil.rmtree(tmp_path / "m1/member/wal")
     request = backup[0]
     if writes > 3:
