@@ -103,6 +103,7 @@ def _add_files(root: Path) -> None:
         (SOURCES / "corum.service", "usr/lib/systemd/system/corum.service"),
         (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
         (SOURCES / "default", "etc/default/etcd"),
+        (SOURCES / "logrotate", "etc/logrotate.d/corum"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),
     ):
         (root / target).parent.mkdir(parents=True, exist_ok=True)
@@ -125,7 +126,7 @@ def _add_control(root: Path, version: str, architecture: str) -> None:
     ):
         text = text.replace(f"@{name}@", value)
     (control / "control").write_text(text)
-    (control / "conffiles").write_text("/etc/default/etcd\n")
+    (control / "conffiles").write_text("/etc/default/etcd\n/etc/logrotate.d/corum\n")
     (control / "triggers").write_text("interest-noawait /usr/bin/python3\n")
     for script in ("postinst", "prerm", "postrm"):
         shutil.copyfile(SOURCES / script, control / script)

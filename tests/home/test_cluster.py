@@ -1,6 +1,7 @@
 """Clusters of `corum init`, with real members and stewards."""
 
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import corum
+from corum.client import methods
 from corum.client.errors import ClientError, PermissionDenied
 from corum.client.options import Tls
 from corum.client.sockets import connect_error
@@ -18,6 +20,8 @@ from corum.daemon.blocking_http import ask_all
 from corum.home import contents, keys
 from corum.home.roster import KEY, request_key, signed
 from corum.home.steps import REFUSAL
+from corum.pb import rpc
+from support import buckets
 from support.homes import Machines, ok, refused, run
 from support.organisations import intermediate
 from support.servers import Program, plain_environment
@@ -205,6 +209,63 @@ def test_a_lost_machine_is_invited_again_and_a_removed_one_stays_out(machines: M
     machines.kill("r1")
     machines.add("r1", "--replica")
     machines.settle("r1")
+
+
+@pytest.mark.long
+def test_a_voter_rejoins_from_an_old_disk_and_during_an_alarm(machines: Machines) -> None:
+    data, old = machines.folder / "m3/data", machines.folder / "old-data"
+
+    def member_id() -> int:
+        return sum(one.member_id for one in client.members() if one.name == "m3")
+
+    def rejoins(before: int) -> None:
+        machines.start("m3")
+        until(lambda: member_id() not in (0, before), timeout_s=3 * WAIT_S, every_s=0.5)
+
+    with machines.client("m1") as client:
+        machines.kill("m3")
+        shutil.copytree(data, old)
+        machines.start("m3")
+        machines.settle("m3")
+        with machines.client("m3") as through_m3:
+            for number in range(20):
+                through_m3.put("newer", str(number))
+        machines.kill("m3")
+        shutil.rmtree(data)
+        old.rename(data)
+        rejoins(member_id())
+        machines.settle("m3")
+        machines.kill("m3")
+        shutil.rmtree(data)
+        alarm = rpc.AlarmRequest(action="ACTIVATE", memberID=member_id(), alarm="CORRUPT")
+        client.session.call(methods.ALARM, alarm)
+        rejoins(member_id())
+        client.disarm()
+    machines.settle("m3")
+    with machines.client("m3") as client:
+        assert client.get_text("newer") == "19"
+
+
+@pytest.mark.long
+def test_a_joined_voter_takes_over_the_backup_in_s3(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    for name in filter(buckets.is_s3_setting, list(os.environ)):
+        patch_io.delenv(name)
+    with buckets.serving(tmp_path / "bucket") as bucket, Machines(tmp_path) as machines:
+        for name, text in bucket.environment.items():  # the members' environment lacks them
+            patch_io.setenv(name, text)
+        machines.found("m1", "--backup", buckets.STORE)
+        machines.add("m2")
+        machines.add("m3")
+        machines.settle("m1", "m2", "m3")
+        assert b"test-secret" not in machines.home("m2").read("roster.json")
+        machines.kill("m1")
+        with machines.client("m2") as client:
+            put = until(lambda: client.put("late"), tolerating=(ClientError,))
+        restore = ("backup", "restore", "--revision", put.header.revision, *machines.at("m3"))
+        output = ("--output", tmp_path / "saved.db")
+        until(lambda: run(*restore, *output).exit_code == 0, timeout_s=3 * WAIT_S, every_s=2)
 
 
 @pytest.mark.long

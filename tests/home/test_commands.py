@@ -11,14 +11,24 @@ from pathlib import Path
 import pytest
 
 from corum import config
+from corum.backend.saved import open_saved, value_in
 from corum.home import layout, machine, steps
 from corum.home.layout import Home, Refused
 from corum.home.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused
 from support.organisations import intermediate
 from support.servers import Server, ours
+from support.waiting import WAIT_S
 
 pytestmark = pytest.mark.slow
+
+
+def refused_start(*flags: object) -> str:
+    """`member run` takes over its process, so it gets one of its own."""
+    words = [CORUM, "member", "run", *map(str, flags)]
+    done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=WAIT_S)
+    assert done.returncode in (1, 2)
+    return done.stderr
 
 
 def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None:
@@ -32,7 +42,10 @@ def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None
     settings = config.parse([], Home(home).variables("etcd.env"))
     assert (settings.client_cert_auth, settings.peer_client_cert_auth) == (True, True)
     assert Path(settings.trusted_ca_file).read_text() != (home / "tls/members-ca.crt").read_text()
+    with open_saved(home / "data/member/snap/db.lmdb") as first:
+        assert value_in(first, "auth", b"authEnabled") == b"\x01"
     shutil.rmtree(home / "data")
+    assert "never founds" in refused_start("--home", home, "--", "--initial-cluster-state=new")
     assert "has been used" in refused(*words)
 
 
@@ -61,9 +74,10 @@ def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:
     in_argv = refused("join", f"{steps.INVITATION}secret")
     assert "other users can read" in in_argv
     assert "secret" not in in_argv
-    for words in (("member", "run"), ("doctor",), ("access", "list")):
+    for words in (("doctor",), ("access", "list")):
         assert "is not a member's home" in refused(*words, *machines.at("m1"))
-    assert "corum recover" in refused("member", "run", *machines.at("m1"), "--restore-from", "s")
+    assert "is not a member's home" in refused_start(*machines.at("m1"))
+    assert "corum recover" in refused_start(*machines.at("m1"), "--restore-from", "s")
     assert not (tmp_path / "m1").exists()
 
 

@@ -70,6 +70,7 @@ def test_certificates_renew_for_three_years_under_load_and_after_long_downtimes(
         machines.settle(*everyone)
         app = ("app", "--prefix", "/app/", "--days", 2_000, "--output", tmp_path / "app")
         ok("access", "add", *app, *machines.at("m1"))
+        ok("access", "add", "brief", "--admin", "--output", tmp_path / "brief", *machines.at("m1"))
         variables = plain_environment(machines.home("app").variables("env") | years.environment)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         with subprocess.Popen([sys.executable, "-c", LOAD], env=variables, **pipes) as load:
@@ -114,3 +115,8 @@ def test_certificates_renew_for_three_years_under_load_and_after_long_downtimes(
             finally:
                 load.kill()
         assert years.days > 3 * 365
+        # The members do check certificates by the moved clock.
+        variables |= machines.home("brief").variables("env")
+        words = [Path(sys.executable).with_name("etcdctl"), "get", "k"]
+        done = subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
+        assert "expired" in done.stderr

@@ -88,8 +88,9 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
     own = home_backup()
     if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):
         key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
-        if not any(name.startswith("AWS_") for name in os.environ):
-            os.environ.update(own)
+        for name in own:
+            if name.startswith("AWS_"):
+                os.environ.setdefault(name, own[name])
     try:
         key = read_key(key_file) if key_file else None
         log = Log(open_store(store, create=create), key)

@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from corum import AsyncClient
 
 F = TypeVar("F", bound="Callable[..., Any]")
-HOME_VARIABLE: Final = "CORUM_HOME"
 _LOGGED_IN: Final = "corum.login"
 _file = click.Path(exists=True, dir_okay=False)
 
@@ -91,12 +90,12 @@ def login_options(command: F) -> F:
 
 
 def _remember_home(context: click.Context, _: click.Parameter, path: str | None) -> None:
-    context.meta[HOME_VARIABLE] = path and Home(Path(path))
+    context.meta[layout.VARIABLE] = path and Home(Path(path))
 
 
 reads_home = click.option(
     "--home",
-    envvar=HOME_VARIABLE,
+    envvar=layout.VARIABLE,
     type=click.Path(file_okay=False),
     expose_value=False,
     is_eager=True,
@@ -108,7 +107,7 @@ reads_home = click.option(
 def named_home() -> Home | None:
     """Return the home that --home or its variable names."""
     context = click.get_current_context(silent=True)
-    return (context and context.meta.get(HOME_VARIABLE)) or None
+    return (context and context.meta.get(layout.VARIABLE)) or None
 
 
 def chosen_home() -> Home | None:

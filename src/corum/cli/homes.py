@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
 import click
 
 from corum.cli.backup import duration
-from corum.cli.connection import HOME_VARIABLE
 from corum.client.errors import ClientError
 from corum.home import layout
 from corum.home.layout import Home, Refused
@@ -39,7 +38,7 @@ def _home_at(_context: click.Context, _option: click.Parameter, path: Path) -> H
 
 home_option = click.option(
     "--home",
-    envvar=HOME_VARIABLE,
+    envvar=layout.VARIABLE,
     default=str(layout.DEFAULT),
     show_default=True,
     type=click.Path(file_okay=False, path_type=Path),
@@ -240,8 +239,10 @@ def join(file: str, home: Home) -> None:
 
             persist(attempt, note, WAIT_S)
         place = invitation.place
-        if not place.is_replica:
-            make_store(home, contents.own_roster(home).store)
+        try:
+            make_store(home, "" if place.is_replica else contents.own_roster(home).store)
+        except OSError as error:
+            note(f"This machine cannot write the backup: {error}")
         click.echo(f"The cluster has admitted {place.name} at {place.client_url}.")
         _finish(home, machine, place)
 

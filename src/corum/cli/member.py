@@ -104,7 +104,7 @@ def _start_at_home(home: Home, flags: tuple[str, ...]) -> int:
     from corum.home.layout import Refused
 
     try:
-        connection, given = running.enter(home)
+        connection, given = running.enter(home, flags)
     except (Refused, OSError) as error:
         raise click.ClickException(str(error)) from None
     return _become_etcd(flags, connection, given, None, False, partial(running.OwnPlace, home))

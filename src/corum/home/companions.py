@@ -32,7 +32,7 @@ def start(home: Home) -> None:
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)
     actions = [(os.POSIX_SPAWN_DUP2, reader, 0), (os.POSIX_SPAWN_CLOSE, writer)]
-    foreign = ("ETCD", "NOTIFY_SOCKET", "CORUM_HOME", "CORUM_BACKUP")
+    foreign = ("ETCD", "NOTIFY_SOCKET", layout.VARIABLE, "CORUM_BACKUP")
     variables = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
     argv = [*_PYTHON, __name__, str(home.path)]
     os.posix_spawn(sys.executable, argv, variables, file_actions=actions)

@@ -13,6 +13,7 @@ from corum.client.options import FLAGS, Options
 from corum.common.files import as_owner_of, make_directories, remove_file, write_file
 
 DEFAULT: Final = Path("/var/lib/etcd")
+VARIABLE: Final = "CORUM_HOME"
 SETTINGS: Final = "etcd.env"
 """The member's settings. They are written last, so a home that has them is complete."""
 LOGIN: Final = "client.env"

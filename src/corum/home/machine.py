@@ -8,7 +8,8 @@ import shutil
 import socket
 import subprocess
 import time
-from contextlib import closing, suppress
+from collections.abc import Generator
+from contextlib import closing, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -100,8 +101,7 @@ class ThisMachine:
 
     def create_data(self, first: FirstList, user: str) -> None:
         data = DataDir(self._home.path / layout.DATA)
-        logs.configure(level="warn")
-        with self._home.as_owner():
+        with self._home.as_owner(), _quiet():
             with suppress(FileNotFoundError):
                 shutil.rmtree(data.path)
             data.create()
@@ -125,6 +125,15 @@ class ThisMachine:
 
     def start_service(self) -> None:
         self.service.start()
+
+
+@contextmanager
+def _quiet() -> Generator[None]:
+    logs.configure(level="warn")
+    try:
+        yield
+    finally:
+        logs.configure()
 
 
 class _NoTokens:
@@ -165,8 +174,9 @@ def checked_backup(home: Home, location: str, current: str = "") -> Backup:
                 f"{location} holds a backup: choose an empty store, or to restore that one, run "
                 "`corum recover`"
             )
-        store.write("corum-probe", [b""])
-        store.delete(["corum-probe"])
+        with nullcontext() if is_bucket or not home.path.exists() else home.as_owner():
+            store.write("corum-probe", [b""])
+            store.delete(["corum-probe"])
     except BackupError as error:
         raise Refused(str(error)) from None
     wanted = {name: text for name, text in os.environ.items() if name.startswith("AWS_")}

@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 from corum import Client, errors
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.options import Options, Tls
+from corum.client.sockets import connect_error
 from corum.common.files import write_file
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import contents, layout
@@ -30,7 +31,6 @@ from corum.home.roster import (
 T = TypeVar("T")
 
 PAUSE_S: Final = 0.25
-WAIT_S: Final = 60.0
 TEMPORARY: Final = (Blocked, Unavailable, DeadlineExceeded)
 
 
@@ -102,6 +102,11 @@ class Office(Keys):
             stored = self.get(KEY)
         except errors.AUTH_PERMISSION_DENIED:
             raise Blocked("the cluster does not know this machine's login") from None
+        except Unavailable:
+            if connect_error(contents.own_machine(self.home, own).place.client_url):
+                start = f"corum member run --home {self.home.path}"
+                raise Blocked(f"no member answers: start this one with `{start}`") from None
+            raise
         if roster := verified(stored, own):
             return stored, roster
         raise Blocked(

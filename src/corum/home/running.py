@@ -15,26 +15,34 @@ from corum.daemon.rejoin.network import Network
 from corum.daemon.settings import Settings
 from corum.home import companions, contents, layout
 from corum.home.admissions import member_at
-from corum.home.layout import Home
+from corum.home.layout import Home, Refused
 from corum.home.office import PAUSE_S, Keys, connection
 from corum.home.roster import request_key, signed
 from corum.home.steps import REFUSAL
 
 ANSWER_S: Final = 15.0
+FOUNDING_FLAGS: Final = ("initial-cluster", "discovery", "config-file")
+FOUNDING_VARIABLES: Final = ("ETCD_DISCOVERY", "ETCD_CONFIG_FILE")
 
 
-def enter(home: Home) -> tuple[Options, tuple[str, ...]]:
+def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
     """Put the home's settings into this process's environment, and start the companions.
 
     Return the machine's login, and the other machines' client URLs. Raises Refused, OSError.
     """
     settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
+    given = [word.lstrip("-").partition("=")[0] for word in flags if word.startswith("-")]
+    found = [f"--{flag}" for flag in given if flag.startswith(FOUNDING_FLAGS)]
+    found += [name for name in (*os.environ, *settings) if name.startswith(FOUNDING_VARIABLES)]
+    if found:
+        raise Refused(f"a home has its own settings and never founds a cluster: remove {found[0]}")
     home.remove(layout.FOUNDING)
     contents.install(home, roster, time.time())
     place = contents.own_machine(home, roster).place
     os.environ.update(settings)
     os.environ["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, place)
     os.environ["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
+    os.environ[layout.VARIABLE] = str(home.path)  # for the restart of a damaged member
     companions.start(home)
     login = connection(home, roster)
     return login, tuple(url for url in login.endpoints if url != place.client_url)

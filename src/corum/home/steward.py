@@ -5,17 +5,19 @@ from __future__ import annotations
 import os
 import sys
 import time
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 from corum import Client, errors
 from corum.client.errors import ClientError
 from corum.client.options import Options
+from corum.client.results import KeyValue
 from corum.client.sockets import connect_error
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import certificates, contents, duties, keys, layout
 from corum.home.layout import Home, Refused
-from corum.home.office import Office, connection, passing_login, verified
+from corum.home.office import Keys, Office, connection, passing_login, verified
 from corum.home.roster import KEY, PREFIX, Machine, Roster, Secrets, applied_key
 from corum.telemetry import logs
 
@@ -39,8 +41,8 @@ class Steward:
         self._checked_s = 0.0
         self._roster: Roster | None = None
         self._machine: Machine | None = None
-        self._seen: dict[str, bytes] | None = None
-        """The keys as they were in the last round that found nothing left to do."""
+        self._seen: list[object] | None = None
+        """The cluster as it was in the last round that found nothing left to do."""
 
     def close(self) -> None:
         while self._clients:
@@ -87,31 +89,31 @@ class Steward:
         return self._clients[options.endpoints]
 
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
-        found = client.get(KEY)
-        stored = {KEY: found.value} if found else {}
-        if stored != self._seen:
-            if verified(stored.get(KEY), roster) is None:
+        state = _revisions(client.range(KEY, keys_only=True))
+        if state != self._seen:
+            stored = Keys(client).get(KEY)
+            if stored is None or verified(stored, roster) is None:
                 raise Blocked(f"{KEY} is missing or not authentic. If that lasts, invite again")
-            if not self._adopt(stored[KEY]):
+            if not self._adopt(stored):
                 self._confirm(client, roster, machine)
-                self._seen = None if machine.is_keeper else stored
+                self._seen = None if machine.is_keeper else state
 
     def _keep(self, office: Office, roster: Roster, machine: Machine, now_s: float) -> None:
-        found = office.client.range(PREFIX, prefix=True)
-        stored = {one.key.decode(errors="replace"): one.value for one in found}
-        if stored == self._seen:
+        client = office.client
+        state = _revisions(client.range(PREFIX, prefix=True, keys_only=True))
+        if not all(one.is_keeper or one.place.is_replica for one in roster.machines):
+            state += client.members()  # a new voter shows only there
+        if state == self._seen:
             return
         self._seen = None
+        found = client.range(PREFIX, prefix=True)
+        stored = {one.key.decode(errors="replace"): one.value for one in found}
         if verified(stored.get(KEY), roster) is None:
             self._publish(office, stored.get(KEY))
         elif not self._adopt(stored[KEY]):
             duties.attend(office, roster, stored, now_s)
-            self._confirm(office.client, roster, machine)
-            # A new voter shows only in the member list.
-            awaited = {m.place.peer_url for m in roster.machines if _is_awaited(m)}
-            members = office.client.members() if awaited else ()
-            if awaited.isdisjoint(url for member in members for url in member.peer_urls):
-                self._seen = stored
+            self._confirm(client, roster, machine)
+            self._seen = state
 
     def _publish(self, office: Office, stored: bytes | None) -> None:
         if office.swap(KEY, stored, self._home.read(layout.ROSTER) or b""):
@@ -151,8 +153,8 @@ class Steward:
             office.match_users()
 
 
-def _is_awaited(machine: Machine) -> bool:
-    return not machine.is_keeper and not machine.place.is_replica
+def _revisions(found: Iterable[KeyValue]) -> list[object]:
+    return [(one.key, one.mod_revision) for one in found]
 
 
 def main(home: Home) -> None:
