@@ -311,3 +311,36 @@ def test_a_home_keeps_a_backup_and_its_companions_end_with_the_member(tmp_path: 
         assert not connect_error(agent)
         machines.processes["m1"].send_signal(signal.SIGKILL)
         until(lambda: connect_error(agent), every_s=0.2)
+
+
+@pytest.mark.long
+def test_a_stolen_voters_disk_opens_nothing_after_the_manuals_steps(tmp_path: Path) -> None:
+    with Machines(tmp_path) as machines:
+        machines.found("m1", "--backup", tmp_path / "store")
+        machines.add("m2")
+        machines.add("m3")
+        machines.settle("m1", "m2", "m3")
+        add = ("access", "add", "app", "--output", tmp_path / "app", *machines.at("m2"))
+        ok(*add, "--prefix", "/app/")
+        machines.kill("m1")
+        stolen = machines.home("m1")
+        ok("member", "remove", "m1", *machines.at("m2"))
+        with machines.client("m1", through="m2") as thief, pytest.raises(PermissionDenied):
+            thief.get(KEY)
+        ok("backup", "use", tmp_path / "other", *machines.at("m2"))
+        ok("authority", "rotate", "members", *machines.at("m2"))
+        ok("authority", "rotate", "clients", "--force", *machines.at("m2"))
+        assert "no valid certificate" in ok("access", "list", *machines.at("m2"))
+        ok(*add)
+        with machines.program(tmp_path / "app") as app:
+            app.put("/app/k")
+        home = machines.home("m3")
+        roster = contents.own_roster(home)
+        old_backup_key = keys.sealing_key(stolen.read("backup.key").decode().strip())
+        for key in (contents.own_key(stolen, "sealing"), old_backup_key):
+            assert not any(roster.secrets(recipient, key) for recipient in roster.sealed)
+        for offset, side, name in ((0, "clients", "login"), (1, "members", "peer")):
+            url = f"https://127.0.0.1:{machines.ports['m3'] + offset}"
+            ca, pair = home.file(f"tls/{side}-ca.crt"), (f"tls/{name}.crt", f"tls/{name}.key")
+            assert is_accepted(url, ca, *map(home.file, pair))
+            assert not is_accepted(url, ca, *map(stolen.file, pair))

@@ -101,7 +101,7 @@ class ThisMachine:
 
     def create_data(self, first: FirstList, user: str) -> None:
         data = DataDir(self._home.path / layout.DATA)
-        with self._home.as_owner(), _quiet():
+        with _quiet(), self._home.as_owner():
             with suppress(FileNotFoundError):
                 shutil.rmtree(data.path)
             data.create()
