@@ -37,6 +37,7 @@ HEALTHY = {
     "agent corum_backup_age_seconds": "2x20",
     "agent corum_backup_incomplete": "0x20",
     "agent corum_backup_gaps_total": "0x20",
+    "agent corum_backup_data_replaced": "0x20",
 }
 
 
@@ -87,6 +88,7 @@ TROUBLES = [
     (vanished("agent") | {"agent up": "0x20"}, "BackupBehind"),
     (vanished("agent"), "BackupBehind"),
     ({"agent corum_backup_incomplete": "1x20"}, "BackupIncomplete"),
+    ({"agent corum_backup_data_replaced": "1x20"}, "DataReplaced"),
     ({"agent corum_backup_gaps_total": "0 1x19"}, "BackupGap"),
 ]
 

@@ -221,6 +221,14 @@ groups:
           summary: "Backup {{ $labels.job }} lacks changed users or the v2 keys."
           action: "`corum backup list` names what is missing."
 
+      - alert: EtcdDataReplaced
+        expr: max by (job, namespace) (corum_backup_data_replaced) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster of backup {{ $labels.job }} has lost its keys, as when all members start empty."
+          action: "Stop the clients and all members, and run `corum recover`. If it is intended, see `corum doctor --store`."
+
       - alert: EtcdBackupGap
         expr: corum_backup_gaps_total > 0 unless corum_backup_gaps_total == corum_backup_gaps_total offset 1h
         labels:
