@@ -11,6 +11,8 @@ from typing import Any
 
 atheris: Any = importlib.import_module("atheris")
 with atheris.instrument_imports(include=["corum"]):
+    from corum.pb.codec.raft import decode_message, encode_message
+    from corum.pb.wire import Malformed
     from corum.peer import codec
 
 READERS: list[Callable[[], codec.MessageReader | codec.AppReader]] = [
@@ -23,8 +25,8 @@ def read(reader: codec.MessageReader | codec.AppReader, data: bytes, step: int) 
     """The messages of the stream, encoded again; none if it is malformed."""
     try:
         pieces = (data[at : at + step] for at in range(0, len(data), step))
-        return [codec.encode(message) for piece in pieces for message in reader.feed(piece)]
-    except codec.CodecError:
+        return [encode_message(message) for piece in pieces for message in reader.feed(piece)]
+    except Malformed:
         return []
 
 
@@ -36,7 +38,7 @@ def check(data: bytes) -> None:
             messages = read(reader(), stream, len(stream) + 1)
             assert messages == read(reader(), stream, 7)
             for message in messages:
-                codec.decode(message)
+                decode_message(message)
 
 
 if __name__ == "__main__":

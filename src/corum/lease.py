@@ -16,7 +16,7 @@ from typing import Final
 
 from corum import errors
 from corum.common.values import NS_PER_S, LeaseId
-from corum.pb.wire import VARINT, fields, int_field, read_varint, to_int64
+from corum.pb.codec.records import decode_lease, encode_lease
 
 TTL_MAX_S: Final = 9_000_000_000
 REVOKE_RETRY_NS: Final = 3 * NS_PER_S
@@ -349,18 +349,3 @@ class Lessor:
 def bucket_key(lease_id: LeaseId) -> bytes:
     """Encode a lease id as its key in the `lease` bucket: eight bytes, signed, big endian."""
     return lease_id.to_bytes(8, "big", signed=True)
-
-
-def encode_lease(lease_id: LeaseId, ttl_s: int, remaining_s: int) -> bytes:
-    """Encode a leasepb.Lease: ID (1), TTL (2), RemainingTTL (3); zeros are left out."""
-    return int_field(1, lease_id) + int_field(2, ttl_s) + int_field(3, remaining_s)
-
-
-def decode_lease(data: bytes) -> tuple[LeaseId, int, int]:
-    """Decode a leasepb.Lease into (id, TTL, remaining TTL). Raises ValueError if malformed."""
-    numbers = [0, 0, 0]
-    for field, kind, start, _ in fields(data):
-        if kind != VARINT or field > len(numbers):
-            raise ValueError(f"not a leasepb.Lease: {data.hex()}")
-        numbers[field - 1] = to_int64(read_varint(data, start)[0])
-    return LeaseId(numbers[0]), numbers[1], numbers[2]

@@ -11,9 +11,9 @@ import pytest
 
 import corum
 from corum import errors
-from corum.api.grpc.bounds import check_operations
 from corum.api.grpc.dispatch import VERSIONS_MAX
 from corum.api.http.bodies import check_json
+from corum.pb.codec.operation_counts import check_operations
 from corum.pb.wire import bytes_field
 from corum.server.admission import LIGHT_BYTES
 from support.rpc import Client, Refused
@@ -51,7 +51,6 @@ def test_operations_are_counted_before_they_are_decoded(message: bytes) -> None:
 @pytest.mark.parametrize(
     "message",
     [
-        PUT * (LIGHT_BYTES // 2),  # too many, but not worth a look
         bytes_field(2, bytes_field(2, b"x" * MIB)) * OPS_MAX,
         COMPARE * OPS_MAX + nested(PUT * OPS_MAX) + bytes_field(3, bytes_field(2, b"x" * MIB)),
         nested(bytes_field(2, b"\x12\x00") * (OPS_MAX // 2)) * (OPS_MAX // 2),

@@ -8,9 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from corum.auth.permissions import READ, READWRITE, WRITE, Access, KeyRanges, Permission
+from corum.auth.permissions import READ, READWRITE, WRITE, Access, KeyRanges
 from corum.common.values import LeaseId
 from corum.lease import Lessor
+from corum.pb.codec.records import Permission
 
 LETTERS = b"\x00ab\xff"
 KEYS = sorted(bytes(each) for size in (1, 2, 3) for each in product(LETTERS, repeat=size))

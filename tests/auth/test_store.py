@@ -8,10 +8,10 @@ import pytest
 
 from corum import errors
 from corum.auth import NOBODY, READ, READWRITE, WRITE, AuthStore, Identity, Permission, unpack_hash
-from corum.auth.records import Role, User, decode_role, decode_user
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
 from corum.pb import authpb
+from corum.pb.codec.records import Role, User, decode_role, decode_user
 
 
 class Tokens:

@@ -20,7 +20,7 @@ from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_checksums import CATALOG, FREE_LIST, SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
-from corum.pb.varints import bytes_field
+from corum.pb.wire import bytes_field
 from support.waiting import WAIT_S
 
 PAGE = os.sysconf("SC_PAGE_SIZE")

@@ -22,7 +22,8 @@ from corum.cli.etcdutl.commands import PROGRAM
 from corum.client import requests
 from corum.daemon import notes
 from corum.daemon.salvage import MayBeStale, Salvaged, salvage
-from corum.mvcc.revision import decode_kv, is_tombstone
+from corum.mvcc.revision import is_tombstone
+from corum.pb.codec.key_values import decode_kv
 from corum.wal import DataDir
 
 PAGE = os.sysconf("SC_PAGE_SIZE")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corum.mvcc.revision import KeyValue, encode_kv
+from corum.pb.codec.key_values import KeyValue, encode_kv
 
 
 class Model:

@@ -9,11 +9,12 @@ import pytest
 
 from corum import errors
 from corum.backend.memory_backend import MemoryBackend
-from corum.mvcc import request_checks, requests, txn
+from corum.mvcc import request_checks, txn
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.store import Store
 from corum.pb import kv as kvpb
 from corum.pb import rpc as pb
+from corum.pb.codec import requests
 
 pytestmark = [pytest.mark.process, pytest.mark.compat, pytest.mark.slow]
 pytest.importorskip("grpc")

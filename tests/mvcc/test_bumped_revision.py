@@ -9,8 +9,9 @@ from corum._transport import crc32c
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.rebuild import rebuild_index
-from corum.mvcc.revision import encode_kv, stored_key
+from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
+from corum.pb.codec.key_values import encode_kv
 
 PUT = encode_kv(b"a", 2, 2, 1, b"v", 0)
 

@@ -9,9 +9,9 @@ import pytest
 from corum import errors
 from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.hashing import HashKv
-from corum.mvcc.requests import plan_of
 from corum.mvcc.store import Store
 from corum.mvcc.txn import apply_txn
+from corum.pb.codec.requests import plan_of
 from support.build import delete, put, txn
 
 HISTORY: tuple[tuple[Any, ...], ...] = (

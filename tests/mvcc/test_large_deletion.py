@@ -13,8 +13,8 @@ from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.backend.thresholds import SMALL
-from corum.mvcc.reads import RangeOptions
 from corum.mvcc.store import Store
+from corum.pb.codec.requests import RangeOptions
 
 LONG = b"k03" + bytes(600)
 KEYS = [*(b"k%02d" % number for number in range(40)), LONG]

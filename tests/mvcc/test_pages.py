@@ -7,9 +7,10 @@ from random import Random
 import pytest
 
 from corum.mvcc.pages import PageCounts
-from corum.mvcc.reads import RangeOptions, RangeResult
-from corum.mvcc.revision import key_of
 from corum.mvcc.store import RangeJob, Store
+from corum.pb.codec.key_values import key_of
+from corum.pb.codec.requests import RangeOptions
+from corum.pb.codec.results import RangeResult
 from support.ranges import plan_range
 
 from .metered import MeteredBackend

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from corum.mvcc import revision
-from corum.mvcc.revision import KeyValue
 from corum.pb import kv as kvpb
+from corum.pb.codec import key_values
+from corum.pb.codec.key_values import KeyValue
 
 INT64 = st.integers(1, (1 << 63) - 1)
 
@@ -24,10 +24,12 @@ def test_stored_keys_match_etcd() -> None:
 def test_a_stored_key_value_matches_etcd() -> None:
     """put foo bar as the first write of a store, read from Go etcd's database."""
     golden = bytes.fromhex("0a03666f6f100218022001") + b"\x2a\x03bar"
-    assert revision.encode_kv(b"foo", 2, 2, 1, b"bar", 0) == golden
-    assert revision.decode_kv(golden) == KeyValue(b"foo", 2, 2, 1, b"bar", 0)
-    assert revision.index_fields(b"\n\x03foo") == (b"foo", 0, 0, 0), "a tombstone has the key alone"
-    assert revision.encode_tombstones([b"foo", b"k" * 200]) == [
+    assert key_values.encode_kv(b"foo", 2, 2, 1, b"bar", 0) == golden
+    assert key_values.decode_kv(golden) == KeyValue(b"foo", 2, 2, 1, b"bar", 0)
+    assert key_values.index_fields(b"\n\x03foo") == (b"foo", 0, 0, 0), (
+        "a tombstone has the key alone"
+    )
+    assert key_values.encode_tombstones([b"foo", b"k" * 200]) == [
         b"\n\x03foo",
         b"\n\xc8\x01" + b"k" * 200,
     ]
@@ -45,7 +47,7 @@ def test_encoding_matches_protobuf(
     key: bytes, create: int, mod: int, version: int, data: bytes, lease: int
 ) -> None:
     """Byte for byte what the protobuf library makes of the same fields, and back."""
-    ours = revision.encode_kv(key, create, mod, version, data, lease)
+    ours = key_values.encode_kv(key, create, mod, version, data, lease)
     theirs = kvpb.KeyValue(
         key=key,
         create_revision=create,
@@ -55,14 +57,6 @@ def test_encoding_matches_protobuf(
         lease=lease,
     )
     assert ours == theirs.SerializeToString(deterministic=True)
-    assert revision.decode_kv(ours) == KeyValue(key, create, mod, version, data, lease)
-    assert revision.key_of(ours) == key
-    assert revision.index_fields(ours) == (key, create, version, lease)
-
-
-@pytest.mark.parametrize("bits", range(0, 64, 7))
-def test_varints_are_correct_at_their_length_boundaries(bits: int) -> None:
-    for number in ((1 << bits) - 1, 1 << bits, (1 << bits) + 1):
-        data = revision.varint(number)
-        assert revision.read_varint(data, 0) == (number, len(data))
-        assert len(data) == max(1, -(-number.bit_length() // 7))
+    assert key_values.decode_kv(ours) == KeyValue(key, create, mod, version, data, lease)
+    assert key_values.key_of(ours) == key
+    assert key_values.index_fields(ours) == (key, create, version, lease)

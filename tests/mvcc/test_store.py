@@ -11,10 +11,11 @@ from corum.backend import schema
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import needs_index, rebuild_index
-from corum.mvcc.revision import key_of, stored_key
+from corum.mvcc.revision import stored_key
 from corum.mvcc.store import RangeJob, Store
+from corum.pb.codec.key_values import key_of
+from corum.pb.codec.requests import RangeOptions
 from support.ranges import plan_range
 
 from .metered import MeteredBackend

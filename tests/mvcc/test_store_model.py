@@ -14,11 +14,12 @@ from corum.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.backend.thresholds import SMALL
-from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import rebuild_index
-from corum.mvcc.revision import decode_kv, from_stored_key, key_of, stored_key
+from corum.mvcc.revision import from_stored_key, stored_key
 from corum.mvcc.store import Page, RangeJob, Store
-from corum.server.writes.apply import range_body, range_tail
+from corum.pb.codec.key_values import decode_kv, key_of
+from corum.pb.codec.requests import RangeOptions
+from corum.pb.codec.responses import range_response, range_tail
 from support.ranges import plan_range
 
 from .model import Model, encoded
@@ -129,7 +130,7 @@ class StoreMachine(RuleBasedStateMachine):
         if isinstance(page, Page):
             frame = (b"head", b"\x12", range_tail(page.result))
             gather = self.backend.gather("key", page.stored, frame, 1 << 20)
-            self.pages.append((gather, range_body(plain, b"head")))
+            self.pages.append((gather, range_response(b"head", plain)))
         else:
             assert page == plain
 

@@ -9,9 +9,9 @@ import pytest
 from corum import errors
 from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.request_checks import check_stream
-from corum.mvcc.requests import is_read_only, plan_of
 from corum.mvcc.store import Store
 from corum.mvcc.txn import apply_txn
+from corum.pb.codec.requests import is_read_only, plan_of
 from support.build import get, put, txn
 
 LEASE = 7

@@ -5,8 +5,9 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corum.mvcc.revision import encode_kv, encode_tombstones, stored_key, stored_tombstone
+from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.mvcc.usage import Query, Tally, measure
+from corum.pb.codec.key_values import encode_kv, encode_tombstones
 
 KEYS = st.text("ab/", min_size=1, max_size=6)
 

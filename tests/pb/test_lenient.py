@@ -9,7 +9,8 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 
 from corum.pb import lenient, raft_internal, rpc
-from corum.pb.wire import bytes_field, text_of, varint
+from corum.pb.text import text_of
+from corum.pb.wire import bytes_field, varint
 from support.messages import Rng, entry, rng
 
 

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from corum.pb import kv, wire
+from corum.pb.varints import signed
 
 INT64 = st.integers(min_value=-(2**63), max_value=2**63 - 1)
 
@@ -15,7 +16,7 @@ def test_varints_round_trip(number: int) -> None:
     encoded = wire.varint(number)
     found, end = wire.read_varint(encoded, 0)
     assert end == len(encoded)
-    assert wire.to_int64(found) == number
+    assert signed(found) == number
 
 
 @pytest.mark.parametrize("number", [0, 1, 127, 128, 2047, 2048, 16383, 16384, 2**21 - 1, 2**21])
@@ -46,7 +47,7 @@ def test_fields_finds_every_record(key: bytes, lease: int) -> None:
     assert first[:2] == (1, wire.BYTES)
     assert data[first[2] : first[3]] == key
     assert second[:2] == (6, wire.VARINT)
-    assert wire.to_int64(wire.read_varint(data, second[2])[0]) == lease
+    assert signed(wire.read_varint(data, second[2])[0]) == lease
 
 
 def test_groups_are_skipped() -> None:

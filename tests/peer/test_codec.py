@@ -11,15 +11,9 @@ from hypothesis import strategies as st
 
 from corum.common.values import MIB
 from corum.pb import raftpb
-from corum.peer.codec import (
-    AppReader,
-    AppWriter,
-    CodecError,
-    MessageReader,
-    MessageWriter,
-    decode,
-    encode,
-)
+from corum.pb.codec.raft import decode_message, encode_message
+from corum.pb.wire import Malformed
+from corum.peer.codec import AppReader, AppWriter, MessageReader, MessageWriter
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
 
 U64 = st.integers(0, 2**64 - 1)
@@ -58,7 +52,7 @@ def go_bytes(message: Message) -> bytes:
 def test_a_response_is_encoded_as_in_etcd_3_5() -> None:
     """Every scalar is there, and an empty snapshot: field 9, ten bytes (measured on 3.5)."""
     message = Message(MessageType.APP_RESP, to=1, sender=2, term=3, index=300)
-    assert encode(message).hex() == (
+    assert encode_message(message).hex() == (
         "0804100118022003280030ac02" + "4000" + "4a0a12080a02280010001800" + "50005800"
     )
 
@@ -93,17 +87,17 @@ snapshots = st.builds(
 )
 def test_messages_equal_those_of_the_generated_encoder(message: Message) -> None:
     """Byte for byte, and what is read back is what was written."""
-    data = encode(message)
+    data = encode_message(message)
     assert data == go_bytes(message)
-    assert decode(data) == message
+    assert decode_message(data) == message
 
 
 @given(snapshots)
 def test_snapshots_travel_in_their_message(snapshot: Snapshot) -> None:
     """Configuration and data included."""
     message = Message(MessageType.SNAP, to=1, sender=2, snapshot=snapshot)
-    assert encode(message) == go_bytes(message)
-    assert decode(encode(message)).snapshot == snapshot
+    assert encode_message(message) == go_bytes(message)
+    assert decode_message(encode_message(message)).snapshot == snapshot
 
 
 def app(index: int, *data: bytes, term: int = 5, log_term: int = 5, commit: int = 0) -> Message:
@@ -158,7 +152,7 @@ def test_a_stream_can_be_split_at_any_byte(cuts: list[int]) -> None:
         for cut in [*cuts, len(data)]:
             got += reader.feed(data[at : at + cut])
             at += cut
-        assert [encode(one) for one in got] == [encode(one) for one in want]
+        assert [encode_message(one) for one in got] == [encode_message(one) for one in want]
 
 
 @pytest.mark.parametrize(
@@ -173,7 +167,7 @@ def test_a_stream_can_be_split_at_any_byte(cuts: list[int]) -> None:
 )
 def test_invalid_frames_close_the_connection(data: bytes) -> None:
     """Unknown frames, lengths beyond the bounds, bytes that are no message."""
-    with pytest.raises(CodecError):
+    with pytest.raises(Malformed):
         AppReader(1, 2).feed(data)
 
 

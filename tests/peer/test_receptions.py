@@ -11,7 +11,8 @@ import pytest
 
 from corum import _transport
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.peer.codec import encode, frame
+from corum.pb.codec.raft import encode_message
+from corum.peer.codec import frame
 from corum.peer.receptions import IDLE_NS, RECEIVED_MAX, Incoming
 from corum.peer.rules import Identity
 from corum.raft import ConfState, Message, MessageType, Snapshot
@@ -90,7 +91,7 @@ class Peers:
 
     def head(self, call: int, sender: int) -> None:
         message = Message(MessageType.SNAP, to=ME, sender=sender, term=1, snapshot=SNAPSHOT)
-        self.chunk(call, frame(encode(message)) + b"the first bytes")
+        self.chunk(call, frame(encode_message(message)) + b"the first bytes")
 
     def chunk(self, call: int, data: bytes = b"more") -> None:
         self.incoming.chunk((_transport.HTTP_CHUNK, call, data))
@@ -213,5 +214,5 @@ def test_malformed_messages_are_counted_by_sender(peers: Peers) -> None:
 def test_a_snapshot_for_another_member_is_refused(peers: Peers) -> None:
     peers.open(7, SENDER)
     message = Message(MessageType.SNAP, to=OTHER, sender=SENDER, term=1, snapshot=SNAPSHOT)
-    peers.chunk(7, frame(encode(message)))
+    peers.chunk(7, frame(encode_message(message)))
     assert peers.answers[7][0] == 412

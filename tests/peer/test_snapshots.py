@@ -11,7 +11,8 @@ import pytest
 from corum import v2store
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.common.values import NS_PER_MS
-from corum.peer.codec import encode, frame
+from corum.pb.codec.raft import encode_message
+from corum.peer.codec import frame
 from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
 from corum.peer.snapshots import ASK_NS, FEED_NS, RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
@@ -107,7 +108,9 @@ def test_keepalive_bytes_do_not_corrupt_the_transfer(ticks: int) -> None:
     peers = Peers()
     whole = peers.transfer(while_it_is_made=ticks)
     snapshot = Snapshot(7, 1, ConfState((ME, MEMBER)), v2store.capture(v2store.Store()).encode())
-    head = frame(encode(Message(MessageType.SNAP, to=MEMBER, sender=ME, term=1, snapshot=snapshot)))
+    head = frame(
+        encode_message(Message(MessageType.SNAP, to=MEMBER, sender=ME, term=1, snapshot=snapshot))
+    )
     assert whole.startswith(head)
     assert len(whole) > len(head)
     ahead = min(ticks * 100 * NS_PER_MS // FEED_NS, len(head))

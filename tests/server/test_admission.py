@@ -19,7 +19,7 @@ from corum.server.core.callers import http_meta
 from corum.server.core.proposals import APPLY_GAP_MAX
 from corum.server.policies import AUTH, KV, LEASE, MAINTENANCE, POLICIES, WATCH
 from corum.server.readiness import WAITING_BYTES_MAX
-from support.lone_node import Lone
+from support.lone_node import Lone, as_applied
 
 TIMED_OUT = (errors.UNAVAILABLE, errors.TIMEOUT.text)
 CREATE = rpc.WatchRequest(create_request={"key": b"k"})
@@ -138,7 +138,7 @@ def test_a_watch_gets_no_value_from_the_batch_that_enables_authentication() -> N
     member.start(WATCH + "Watch", CREATE)
     put, root = rpc.PutRequest(key=b"k"), mark(Identity("root", member.node.stores.users.revision))
     member.node.proposals.add(op.AUTH_ENABLE, b"", rpc.AuthEnableRequest(), 1)
-    member.node.proposals.add(op.PUT, put.SerializeToString(), put, 2, prefix=root)
+    member.node.proposals.add(op.PUT, put.SerializeToString(), as_applied(put), 2, prefix=root)
     member.turn()
     member.turn(100)
     assert 2 in member.transport.replies

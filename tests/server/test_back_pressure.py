@@ -10,7 +10,7 @@ from corum.server.core import operations as op
 from corum.server.core.auto_compaction import ByRevision
 from corum.server.core.proposals import PENDING_MAX, Waiter
 from corum.server.writes.backend_commits import BACKLOG_BYTES
-from support.lone_node import Lone
+from support.lone_node import Lone, as_applied
 
 LIMIT = 5
 
@@ -21,7 +21,7 @@ def put(number: int) -> Any:
 
 def queue(member: Lone, number: int) -> None:
     request = put(number)
-    member.node.proposals.add(op.PUT, request.SerializeToString(), request, number)
+    member.node.proposals.add(op.PUT, request.SerializeToString(), as_applied(request), number)
 
 
 def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
@@ -52,7 +52,7 @@ def test_large_values_wait_for_a_slow_defragmentation_or_commit(defragments: boo
     for call in range(2, 101):  # turns in which no worker works
         member.now_ns += 50 * NS_PER_MS
         node.loop.begin(member.now_ns)
-        node.proposals.add(op.PUT, request.SerializeToString(), request, call)
+        node.proposals.add(op.PUT, request.SerializeToString(), as_applied(request), call)
         node.loop.end()
     assert BACKLOG_BYTES < node.context.backend.pending_bytes() < BACKLOG_BYTES + 4 * MIB
     node.loop.upkeep.commits.paused = False

@@ -8,12 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corum.mvcc.requests import delete_of, plan_of, put_of
 from corum.pb import raft_internal, rpc
+from corum.pb.codec.entries import key_write, user_fields
+from corum.pb.codec.requests import delete_of, plan_of, put_of
 from corum.pb.scanner import Unusual
 from corum.raft import Entry
 from corum.server.core import operations as op
-from corum.server.core.entries import decode, key_write, user_fields
+from corum.server.core.entries import decode
 from support.build import delete, get, put, txn
 from support.damage import damaged
 
@@ -51,9 +52,7 @@ def by_protobuf(data: bytes) -> tuple[int, int, Any]:
         return whole.header.ID, op.TXN, plan_of(whole.txn)
     if whole.HasField("delete_range"):
         return whole.header.ID, op.DELETE_RANGE, delete_of(whole.delete_range)
-    pair = whole.put.key, whole.put.value
-    is_plain = pair[0] and whole.put == put(*pair)
-    return whole.header.ID, op.PUT, pair if is_plain else put_of(whole.put)
+    return whole.header.ID, op.PUT, put_of(whole.put)
 
 
 @given(ENTRIES)

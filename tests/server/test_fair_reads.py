@@ -10,8 +10,8 @@ from corum import errors
 from corum.backend.thresholds import Thresholds
 from corum.common.values import MIB, NS_PER_MS
 from corum.mvcc import reads
-from corum.mvcc.requests import plan_of
 from corum.pb import rpc
+from corum.pb.codec.requests import plan_of
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket

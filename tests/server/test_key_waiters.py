@@ -7,7 +7,7 @@ import pytest
 from corum.pb import rpc
 from corum.server.core import operations as op
 from corum.server.core.key_waiters import Change, Listeners
-from support.lone_node import Lone
+from support.lone_node import Lone, as_applied
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def test_a_compaction_in_the_same_batch_hides_no_change() -> None:
     applier = member.node.applier
     applier.listen(b"lock", 2, changes.append)
     applier.begin_batch()
-    applier.delete_range(rpc.DeleteRangeRequest(key=b"lock"))
+    applier.delete_range(as_applied(rpc.DeleteRangeRequest(key=b"lock")))
     applier.compaction(rpc.CompactionRequest(revision=2))
     applier.end_batch()
     assert changes == [(3, b"lock", None)]

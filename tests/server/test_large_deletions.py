@@ -5,8 +5,8 @@ import pytest
 from corum import errors
 from corum.backend import schema
 from corum.backend.thresholds import SMALL
-from corum.mvcc.reads import RangeOptions
 from corum.pb import rpc
+from corum.pb.codec.requests import RangeOptions
 from corum.server.core import operations as op
 from support.lone_node import Lone, as_applied
 

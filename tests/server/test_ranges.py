@@ -5,8 +5,8 @@ import pytest
 from corum import errors
 from corum.api.http import gateway
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.requests import plan_of
 from corum.pb import rpc
+from corum.pb.codec.requests import plan_of
 from corum.server.core import operations as op
 from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.reads.ranges import COPIES_MAX

@@ -9,9 +9,10 @@ from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
 from corum.common.values import GIB
 from corum.pb import rpc
+from corum.pb.codec.records import alarm_bytes
 from corum.server.core import operations as op
 from corum.server.core.peering import NoPeers
-from corum.server.core.space import CORRUPT, NOSPACE, QUOTA_DEFAULT, Alarms, Space, alarm_bytes
+from corum.server.core.space import CORRUPT, NOSPACE, QUOTA_DEFAULT, Alarms, Space
 from support.lone_node import Lone
 
 

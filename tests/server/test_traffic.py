@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 from corum.api.grpc.dispatch import Calls
 from corum.common.values import MIB
 from corum.pb import rpc
+from corum.pb.codec.request_keys import key_range
 from corum.server.assembly import services_of
 from corum.server.core.callers import http_meta
 from corum.server.policies import KV, LOCK, WATCH
 from corum.server.traffic.meter import MethodCounts, Sampler
-from corum.server.traffic.request_keys import key_range
 from corum.server.traffic.request_log import BURST_LINES
 from corum.server.traffic.window import ROWS_MAX, Table
 from support.lone_node import Lone

@@ -9,6 +9,7 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import MIB, NS_PER_MS
 from corum.pb import rpc
+from corum.pb.codec.requests import put_of
 from corum.server.core import operations as op
 from corum.server.upkeep.snapshot_stream import STALLED
 from corum.server.writes.compaction_hashes import KEPT_MAX
@@ -35,7 +36,7 @@ def test_a_burst_of_compactions_takes_few_views_and_gives_the_same_hashes():
     steady, late = Lone(), Lone()
     for _ in range(50):
         overwrite(steady, 1)
-        late.node.applier.put((b"k", b"\0"))
+        late.node.applier.put(put_of(rpc.PutRequest(key=b"k", value=b"\0")))
         late.node.applier.compaction(rpc.CompactionRequest(revision=late.node.stores.kv.revision))
     assert late.backend.open_views == KEPT_MAX + 1
     late.turn()

@@ -16,7 +16,7 @@ from corum.api.http import json_messages
 from corum.api.http.gateway import PATHS
 from corum.pb import lenient
 from corum.pb.methods import methods
-from corum.pb.wire import without_surrogates
+from corum.pb.text import without_surrogates
 from corum.raft import Entry
 from corum.sim.cluster_simulation import v2_content_of
 from corum.sim.environment.machines import Machine

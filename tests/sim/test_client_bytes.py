@@ -9,8 +9,8 @@ from google.protobuf.message import DecodeError
 from hypothesis import given
 
 from corum.pb import raft_internal, rpc
+from corum.pb.codec.known_fields import encoded
 from corum.pb.wire import bytes_field
-from corum.server.core.compatibility import encoded
 from corum.server.core.operations import TXN
 from corum.sim.workloads.sessions import INDEX
 from support import messages

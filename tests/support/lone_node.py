@@ -10,8 +10,8 @@ from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.common.values import NS_PER_MS
 from corum.daemon import boot
 from corum.daemon.memory_log import MemoryLog
-from corum.mvcc.requests import plan_of
 from corum.pb import rpc
+from corum.pb.codec.requests import delete_of, plan_of, put_of
 from corum.raft import Config, Message, RawNode, Snapshot
 from corum.server.core.outbox import whole
 from corum.server.core.peering import NoPeers, Peering
@@ -98,7 +98,8 @@ class Wire:
 
 def as_applied(request: Any) -> Any:
     """Return a request in the decoded form that a proposal carries."""
-    return plan_of(request) if isinstance(request, rpc.TxnRequest) else request
+    kinds = {rpc.TxnRequest: plan_of, rpc.PutRequest: put_of, rpc.DeleteRangeRequest: delete_of}
+    return kinds[type(request)](request) if type(request) in kinds else request
 
 
 class Lone:

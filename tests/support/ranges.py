@@ -1,8 +1,9 @@
 """Reads a range as a member does."""
 
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult
 from corum.mvcc.store import RangeJob, Store
+from corum.pb.codec.requests import EVERYTHING, RangeOptions
+from corum.pb.codec.results import RangeResult
 
 
 def plan_range(

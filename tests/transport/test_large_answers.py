@@ -18,7 +18,7 @@ from corum import _transport
 from corum.backend import schema
 from corum.backend.bbolt_transfer import commit
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.pb.varints import bytes_field
+from corum.pb.wire import bytes_field
 
 from .conftest import EchoServer
 from .test_http2 import CANCEL, DATA, HEADERS, RST_STREAM, WINDOW_UPDATE, Connect, connect

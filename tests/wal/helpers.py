@@ -4,7 +4,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from corum.raft.messages import Entry, EntryType, HardState
+from corum.pb.codec.raft_values import Entry, EntryType, HardState
 from corum.wal import Wal, WalSnapshot, Write
 from corum.wal.replay import Replay, replay, segments_from
 

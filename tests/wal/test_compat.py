@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from corum.membership.bootstrap import static
-from corum.raft.conf_entry import encode
-from corum.raft.messages import (
+from corum.pb.codec.log import encode_metadata
+from corum.pb.codec.raft_values import (
     ConfChange,
     ConfChangeType,
     ConfState,
@@ -16,7 +16,9 @@ from corum.raft.messages import (
     HardState,
     Snapshot,
 )
-from corum.wal import DataDir, SnapshotFiles, Wal, WalLocked, WalSnapshot, codec, valid_snapshots
+from corum.pb.wire import varint
+from corum.raft.conf_entry import encode
+from corum.wal import DataDir, SnapshotFiles, Wal, WalLocked, WalSnapshot, valid_snapshots
 from corum.wal.replay import replay, segment_names
 from support import servers
 
@@ -26,12 +28,12 @@ pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.slow]
 
 
 def field(number: int, data: bytes) -> bytes:
-    return codec.varint(number << 3 | 2) + codec.varint(len(data)) + data
+    return varint(number << 3 | 2) + varint(len(data)) + data
 
 
 def put(key: bytes, value: bytes, request_id: int) -> bytes:
     """etcdserverpb.InternalRaftRequest with a put and a header."""
-    header = b"\x08" + codec.varint(request_id)
+    header = b"\x08" + varint(request_id)
     return field(4, field(1, key) + field(2, value)) + field(100, header)
 
 
@@ -41,7 +43,7 @@ def written_log(server: servers.Server, puts: int) -> Wal:
     me = first.members[0]
     layout = DataDir(server.data_dir)
     layout.create()
-    metadata = codec.encode_metadata(first.local, first.cluster)
+    metadata = encode_metadata(first.local, first.cluster)
     wal = Wal.create(layout.wal, metadata, segment_bytes=16_384)
     change = ConfChange(ConfChangeType.ADD_NODE, me.id, me.to_json())
     entry = Entry(1, 1, *encode(change))

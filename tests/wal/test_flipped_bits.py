@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from corum.raft.messages import Entry, HardState
+from corum.pb.codec.log import encode_metadata, encode_wal_snapshot
+from corum.pb.codec.raft_values import Entry, HardState
 from corum.wal import WalError, WalSnapshot, records
-from corum.wal.codec import encode_metadata, encode_wal_snapshot
 from corum.wal.replay import replay, segment_path, segments_from
 
 HEAD = range(11)

@@ -4,18 +4,33 @@ from pathlib import Path
 
 import pytest
 
-from corum.raft.messages import ConfState, EntryType, HardState
-from corum.wal import WalSnapshot, codec, records
+from corum.pb.codec.log import (
+    decode_metadata,
+    decode_wal_snapshot,
+    encode_metadata,
+    encode_wal_snapshot,
+)
+from corum.pb.codec.raft import (
+    decode_conf_state,
+    decode_entry,
+    decode_hard_state,
+    encode_conf_state,
+    encode_entry,
+    encode_hard_state,
+)
+from corum.pb.codec.raft_values import ConfState, EntryType, HardState
+from corum.pb.wire import Malformed
+from corum.wal import WalSnapshot, records
 from corum.wal.replay import replay, segment_names
 from corum.wal.snapshot_files import decode_file, encode_file
 from support.go_files import golden
 
 SNAP = "go-3.5.1-0000000000000002-0000000000000010.snap"
 RECODE = {
-    records.METADATA: lambda data: codec.encode_metadata(*codec.decode_metadata(data)),
-    records.ENTRY: lambda data: codec.encode_entry(codec.decode_entry(data)),
-    records.STATE: lambda data: codec.encode_hard_state(codec.decode_hard_state(data)),
-    records.SNAPSHOT: lambda data: codec.encode_wal_snapshot(codec.decode_wal_snapshot(data)),
+    records.METADATA: lambda data: encode_metadata(*decode_metadata(data)),
+    records.ENTRY: lambda data: encode_entry(decode_entry(data)),
+    records.STATE: lambda data: encode_hard_state(decode_hard_state(data)),
+    records.SNAPSHOT: lambda data: encode_wal_snapshot(decode_wal_snapshot(data)),
 }
 
 
@@ -56,7 +71,7 @@ def test_a_go_3_5_1_log_is_replayed_from_its_snapshot(tmp_path: Path) -> None:
     assert snap.conf_state == ConfState(voters=(7616583982444832909,))
     assert found.entries[0].index == 17
     assert found.last_index == 28
-    assert codec.decode_metadata(found.metadata) == (7616583982444832909, 3586811377195397337)
+    assert decode_metadata(found.metadata) == (7616583982444832909, 3586811377195397337)
 
 
 def test_snap_of_go_3_5_1_is_written_identically() -> None:
@@ -66,8 +81,8 @@ def test_snap_of_go_3_5_1_is_written_identically() -> None:
 
 def test_the_first_bytes_of_a_log_match_go() -> None:
     """CRC record, metadata, snapshot (0, 0): the start of every WAL, from Go's hex dump."""
-    metadata = codec.encode_metadata(7616583982444832909, 3586811377195397337)
-    start = (records.SNAPSHOT, codec.encode_wal_snapshot(WalSnapshot()))
+    metadata = encode_metadata(7616583982444832909, 3586811377195397337)
+    start = (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot()))
     frames, _ = records.encode([(records.METADATA, metadata), start], 0)
     assert (records.encode_crc(0) + frames).hex(" ", 8) == (
         "0400000000000084 0804100000000000 1e00000000000082 08011085d4c08305 "
@@ -76,24 +91,16 @@ def test_the_first_bytes_of_a_log_match_go() -> None:
     )
 
 
-@pytest.mark.parametrize("number", [0, 1, 127, 128, 16383, 16384, 2**28 - 1, 2**32, 2**64 - 1])
-def test_varint_round_trip(number: int) -> None:
-    """Every length of a varint, at its limits."""
-    data = codec.varint(number)
-    assert codec.read_varint(data, 0) == (number, len(data))
-    assert len(data) == max(1, -(-number.bit_length() // 7))
-
-
 def test_joint_configuration_round_trip() -> None:
     """All groups of a ConfState survive; ids are unpacked as Go writes them."""
     state = ConfState((1, 300), (4,), (1, 2), (5,), True)
-    assert codec.encode_conf_state(state).hex() == "080108ac0210041801180220052801"
-    assert codec.decode_conf_state(codec.encode_conf_state(state)) == state
-    assert codec.decode_conf_state(b"\x0a\x03\x01\xac\x02") == ConfState((1, 300))
+    assert encode_conf_state(state).hex() == "080108ac0210041801180220052801"
+    assert decode_conf_state(encode_conf_state(state)) == state
+    assert decode_conf_state(b"\x0a\x03\x01\xac\x02") == ConfState((1, 300))
 
 
 @pytest.mark.parametrize("data", [b"\x08", b"\x0a\x05abc", b"\x0b", b"\x08" + b"\xff" * 11])
 def test_malformed_messages_are_refused(data: bytes) -> None:
     """Cut-off varints, fields and unknown wire types are errors, not guesses."""
-    with pytest.raises(codec.CodecError):
-        codec.decode_hard_state(data)
+    with pytest.raises(Malformed):
+        decode_hard_state(data)

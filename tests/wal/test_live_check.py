@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from corum.raft.messages import ConfState, Snapshot
+from corum.pb.codec.raft_values import ConfState, Snapshot
 from corum.wal import DataDir, SnapshotFiles, Wal, WalCorrupt, WalError, WalSnapshot, live_check
 from corum.wal.live_check import check_live
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from corum.raft.messages import HardState
+from corum.pb.codec.raft_values import HardState
 from corum.wal import records
 from corum.wal.records import ENTRY, Fault, decode
 

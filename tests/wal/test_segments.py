@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from corum.common.system import try_lock
-from corum.raft.messages import ConfState, Entry, HardState, Snapshot
+from corum.pb.codec.raft import decode_entry, encode_hard_state
+from corum.pb.codec.raft_values import ConfState, Entry, HardState, Snapshot
 from corum.wal import (
     SEGMENT_BYTES,
     SnapshotFiles,
@@ -20,7 +21,6 @@ from corum.wal import (
     WalLocked,
     WalSnapshot,
     WalTorn,
-    codec,
     newest_snapshot,
     preallocation,
     repair,
@@ -28,7 +28,6 @@ from corum.wal import (
     segments,
     valid_snapshots,
 )
-from corum.wal.codec import encode_hard_state
 
 from .helpers import METADATA, entries, names, perform, read, save
 
@@ -221,12 +220,12 @@ def test_a_restart_reads_only_the_needed_segments(
         read_files.append(path.name)
         return path.read_bytes()
 
-    def decode_entry(data: bytes) -> Entry:
-        decoded.append(codec.decode_entry(data))
+    def decode_and_note(data: bytes) -> Entry:
+        decoded.append(decode_entry(data))
         return decoded[-1]
 
     patch_io.setattr(replay, "read_file", read_file)
-    patch_io.setattr(replay, "decode_entry", decode_entry)
+    patch_io.setattr(replay, "decode_entry", decode_and_note)
     newest = newest_snapshot(directory, files)
     assert newest is not None
     assert newest.index == 890

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from corum.raft.messages import ConfState, Snapshot
+from corum.pb.codec.raft_values import ConfState, Snapshot
 from corum.wal import SnapshotFiles, WalSnapshot, snapshot_files
 from corum.wal.snapshot_files import SnapshotBroken, decode_file, encode_file
 

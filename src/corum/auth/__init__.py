@@ -16,9 +16,10 @@ from corum.auth.passwords import (
     pack_hash,
     unpack_hash,
 )
-from corum.auth.permissions import READ, READWRITE, WRITE, Permission
+from corum.auth.permissions import READ, READWRITE, WRITE
 from corum.auth.store import NOBODY, AuthStore, Identity
 from corum.auth.tokens import JwtTokens, SimpleTokens, draw_prefix, index_of, parse_options
+from corum.pb.codec.records import Permission
 
 __all__ = [
     "NOBODY",

@@ -12,7 +12,7 @@ from hashlib import blake2b
 from typing import Final
 
 from corum.auth.passwords import CheckPasswords
-from corum.pb.wire import bytes_of
+from corum.pb.text import bytes_of
 
 ENTRIES_MAX: Final = 10_000
 KEY_BYTES: Final = 32

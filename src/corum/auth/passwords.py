@@ -12,7 +12,7 @@ from typing import Final
 
 from corum import errors
 from corum.common.values import value
-from corum.pb.wire import bytes_of
+from corum.pb.text import bytes_of
 
 COST_DEFAULT: Final = 10
 COST_MIN: Final = 4

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from corum.auth.reversed_ranges import ReversedRanges
-from corum.common.values import value
+from corum.pb.codec.records import Permission
 
 READ: Final = 0
 WRITE: Final = 1
@@ -22,26 +22,6 @@ FEW_KEYS: Final = 8
 """The keys of a lease with no more than this are checked each time."""
 LEASES_MAX: Final = 10_000
 """Limit on the leases for which one set of ranges remembers its last check."""
-
-
-@value
-class Permission:
-    """authpb.Permission: one grant of a role."""
-
-    kind: int
-    key: bytes
-    range_end: bytes = b""
-
-    @property
-    def bounds(self) -> tuple[bytes, bytes]:
-        return self.key, self.range_end
-
-    @property
-    def is_valid(self) -> bool:
-        """Whether the range is not empty (etcd 3.5.1 accepts empty ones, later versions do not)."""
-        if not self.key:
-            return False
-        return self.range_end in (b"", FROM_KEY) or self.key < self.range_end
 
 
 class KeyRanges:

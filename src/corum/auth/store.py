@@ -12,11 +12,11 @@ from typing import Final, Protocol
 from corum import errors
 from corum.auth.go_sort import go_order
 from corum.auth.passwords import CheckPassword, decoy
-from corum.auth.permissions import FROM_KEY, READWRITE, Access, Permission
-from corum.auth.records import Role, User, decode_role, decode_user
+from corum.auth.permissions import FROM_KEY, READWRITE, Access
 from corum.backend import Backend, schema
 from corum.common.values import value
-from corum.pb.wire import bytes_of
+from corum.pb.codec.records import Permission, Role, User, decode_role, decode_user
+from corum.pb.text import bytes_of
 
 ROOT: Final = "root"
 _ENABLED_KEY: Final = b"authEnabled"

@@ -16,7 +16,7 @@ from corum.auth.store import Identity
 from corum.common.gotext import GoSyntaxError, parse_duration
 from corum.common.values import NS_PER_S, value
 from corum.common.versions import numbers_of
-from corum.pb.wire import without_surrogates
+from corum.pb.text import without_surrogates
 
 PREFIX_LETTERS: Final = 16
 SIMPLE_TTL_NS: Final = 300 * NS_PER_S

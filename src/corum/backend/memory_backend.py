@@ -26,7 +26,7 @@ from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
 from corum.backend.sorted_rows import SortedRows
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.backend.views import LayeredView
-from corum.pb.varints import varint
+from corum.pb.codec.responses import framed
 
 _PAGE: Final = 4_096
 _PAGES_EMPTY: Final = 5  # the page count of an empty file, so that sizes resemble those on disk
@@ -123,8 +123,7 @@ class MemoryBackend(LayeredBackend):
         values = self.buckets[bucket].get_some(keys, bytes_max + 1)
         if sum(map(len, values)) > bytes_max:
             return lambda: None
-        head, tag, tail = frame
-        return lambda: b"".join([head, *(tag + varint(len(one)) + one for one in values), tail])
+        return lambda: framed(frame, values)
 
     @property
     def size_reusable(self) -> int:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypedDict, Unpack
 from corum.client.prefixes import NO_END as NO_END  # noqa: PLC0414 (public)
 from corum.client.prefixes import prefix_end as prefix_end  # noqa: PLC0414 (public)
 from corum.pb import rpc
-from corum.pb.wire import int_field, varint
+from corum.pb.codec.client import encode_get, encode_put
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -180,16 +180,10 @@ def delete_request(
     return rpc.DeleteRangeRequest(key=begin, range_end=stop, prev_kv=prev_kv)
 
 
-# The two most common requests are encoded by hand, which takes 0.8 µs instead of protobuf's 4 µs.
-
-
 def one_key_bytes(key: Bytes, revision: int, *, serializable: bool) -> bytes:
     """Return an encoded RangeRequest for one key."""
     key = key.encode() if isinstance(key, str) else _binary(key)
-    data = b"\n" + varint(len(key)) + key
-    if revision:
-        data += int_field(4, revision)
-    return data + b"\x38\x01" if serializable else data
+    return encode_get(key, revision, serializable)
 
 
 def put_bytes(
@@ -204,11 +198,7 @@ def put_bytes(
     """Return an encoded PutRequest."""
     key = key.encode() if isinstance(key, str) else _binary(key)
     value = value.encode() if isinstance(value, str) else _binary(value)
-    data = b"\n" + varint(len(key)) + key + b"\x12" + varint(len(value)) + value
-    if lease or prev_kv or ignore_value or ignore_lease:
-        data += int_field(3, lease) + int_field(4, prev_kv)
-        data += int_field(5, ignore_value) + int_field(6, ignore_lease)
-    return data
+    return encode_put(key, value, lease, prev_kv, ignore_value, ignore_lease)
 
 
 def get(key: Bytes, end: Bytes | None = None, **options: Unpack[RangeOptions]) -> Operation:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar, cast, ove
 
 from corum._transport import Records
 from corum.common.values import value
-from corum.pb.wire import varint
+from corum.pb.codec.client import EVENTS, KEY_VALUES, key_value_head
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -216,11 +216,8 @@ class Status:
     is_learner: bool
 
 
-# KeyValue's fields (mvccpb), in the order of the named tuple.
-_PAIRS = Records(
-    2, [(1, "bytes"), (5, "bytes"), (2, "int"), (3, "int"), (4, "int"), (6, "int")]
-)  # of a RangeResponse
-_EVENTS = Records(11, [(1, "int"), (2, "bytes"), (3, "bytes")])  # of a WatchResponse
+_PAIRS = Records(*KEY_VALUES)  # the fields are in the order of the named tuple
+_EVENTS = Records(*EVENTS)
 _DELETE = 1
 _header_fields = attrgetter("cluster_id", "member_id", "revision", "raft_term")
 _pair_fields = attrgetter("key", "value", "create_revision", "mod_revision", "version", "lease")
@@ -287,7 +284,7 @@ class _Tags(dict[int, bytes]):
     """Caches, by size, the protobuf tag and length that precede a KeyValue in a RangeResponse."""
 
     def __missing__(self, size: int) -> bytes:
-        tag = b"\x12" + varint(size)
+        tag = key_value_head(size)
         if size < 4_096:
             self[size] = tag
         return tag

@@ -19,6 +19,7 @@ from corum.datadir.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
+from corum.pb.codec.log import decode_metadata, encode_metadata
 from corum.raft import (
     HardState,
     LogLost,
@@ -38,7 +39,6 @@ from corum.wal import (
     newest_snapshot,
     repair,
 )
-from corum.wal.codec import decode_metadata, encode_metadata
 from corum.wal.replay import replay, segments_from
 
 

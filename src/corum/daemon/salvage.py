@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final, cast
+from typing import Final
 
 from corum.backend import schema
 from corum.backend.bbolt import commit, image_of, with_trailer
@@ -24,13 +24,14 @@ from corum.daemon.memory_log import MemoryLog
 from corum.daemon.runtime import Runtime
 from corum.daemon.settings import Settings
 from corum.datadir.intact_rows import Progress, Survey, no_progress
-from corum.lease import bucket_key, encode_lease
+from corum.lease import bucket_key
 from corum.membership.bootstrap import FirstList
 from corum.mvcc.index import DEAD
 from corum.mvcc.reads import bounds
-from corum.mvcc.requests import Delete, Plan, Put, Range, Step, delete_of, put_of
 from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
+from corum.pb.codec.records import encode_lease
+from corum.pb.codec.requests import Delete, Plan, Put, Range, Step
 from corum.raft import Entry, EntryType
 from corum.server.core import operations as op
 from corum.server.core.entries import decode
@@ -158,7 +159,7 @@ class _Replayer(Runtime):
         if operation == op.V2_REQUEST:
             return
         store, lost = self.node.stores.kv, self._lost
-        steps = list(_flattened(_step_of(operation, request)))
+        steps = list(_flattened(_step_of(request)))
         written = {key for step in steps for key in self._written(step)}
         is_unknown = self._is_blind or any(map(self._depends_on_lost, steps))
         ends_lease = operation == op.LEASE_REVOKE
@@ -202,14 +203,8 @@ def _span(key: bytes, range_end: bytes) -> Gap:
     return Gap(*bounds(key, range_end)) if range_end else Gap(key, key + b"\0")
 
 
-def _step_of(operation: int, request: Any) -> Step:
-    if isinstance(request, Put | Delete | Plan):
-        return request
-    if operation == op.PUT and isinstance(request, tuple):
-        return Put(*cast("tuple[bytes, bytes]", request), 0, False, False, False)
-    if operation == op.PUT:
-        return put_of(request)
-    return delete_of(request) if operation == op.DELETE_RANGE else None
+def _step_of(request: object) -> Step:
+    return request if isinstance(request, Put | Delete | Plan) else None
 
 
 def _flattened(step: Step) -> Iterator[Step]:

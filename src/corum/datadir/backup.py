@@ -36,8 +36,8 @@ from corum.datadir.stopped import (
     v2_store_of,
 )
 from corum.membership.members import Member
-from corum.raft.conf_entry import encode
-from corum.raft.messages import (
+from corum.pb.codec.log import encode_metadata
+from corum.pb.codec.raft_values import (
     ConfChange,
     ConfChangeType,
     ConfState,
@@ -46,8 +46,9 @@ from corum.raft.messages import (
     HardState,
     Snapshot,
 )
+from corum.raft.conf_entry import encode
 from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX, Request
-from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec
+from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 
 PLACEHOLDER: Final = "etcdctl-v2-backup"
 """The only member of a backup; `--force-new-cluster` removes it."""
@@ -157,7 +158,7 @@ def _write_log(target: DataDir, log: Log, who: Identity, index: int, with_v3: bo
     last = committed[-1].index if committed else start.index if start else 0
     Wal.create(
         target.wal,
-        codec.encode_metadata(who.member, who.cluster),
+        encode_metadata(who.member, who.cluster),
         hard_state=HardState(state.term, 0, last),
         entries=entries,
         snapshot=start,

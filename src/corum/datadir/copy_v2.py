@@ -29,9 +29,9 @@ from corum.datadir.stopped import (
     read_log,
     request_of,
 )
-from corum.lease import encode_lease
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
+from corum.pb.codec.records import encode_lease
 from corum.v2store import KEYS_PREFIX, Request
 from corum.v2store.copying import Copied, end_s, leases, of_tree
 from corum.wal import DataDir

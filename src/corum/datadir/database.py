@@ -23,8 +23,9 @@ from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrit
 from corum.datadir.stopped import applied_term, consistent_index, read_log, v2_store_of
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.rebuild import rebuild_index
-from corum.mvcc.revision import is_tombstone, key_of, main_of
+from corum.mvcc.revision import is_tombstone, main_of
 from corum.mvcc.store import Store
+from corum.pb.codec.key_values import key_of
 from corum.wal import DataDir
 
 

@@ -20,7 +20,7 @@ from corum.datadir.rewriting import NOTHING, image_with, new_directory
 from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
 from corum.membership.members import Member
 from corum.pb import raftpb
-from corum.raft.messages import ConfState, Entry, EntryType, Snapshot
+from corum.pb.codec.raft_values import ConfState, Entry, EntryType, Snapshot
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, REMOVED_PREFIX, Request
 from corum.v2store.store import Store
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot

@@ -19,7 +19,8 @@ from corum.backend.lmdb_salvage import DamagedFile, Gap
 from corum.backend.sorted_rows import SortedRows
 from corum.mvcc import index
 from corum.mvcc.rebuild import rebuild_index
-from corum.mvcc.revision import MAIN, decode_kv, is_tombstone, key_of, main_of, stored_key
+from corum.mvcc.revision import MAIN, is_tombstone, main_of, stored_key
+from corum.pb.codec.key_values import decode_kv, key_of
 
 Progress = Callable[[str, int, int], None]
 """Receives the name of a pass, the revisions that it has read, and their total."""

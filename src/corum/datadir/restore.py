@@ -24,11 +24,12 @@ from corum.common.values import MIB, value
 from corum.membership.bootstrap import FirstList, first_entries
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import main_of, stored_key
-from corum.raft.messages import ConfState, HardState, Snapshot
+from corum.pb.codec.log import encode_metadata
+from corum.pb.codec.raft_values import ConfState, HardState, Snapshot
 from corum.telemetry import logs
 from corum.v2store import snapshot as v2_snapshot
 from corum.v2store.store import Store as V2Store
-from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec
+from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 from corum.wal.errors import DataDirLocked
 
 TERM: Final = 1
@@ -144,7 +145,7 @@ def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision:
     data.link_database()
     Wal.create(
         data.wal,
-        codec.encode_metadata(first.local, first.cluster),
+        encode_metadata(first.local, first.cluster),
         hard_state=HardState(TERM, first.members[0].id, index),
         entries=first_entries(first)[1],
         snapshot=WalSnapshot(index, TERM, conf_state),

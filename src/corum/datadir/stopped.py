@@ -18,8 +18,9 @@ from corum.common.values import ClusterId, MemberId, value
 from corum.datadir.force_new_cluster import members_after
 from corum.membership.members import Member, Members
 from corum.pb import raftpb
+from corum.pb.codec.log import decode_metadata
+from corum.pb.codec.raft_values import Entry, EntryType, Snapshot
 from corum.pb.lenient import internal_request
-from corum.raft.messages import Entry, EntryType, Snapshot
 from corum.server.cluster.v2_members import V2Members
 from corum.server.core.v2_entries import decode as decode_v2
 from corum.server.v2.store import AUTH_PREFIX
@@ -27,7 +28,6 @@ from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX, Request
 from corum.v2store.store import Store
 from corum.v2store.tree import Node
 from corum.wal import DataDir, Replay, SnapshotFiles, WalSnapshot, newest_snapshot
-from corum.wal.codec import decode_metadata
 from corum.wal.replay import replay, segments_from
 
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 from corum import errors
 from corum.backend import Backend, schema
 from corum.common.values import ClusterId, JsonObject, MemberId
-from corum.pb.wire import without_surrogates
+from corum.pb.text import without_surrogates
 
 MEMBERS_BUCKET: Final = schema.MEMBERS
 REMOVED_BUCKET: Final = schema.MEMBERS_REMOVED

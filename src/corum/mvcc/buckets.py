@@ -21,13 +21,8 @@ from corum.mvcc.index import (
     STORED,
     history_key,
 )
-from corum.mvcc.revision import (
-    MAIN,
-    from_stored_key,
-    index_fields,
-    is_tombstone,
-    main_of,
-)
+from corum.mvcc.revision import MAIN, from_stored_key, is_tombstone, main_of
+from corum.pb.codec.key_values import index_fields
 
 
 class Buckets:

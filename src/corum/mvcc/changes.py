@@ -10,7 +10,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from corum.backend import Reader
-from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
+from corum.mvcc.revision import MAIN, Change, main_of, stored_key
+from corum.pb.codec.key_values import key_of
 
 STEP_BYTES: Final = 1 << 20
 

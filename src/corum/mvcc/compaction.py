@@ -24,7 +24,8 @@ from corum.backend import Backend
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.index import ENDED, ENDED_BY, LAST_STORED, MOD, NEXT, STORED
 from corum.mvcc.reads import ReadView
-from corum.mvcc.revision import MAIN, key_of, stored_key
+from corum.mvcc.revision import MAIN, stored_key
+from corum.pb.codec.key_values import key_of
 
 
 class Compacted(Protocol):

@@ -13,8 +13,10 @@ from corum._transport import crc32c
 from corum.backend import View, schema
 from corum.common.values import value
 from corum.mvcc.index import ENDED, LAST_STORED, MOD, STORED, Row
-from corum.mvcc.reads import RangeOptions, ReadView
-from corum.mvcc.revision import MAIN, is_tombstone, key_of, stored_key
+from corum.mvcc.reads import ReadView
+from corum.mvcc.revision import MAIN, is_tombstone, stored_key
+from corum.pb.codec.key_values import key_of
+from corum.pb.codec.requests import RangeOptions
 
 
 @value

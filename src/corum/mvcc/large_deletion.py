@@ -19,7 +19,8 @@ from corum.backend import schema
 from corum.backend.layers import Base, Data, Row
 from corum.backend.sorted_rows import values_of
 from corum.mvcc.index import DEAD, SUB
-from corum.mvcc.revision import encode_tombstones, stored_tombstone, stored_tombstones
+from corum.mvcc.revision import stored_tombstone, stored_tombstones
+from corum.pb.codec.key_values import encode_tombstones
 
 _CHUNK: Final = 1_000
 

@@ -14,7 +14,6 @@ from typing import Final, TypeVar
 from corum import errors
 from corum.backend import Reader, schema
 from corum.backend.thresholds import Thresholds
-from corum.common.values import value
 from corum.mvcc.changes import LongRevision, changes_since
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.index import (
@@ -28,26 +27,19 @@ from corum.mvcc.index import (
     Row,
 )
 from corum.mvcc.pages import PageCounts
-from corum.mvcc.revision import (
-    MAIN,
-    KeyValue,
-    decode_kv,
-    encode_kv,
-    from_stored_key,
-    is_tombstone,
-    key_of,
+from corum.mvcc.revision import MAIN, from_stored_key, is_tombstone
+from corum.pb.codec.key_values import KeyValue, decode_kv, encode_kv, key_of
+from corum.pb.codec.requests import (
+    BY_CREATE,
+    BY_MOD,
+    BY_VALUE,
+    BY_VERSION,
+    DESCEND,
+    EVERYTHING,
+    NONE,
+    RangeOptions,
 )
-
-# RangeRequest.SortOrder
-NONE: Final = 0
-ASCEND: Final = 1
-DESCEND: Final = 2
-# RangeRequest.SortTarget
-BY_KEY: Final = 0
-BY_VERSION: Final = 1
-BY_CREATE: Final = 2
-BY_MOD: Final = 3
-BY_VALUE: Final = 4
+from corum.pb.codec.results import RangeResult
 
 _FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
     BY_VERSION: itemgetter(VERSION),
@@ -68,55 +60,6 @@ KEY_COST_BYTES: Final = 256
 _CHANGE_COST: Final = 16  # looking at one change takes as long as counting this many keys
 
 T = TypeVar("T")
-
-
-@value
-class RangeOptions:
-    """The fields of a RangeRequest other than key and range_end. Zero means unset."""
-
-    revision: int = 0
-    limit: int = 0
-    sort_order: int = NONE
-    sort_target: int = BY_KEY
-    keys_only: bool = False
-    count_only: bool = False
-    min_mod_revision: int = 0
-    max_mod_revision: int = 0
-    min_create_revision: int = 0
-    max_create_revision: int = 0
-
-    @property
-    def plain(self) -> bool:
-        """Whether the range is in key order and unfiltered, so it can be sent as it is read."""
-        in_order = self.sort_order != DESCEND and self.sort_target == BY_KEY
-        return in_order and not self.filtered
-
-    @property
-    def is_verbatim(self) -> bool:
-        """Whether the answer consists of stored KeyValues in key order."""
-        return self.plain and not (self.keys_only or self.count_only)
-
-    @property
-    def filtered(self) -> bool:
-        return bool(
-            self.min_mod_revision
-            or self.max_mod_revision
-            or self.min_create_revision
-            or self.max_create_revision
-        )
-
-
-EVERYTHING: Final = RangeOptions()
-
-
-@value
-class RangeResult:
-    """The result of a range. `kvs` holds encoded KeyValues; `count` ignores limit and filters."""
-
-    kvs: list[bytes]
-    count: int
-    more: bool
-    revision: int
 
 
 def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:

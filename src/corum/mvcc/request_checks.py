@@ -3,8 +3,19 @@
 from __future__ import annotations
 
 from corum import errors
-from corum.mvcc.reads import ASCEND, BY_KEY, BY_VALUE, DESCEND
-from corum.mvcc.requests import Delete, Plan, Put, Range, RangeLike, Step, range_options
+from corum.pb.codec.requests import (
+    ASCEND,
+    BY_KEY,
+    BY_VALUE,
+    DESCEND,
+    Delete,
+    Plan,
+    Put,
+    Range,
+    RangeLike,
+    Step,
+    range_options,
+)
 
 
 def check_range(request: RangeLike) -> None:

@@ -20,18 +20,12 @@ from corum.mvcc.compaction import Compaction
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.hashing import HashJob, HashKvJob
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
-from corum.mvcc.reads import (
-    BUDGET_KEY_BYTES,
-    EVERYTHING,
-    KEY_COST_BYTES,
-    RangeOptions,
-    RangeResult,
-    ReadView,
-    bounds,
-    in_pieces,
-)
-from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
+from corum.mvcc.reads import BUDGET_KEY_BYTES, KEY_COST_BYTES, ReadView, bounds, in_pieces
+from corum.mvcc.revision import MAIN, Change, main_of, stored_key
 from corum.mvcc.write import Write
+from corum.pb.codec.key_values import key_of
+from corum.pb.codec.requests import EVERYTHING, RangeOptions
+from corum.pb.codec.results import RangeResult
 
 VIEW_PENDING_MAX: Final = 20_000
 """Pending index rows above which a view requests a commit. Each view copies them (0.4 ms)."""

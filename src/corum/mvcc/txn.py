@@ -16,10 +16,11 @@ from typing import Final
 
 from corum import errors
 from corum.backend import BackendCorrupt
-from corum.common.values import value
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult, ReadView
-from corum.mvcc.requests import (
+from corum.mvcc.reads import BUDGET_KEY_BYTES, ReadView
+from corum.mvcc.write import Write
+from corum.pb.codec.key_values import KeyValue, decode_kv
+from corum.pb.codec.requests import (
     EQUAL,
     GREATER,
     LESS,
@@ -36,45 +37,10 @@ from corum.mvcc.requests import (
     Range,
     Step,
 )
-from corum.mvcc.revision import KeyValue, decode_kv
-from corum.mvcc.write import Write
+from corum.pb.codec.results import DeleteResult, PutResult, RangeResult, TxnResult
 
 ABSENT: Final = KeyValue(b"")
 """The KeyValue that compares use for a missing key."""
-
-
-@value
-class PutResult:
-    """The result of a put. `prev` is the previous KeyValue, if requested and present.
-
-    `revision` is for the response's header.
-    """
-
-    prev: bytes | None
-    revision: int
-
-
-@value
-class DeleteResult:
-    """The result of a delete. `prevs` holds the deleted KeyValues, if requested.
-
-    `revision` goes into the response header. It advances only once the transaction has written.
-    """
-
-    deleted: int
-    prevs: list[bytes]
-    revision: int
-
-
-@value
-class TxnResult:
-    """The result of a transaction, with a response for each operation of the chosen branch.
-
-    An empty operation gets None. etcd leaves the header of a nested transaction empty.
-    """
-
-    succeeded: bool
-    responses: list[RangeResult | PutResult | DeleteResult | TxnResult | None]
 
 
 def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:

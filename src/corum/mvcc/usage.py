@@ -15,7 +15,8 @@ from typing import Final, TypeAlias
 
 from corum.common.plain_text import printable
 from corum.common.values import JsonObject, value
-from corum.mvcc.revision import REVISION_BYTES, key_of
+from corum.mvcc.revision import REVISION_BYTES
+from corum.pb.codec.key_values import key_of
 
 PREFIXES_MAX: Final = 20_000
 PREFIX_BYTES_MAX: Final = 512

@@ -55,6 +55,7 @@ from corum.mvcc.watch_streams import (
 )
 from corum.mvcc.watch_sweeps import Sweep, Sweeps
 from corum.mvcc.watch_turns import CatchUpTurns
+from corum.pb.codec import watches
 
 Output = list[tuple[int, bytes]]
 """Encoded WatchResponses in sending order, each with the stream it belongs to."""
@@ -256,13 +257,13 @@ class WatchHub:
             self._sweeps.add(watcher, distance)
         else:
             self._place(watcher)
-        return [(stream, self._response(watcher.id_field, wire.created_body()))]
+        return [(stream, self._response(watcher.id_field, watches.created_body()))]
 
     def refuse(self, stream: int, reason: str) -> Output:
         """Refuse a watch with a response that is created and canceled, with id -1."""
         self._follow()
-        body = wire.created_body(reason)
-        return [(stream, self._response(wire.id_field(wire.INVALID_ID), body))]
+        body = watches.created_body(reason)
+        return [(stream, self._response(watches.id_field(watches.INVALID_ID), body))]
 
     def watched(self, stream: int) -> list[tuple[int, bytes, bytes]]:
         """Return (id, key, range end) for each of a stream's watchers, as in their requests."""
@@ -284,7 +285,7 @@ class WatchHub:
         if watcher is None:
             return []
         self._take_out(watcher)
-        out = [(stream, self._response(watcher.id_field, wire.canceled_body(0, reason)))]
+        out = [(stream, self._response(watcher.id_field, watches.canceled_body(0, reason)))]
         self._answer_progress(owner, out)
         return out
 
@@ -510,7 +511,7 @@ class WatchHub:
         if stream.progress_wanted and not stream.behind and not stream.blocked:
             stream.progress_wanted = False
             if stream.watchers and all(w.state == SYNCED for w in stream.watchers.values()):
-                out.append((stream.id, self._response(wire.id_field(wire.INVALID_ID), b"")))
+                out.append((stream.id, self._response(watches.id_field(watches.INVALID_ID), b"")))
 
     # -- notify -------------------------------------------------------------------------------
 
@@ -644,7 +645,7 @@ class WatchHub:
         stream = watcher.stream
         self._take_out(watcher)
         watcher.state = LOST
-        body = wire.canceled_body(self._store.compacted)
+        body = watches.canceled_body(self._store.compacted)
         out.append((stream.id, self._header(0) + watcher.id_field + body))
 
     def _cancel_damaged(self, watcher: Watcher, out: Output) -> None:

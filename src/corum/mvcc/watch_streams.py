@@ -8,7 +8,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from corum.mvcc import watch_wire as wire
+from corum.pb.codec import watches
 
 SYNCED: Final = 0
 UNSYNCED: Final = 1
@@ -41,7 +41,7 @@ class Watcher:
     def __init__(self, stream: Stream, watch_id: int, key: bytes, end: bytes | None, bits: int):
         self.stream = stream
         self.id = watch_id
-        self.id_field = _ID_FIELDS[watch_id] if 0 <= watch_id < 1024 else wire.id_field(watch_id)
+        self.id_field = _ID_FIELDS[watch_id] if 0 <= watch_id < 1024 else watches.id_field(watch_id)
         self.key = key
         self.end = end
         self.bits = bits
@@ -53,7 +53,7 @@ class Watcher:
         self.place = 0
 
 
-_ID_FIELDS: Final = tuple(wire.id_field(number) for number in range(1024))
+_ID_FIELDS: Final = tuple(watches.id_field(number) for number in range(1024))
 
 
 class Stream:

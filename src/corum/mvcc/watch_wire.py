@@ -1,13 +1,4 @@
-"""Encodes WatchResponses by hand, so that each event is encoded once for all its receivers.
-
-    WatchResponse = header (1) · watch_id (2) · created (3) · canceled (4) · compact_revision (5)
-                    · cancel_reason (6) · fragment (7) · events (11)
-    Event         = type (1) · kv (2) · prev_kv (3)
-
-A response is `head + id_field(watch_id) + body`: the head is the same for all responses in a batch,
-and the body for all watchers with the same events and options. This module knows only the proto3
-field numbers and types (rpc.md §2).
-"""
+"""Turns the changes of a batch into response bodies, encoding each event at most once per form."""
 
 from __future__ import annotations
 
@@ -16,7 +7,8 @@ from typing import Final, TypeAlias
 
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.revision import Change
-from corum.pb.varints import varint
+from corum.pb.codec.key_values import was_created_at
+from corum.pb.codec.watches import FRAGMENT_FIELD, ID_FIELD_MAX, event_field
 
 NO_PUT: Final = 1
 NO_DELETE: Final = 2
@@ -25,51 +17,8 @@ FRAGMENT: Final = 8
 PROGRESS: Final = 16  # wants periodic progress notifications; does not change the bytes
 FORM: Final = NO_PUT | NO_DELETE | PREV_KV | FRAGMENT
 
-INVALID_ID: Final = -1
-
 Body: TypeAlias = list[bytes]
 """The body of a response in parts, which are joined once, together with the head."""
-
-ID_FIELD_MAX: Final = 11
-_FRAGMENT_FIELD: Final = b"\x38\x01"
-_CREATED: Final = b"\x18\x01"
-_CANCELED: Final = b"\x20\x01"
-
-
-def id_field(watch_id: int) -> bytes:
-    """Encode the `watch_id` field (2), which is omitted for id 0."""
-    return b"\x10" + varint(watch_id) if watch_id else b""
-
-
-def created_body(reason: str | None = None) -> bytes:
-    """Encode a `created` response; with a `reason`, it is also canceled."""
-    if reason is None:
-        return _CREATED
-    text = reason.encode()
-    return _CREATED + _CANCELED + b"\x32" + varint(len(text)) + text
-
-
-def canceled_body(compact_revision: int = 0, reason: str = "") -> bytes:
-    body = _CANCELED
-    if compact_revision:
-        body += b"\x28" + varint(compact_revision)
-    if reason:
-        text = reason.encode()
-        body += b"\x32" + varint(len(text)) + text
-    return body
-
-
-def encode_event(change: Change, previous: bytes | None = None) -> bytes:
-    """Encode a change as an `events` field (11), including its tag and length."""
-    main, key, stored = change
-    if stored is None:
-        kv = b"\x0a" + varint(len(key)) + key + b"\x18" + varint(main)
-        head = b"\x08\x01\x12" + varint(len(kv))
-    else:
-        kv, head = stored, b"\x12" + varint(len(stored))
-    old, old_head = (b"", b"") if previous is None else (previous, b"\x1a" + varint(len(previous)))
-    size = len(head) + len(kv) + len(old_head) + len(old)
-    return b"".join((b"\x5a", varint(size), head, kv, old_head, old))
 
 
 def size_of(bodies: list[Body]) -> int:
@@ -78,19 +27,6 @@ def size_of(bodies: list[Body]) -> int:
         for part in body:
             size += len(part)
     return size
-
-
-def is_creation(change: Change) -> bool:
-    """Whether the change is a put that created its key (create_revision == mod_revision).
-
-    Relies on the store writing key (1) and create_revision (2) as the first fields.
-    """
-    main, key, stored = change
-    if stored is None:
-        return False
-    at = 1 + len(varint(len(key))) + len(key)
-    field = b"\x10" + varint(main)
-    return stored[at : at + len(field)] == field
 
 
 class EventBatch:
@@ -127,7 +63,7 @@ class EventBatch:
         self._between = between
         self._changes = changes
         self._previous = previous
-        self._fragment_bytes = fragment_bytes - len(head) - ID_FIELD_MAX - len(_FRAGMENT_FIELD)
+        self._fragment_bytes = fragment_bytes - len(head) - ID_FIELD_MAX - len(FRAGMENT_FIELD)
         self._plain: list[bytes | None] = [None] * len(changes)
         self._with_previous: dict[int, bytes] = {}
 
@@ -179,7 +115,7 @@ class EventBatch:
         if not form & FRAGMENT:
             return [events]
         fragments = _packed(events, self._fragment_bytes)
-        return [[_FRAGMENT_FIELD, *fragment] for fragment in fragments[:-1]] + fragments[-1:]
+        return [[FRAGMENT_FIELD, *fragment] for fragment in fragments[:-1]] + fragments[-1:]
 
     def _wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
         if not form & (NO_PUT | NO_DELETE):
@@ -190,15 +126,17 @@ class EventBatch:
     def _encode(self, at: int) -> bytes:
         event = self._plain[at]
         if event is None:
-            event = self._plain[at] = encode_event(self._changes[at])
+            revision, key, stored = self._changes[at]
+            event = self._plain[at] = event_field(revision, key, stored, None)
         return event
 
     def _encode_with_previous(self, at: int) -> bytes:
         event = self._with_previous.get(at)
         if event is None:
-            change = self._changes[at]
-            previous = None if is_creation(change) else self._previous(change[1], change[0] - 1)
-            event = self._encode(at) if previous is None else encode_event(change, previous)
+            revision, key, stored = self._changes[at]
+            is_new = stored is not None and was_created_at(stored, key, revision)
+            old = None if is_new else self._previous(key, revision - 1)
+            event = self._encode(at) if old is None else event_field(revision, key, stored, old)
             self._with_previous[at] = event
         return event
 

@@ -27,14 +27,11 @@ from corum.mvcc.index import (
     history_key,
 )
 from corum.mvcc.large_deletion import LargeDeletion
-from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult, ReadView, bounds
-from corum.mvcc.revision import (
-    Change,
-    encode_kv,
-    encode_tombstones,
-    stored_tombstone,
-    stored_tombstones,
-)
+from corum.mvcc.reads import ReadView, bounds
+from corum.mvcc.revision import Change, stored_tombstone, stored_tombstones
+from corum.pb.codec.key_values import encode_kv, encode_tombstones
+from corum.pb.codec.requests import EVERYTHING, RangeOptions
+from corum.pb.codec.results import RangeResult
 
 _ZERO: Final = bytes(8)
 _LIVE: Final = bytes(1)

@@ -15,8 +15,11 @@ loads another package's etcd messages (etcd3, aetcd, ...) sees no conflict. `too
 | `raftpb`, `walpb`, `snappb` | the same | peer messages, WAL records, .snap envelope |
 | `health`, `reflection`, `reflection_v1alpha` | grpc.* | what generic gRPC tools ask for |
 
-`wire` splices and reads messages by hand, and `scanner` reads the busiest ones. A field's own
-docstring is etcd's rpc reference.
+A field's own docstring is etcd's rpc reference.
+
+This package is also the only one that knows the wire format. `codec` has the hand-written encoders
+and decoders. They are built on `wire`, `varints` and `scanner`, with the generated `tags` and
+`tag_bytes`. `lenient` reads what protobuf refuses.
 """
 
 import sys

@@ -16,7 +16,9 @@ from google.protobuf.message import DecodeError
 
 from corum.common.values import value
 from corum.pb import raft_internal
-from corum.pb.wire import BYTES, VARINT, fields, read_varint, text_of, to_int64
+from corum.pb.text import text_of
+from corum.pb.varints import signed
+from corum.pb.wire import BYTES, VARINT, fields, read_varint
 
 # The values of FieldDescriptor.type that entries use. Any other type is read as uint64.
 _INT64: Final = 3
@@ -168,5 +170,5 @@ def _scalar(kind: int, content: memoryview) -> Any:
     if kind == _BOOL:
         return number != 0
     if kind == _ENUM:  # enums are signed 32-bit integers
-        return to_int64(number << 32 & (1 << 64) - 1) >> 32
-    return to_int64(number) if kind == _INT64 else number
+        return signed(number << 32 & (1 << 64) - 1) >> 32
+    return signed(number) if kind == _INT64 else number

@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
-_SHIFT_MAX: Final = 63
+from corum.pb.varints import read_varint, signed
+from corum.pb.wire import Malformed
+
+_BYTES_MAX: Final = 10
 
 
 class Unusual(Exception):
@@ -57,8 +60,7 @@ class Scanner:
 
     def signed(self) -> int:
         """Return the current varint as an int64."""
-        number = self.number
-        return number - (1 << 64) if number >> _SHIFT_MAX else number
+        return signed(self.number)
 
     def enum(self) -> int:
         """Return the current varint as an enum value. Libraries truncate large ones."""
@@ -67,20 +69,19 @@ class Scanner:
         return self.number
 
     def _varint(self) -> int:
-        data, at = self._data, self.at
-        number = shift = 0
-        while at < self._end:
-            byte = data[at]
-            at += 1
-            if byte < 128:
-                self.at = at
-                if not shift:
-                    return byte
-                if not byte or (shift == _SHIFT_MAX and byte > 1):  # padded, or beyond 64 bits
-                    break
-                return number | byte << shift
-            if shift == _SHIFT_MAX:
-                break
-            number |= (byte & 127) << shift
-            shift += 7
-        raise Unusual
+        at = self.at
+        if at >= self._end:
+            raise Unusual
+        number = self._data[at]
+        if number < 128:
+            self.at = at + 1
+            return number
+        try:
+            number, stop = read_varint(self._data, at)
+        except Malformed:
+            raise Unusual from None
+        last = self._data[stop - 1]
+        if stop > self._end or not last or (stop - at == _BYTES_MAX and last > 1):
+            raise Unusual  # cut off, padded, or beyond 64 bits
+        self.at = stop
+        return number

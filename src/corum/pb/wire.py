@@ -1,7 +1,7 @@
-"""Hand-written protobuf encoding and decoding, for hot paths that splice messages.
+"""Protobuf's wire format: varints, tags and fields. No message is known here.
 
-Pure functions on `bytes`; no message class is known here. A record is `tag + payload`; integers are
-varints of their 64-bit two's complement, so a negative int64 takes ten bytes.
+Commands import this module, so it is not compiled; `varints` is its faster twin. A field is its tag
+and its value. Integers are varints of their 64-bit two's complement, so -1 takes ten bytes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ GROUP_END: Final = 4
 FIXED32: Final = 5
 
 _MASK64: Final = (1 << 64) - 1
-_SURROGATES: Final = r"[\ud800-\udfff]"  # compiled at its first use, to keep imports short
+
+
+class Malformed(ValueError):
+    """The bytes are not a protobuf message of the expected type."""
 
 
 def _encode(number: int) -> bytes:
@@ -69,7 +72,7 @@ def bytes_field(field: int, data: bytes) -> bytes:
 
 
 def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
-    """Return the unsigned varint at offset `at`, and the offset after it. Raises ValueError."""
+    """Return the unsigned varint at offset `at`, and the offset after it. Raises Malformed."""
     result = shift = 0
     end = len(data)
     while at < end:
@@ -80,13 +83,8 @@ def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
             return result & _MASK64, at
         shift += 7
         if shift >= 70:
-            raise ValueError("varint longer than ten bytes")
-    raise ValueError("varint cut off")
-
-
-def to_int64(number: int) -> int:
-    """Reinterpret an unsigned 64-bit `number` as signed."""
-    return number - (1 << 64) if number >> 63 else number
+            raise Malformed("varint longer than ten bytes")
+    raise Malformed("varint cut off")
 
 
 def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
@@ -94,7 +92,7 @@ def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
 
     For a varint, `start` is the offset of its bytes; for a length-delimited value the offset of its
     content. Groups are skipped with their contents, since no etcd message has any. Raises
-    ValueError for malformed data.
+    Malformed.
     """
     found: list[tuple[int, int, int, int]] = []
     groups: list[int] = []
@@ -116,39 +114,57 @@ def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
         elif kind == GROUP:
             groups.append(field)
         elif kind != GROUP_END or not groups or groups.pop() != field:
-            raise ValueError(f"wire type {kind} of field {field}")
+            raise Malformed(f"wire type {kind} of field {field}")
         if at > size or not field:
-            raise ValueError(f"field {field} is cut off")
+            raise Malformed(f"field {field} is cut off")
         if not groups and kind != GROUP_END:
             found.append((field, kind, start, at))
     if groups:
-        raise ValueError(f"field {groups[-1]} is a group without end")
+        raise Malformed(f"field {groups[-1]} is a group without end")
     return found
 
 
-def values(data: bytes) -> list[tuple[int, int | bytes]]:
-    """Return (field, number or content) for the varints and length-delimited `fields`."""
-    return [
-        (field, read_varint(data, start)[0] if kind == VARINT else data[start:end])
-        for field, kind, start, end in fields(data)
-        if kind in (VARINT, BYTES)
-    ]
+class Fields:
+    """The fields of a whole message by tag, for decoders that are not on a hot path.
 
+    As in Go, a field with another wire type than the one asked for raises Malformed.
+    """
 
-def text_of(data: bytes) -> str:
-    """Decode UTF-8; invalid bytes become surrogates."""
-    return data.decode("utf-8", "surrogateescape")
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self._fields = fields(data)
 
+    def has(self, wanted: int) -> bool:
+        return any(field << 3 | kind == wanted for field, kind, _, _ in self._fields)
 
-def bytes_of(text: str) -> bytes:
-    """The inverse of `text_of`."""
-    return text.encode("utf-8", "surrogateescape")
+    def has_only(self, *known: int) -> bool:
+        return all(field << 3 | kind in known for field, kind, _, _ in self._fields)
 
+    def number(self, wanted: int) -> int:
+        """Return the field's last value, or 0."""
+        found = self.contents(wanted)
+        return read_varint(found[-1], 0)[0] if found else 0
 
-def without_surrogates(text: str) -> str:
-    """Replace surrogates with U+FFFD, as Go's JSON encoder does for invalid UTF-8."""
-    if text.isascii():
-        return text
-    import re
+    def numbers(self, wanted: int) -> tuple[int, ...]:
+        """Return the values of a repeated number, packed or not."""
+        data = b"".join([self._data[at:end] for n, _, at, end in self._fields if n == wanted >> 3])
+        found: list[int] = []
+        at = 0
+        while at < len(data):
+            number, at = read_varint(data, at)
+            found.append(number)
+        return tuple(found)
 
-    return re.sub(_SURROGATES, "\ufffd", text)
+    def content(self, wanted: int) -> bytes:
+        """Return the field's last value, or no bytes."""
+        found = self.contents(wanted)
+        return found[-1] if found else b""
+
+    def contents(self, wanted: int) -> list[bytes]:
+        found: list[bytes] = []
+        for field, kind, start, end in self._fields:
+            if field == wanted >> 3:
+                if kind != wanted & 7:
+                    raise Malformed(f"wire type {kind} of field {field}")
+                found.append(self._data[start:end])
+        return found

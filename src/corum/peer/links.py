@@ -8,7 +8,8 @@ from functools import partial
 from typing import Final, Protocol
 
 from corum.common.values import NS_PER_MS
-from corum.peer.codec import AppWriter, MessageWriter, encode
+from corum.pb.codec.raft import encode_message
+from corum.peer.codec import AppWriter, MessageWriter
 from corum.peer.rules import Headers, Identity
 from corum.peer.stream import APP, MESSAGE, InStream, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import NOBODY_LISTENS
@@ -327,7 +328,7 @@ class Peer:
         hub = self._hub
         headers = hub.identity.headers(hub.peer_urls)
         headers.append(("Content-Type", "application/protobuf"))
-        body = encode(message)
+        body = encode_message(message)
         if message.type == MessageType.APP:
             hub.appends_sent.count(hub.now_ns, 1, len(body))
         done = partial(self._posted, self.channel)

@@ -15,8 +15,9 @@ from mypy_extensions import mypyc_attr
 from corum import _transport
 from corum.common.values import TransportEvent
 from corum.membership import lineage
+from corum.pb.codec.raft import decode_message
+from corum.pb.wire import Malformed
 from corum.peer import rules
-from corum.peer.codec import CodecError, decode
 from corum.peer.endpoints import Endpoints
 from corum.peer.first_contact import FirstContact
 from corum.peer.links import NOWHERE, TICK_NS, Call, Channel, Peer
@@ -477,8 +478,8 @@ class Peers:
         self.remember(sender, rules.urls(headers.get("x-peerurls", "")))
         self.runs(sender, headers)
         try:
-            message = decode(body)
-        except CodecError:
+            message = decode_message(body)
+        except Malformed:
             self.not_read(rules.address_of(event))
             self.answer(call, 400, "error unmarshalling raft message\n")
             return

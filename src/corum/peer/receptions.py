@@ -9,7 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corum.common.values import NS_PER_S, TransportEvent
-from corum.peer.codec import U64, CodecError, decode
+from corum.pb.codec.raft import decode_message
+from corum.pb.wire import Malformed
+from corum.peer.codec import U64
 from corum.peer.local import SnapshotSink
 from corum.peer.rules import OTHER_MEMBER, address_of, member_id
 from corum.raft import Message, MessageType, RaftError
@@ -185,7 +187,7 @@ class Reception:
             self._head += data
             try:
                 self._read_head()
-            except CodecError as error:
+            except Malformed as error:
                 self._peers.not_read(self._address)
                 self._refuse(400, f"failed to decode raft message ({error})")
         else:
@@ -206,11 +208,11 @@ class Reception:
             return
         (length,) = U64.unpack_from(head)
         if length > ENVELOPE_MAX:
-            raise CodecError(f"a message of {length} bytes")
+            raise Malformed(f"a message of {length} bytes")
         end = U64.size + length
         if len(head) < end:
             return
-        message = decode(head[U64.size : end])
+        message = decode_message(head[U64.size : end])
         if message.type != MessageType.SNAP or message.snapshot is None:
             self._refuse(400, "wrong raft message type")
             return

@@ -14,7 +14,8 @@ from corum.backend import schema
 from corum.backend.backend import Row, View
 from corum.backend.bbolt import Image, Source, source_of
 from corum.common.values import NS_PER_S
-from corum.peer.codec import encode, frame
+from corum.pb.codec.raft import encode_message
+from corum.peer.codec import frame
 from corum.peer.local import CapturedState, SnapshotSource
 from corum.peer.receptions import RECEIVING
 from corum.peer.rules import Headers
@@ -203,7 +204,7 @@ class Transfer:
         snapshot = self._message.snapshot
         assert snapshot is not None
         snapshot = replace(snapshot, data=self._v2.encode())
-        self._head = frame(encode(replace(self._message, snapshot=snapshot)))
+        self._head = frame(encode_message(replace(self._message, snapshot=snapshot)))
         yield self._head
         if self.file is not None:
             meta = {schema.CONF_STATE: conf_state_json(snapshot.conf_state)}

@@ -12,7 +12,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
 from corum.common.values import MIB, NS_PER_MS, value
-from corum.peer.codec import AppReader, AppWriter, CodecError, MessageReader, MessageWriter
+from corum.pb.wire import Malformed
+from corum.peer.codec import AppReader, AppWriter, MessageReader, MessageWriter
 from corum.peer.rules import Headers
 from corum.raft import Message
 from corum.raft.messages import payload_bytes
@@ -226,7 +227,7 @@ class InStream:
             return
         try:
             messages = self._reader.feed(data)
-        except CodecError as error:
+        except Malformed as error:
             self._peer.hang_up(self.call)
             self.end(0, str(error), now_ns)
             return

@@ -13,6 +13,20 @@ Read in this order: messages (the values), node (the interface), raft (terms, vo
 follower, leader, then log with unstable and storage, progress, quorum, confchange, read_index.
 """
 
+from corum.pb.codec.raft_values import (
+    ConfChange,
+    ConfChangeSingle,
+    ConfChangeType,
+    ConfChangeV2,
+    ConfState,
+    Entry,
+    EntryType,
+    HardState,
+    Message,
+    MessageType,
+    Snapshot,
+    Transition,
+)
 from corum.raft.conf_entry import decode, encode
 from corum.raft.confchange import Configuration
 from corum.raft.config import Config, ReadOnly
@@ -21,26 +35,14 @@ from corum.raft.messages import (
     APPEND_THREAD,
     APPLY_THREAD,
     NO_LIMIT,
-    ConfChange,
     ConfChangeRefused,
-    ConfChangeSingle,
-    ConfChangeType,
-    ConfChangeV2,
-    ConfState,
-    Entry,
-    EntryType,
-    HardState,
     LogLost,
-    Message,
-    MessageType,
     ProposalDropped,
     RaftError,
     ReadState,
     Role,
     RoleChange,
-    Snapshot,
     SoftState,
-    Transition,
 )
 from corum.raft.node import RawNode, Ready
 from corum.raft.storage import MemoryStorage

@@ -11,15 +11,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.common.values import value
-from corum.raft.messages import (
+from corum.pb.codec.raft_values import (
     NO_MEMBER,
-    ConfChangeRefused,
     ConfChangeSingle,
     ConfChangeType,
     ConfChangeV2,
     ConfState,
     Transition,
 )
+from corum.raft.messages import ConfChangeRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

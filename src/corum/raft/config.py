@@ -7,7 +7,8 @@ from enum import IntEnum
 from typing import Protocol
 
 from corum.common.values import MIB
-from corum.raft.messages import NO_LIMIT, NO_MEMBER
+from corum.pb.codec.raft_values import NO_MEMBER
+from corum.raft.messages import NO_LIMIT
 
 
 class Rng(Protocol):

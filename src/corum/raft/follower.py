@@ -4,19 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corum.pb.codec.raft_values import NO_MEMBER, Entry, Message, MessageType, Snapshot
 from corum.raft import confchange, leader
 from corum.raft.config import ReadOnly
-from corum.raft.messages import (
-    NO_MEMBER,
-    Entry,
-    Message,
-    MessageInvalid,
-    MessageType,
-    ProposalDropped,
-    ReadState,
-    Role,
-    Snapshot,
-)
+from corum.raft.messages import MessageInvalid, ProposalDropped, ReadState, Role
 from corum.raft.quorum import VoteResult
 
 if TYPE_CHECKING:

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corum.pb.codec.raft_values import NO_MEMBER, Entry, EntryType, Message, MessageType
 from corum.raft.conf_entry import as_v2, decode
 from corum.raft.config import ReadOnly
 from corum.raft.messages import (
-    NO_MEMBER,
     ConfChangeCorrupt,
-    Entry,
-    EntryType,
-    Message,
     MessageInvalid,
-    MessageType,
     ProposalDropped,
     ReadState,
     Role,

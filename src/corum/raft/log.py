@@ -4,14 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corum.raft.messages import (
-    ENTRY_OVERHEAD_BYTES,
-    NO_LIMIT,
-    Entry,
-    LogLost,
-    Snapshot,
-    payload_bytes,
-)
+from corum.pb.codec.raft_values import Entry, Snapshot
+from corum.raft.messages import ENTRY_OVERHEAD_BYTES, NO_LIMIT, LogLost, payload_bytes
 from corum.raft.storage import Compacted, fitting
 from corum.raft.unstable import Unstable
 

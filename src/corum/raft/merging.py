@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from corum.raft.messages import Message, MessageType
+from corum.pb.codec.raft_values import Message, MessageType
 
 _KINDS = frozenset({MessageType.APP, MessageType.APP_RESP})
 

@@ -1,9 +1,6 @@
-"""Input and output values of Raft: entries, states, messages.
+"""Input and output values of Raft, and its errors. Only data lives here, no rules.
 
-Only data lives here, no rules. Indexes, terms and member ids are plain `int` in this package:
-nearly every line does arithmetic on them, and a `NewType` call costs as much as the arithmetic
-itself. The numbers of the enumerations are those of etcd's `raftpb`, so conversion to the wire is a
-copy.
+The values that are stored or sent are defined beside their codec, in `pb.codec.raft_values`.
 """
 
 from __future__ import annotations
@@ -13,9 +10,8 @@ from enum import IntEnum
 from typing import Final
 
 from corum.common.values import value
+from corum.pb.codec.raft_values import Entry
 
-NO_MEMBER: Final = 0
-"""The member id for no known leader or no vote."""
 INDEX_MAX: Final = 2**64 - 1
 APPEND_THREAD: Final = 2**64 - 1
 """The id of the thread that appends entries, with asynchronous storage writes."""
@@ -29,46 +25,6 @@ CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
 """`Message.context` of a vote request that the old leader asked for (diss. §3.10)."""
 
 
-class EntryType(IntEnum):
-    """The kind of an entry's data: bytes for the application or a configuration change."""
-
-    NORMAL = 0
-    CONF_CHANGE = 1
-    CONF_CHANGE_V2 = 2
-
-
-class MessageType(IntEnum):
-    """Numbers of raftpb.MessageType. Local ones never travel between members."""
-
-    HUP = 0  # local: start an election
-    BEAT = 1  # local: send heartbeats
-    PROP = 2
-    APP = 3
-    APP_RESP = 4
-    VOTE = 5
-    VOTE_RESP = 6
-    SNAP = 7
-    HEARTBEAT = 8
-    HEARTBEAT_RESP = 9
-    UNREACHABLE = 10  # local: the transport lost a message to `sender`
-    SNAP_STATUS = 11  # local: how the transfer of a snapshot to `sender` ended
-    CHECK_QUORUM = 12  # local: check whether a quorum has responded
-    TRANSFER_LEADER = 13
-    TIMEOUT_NOW = 14
-    READ_INDEX = 15
-    READ_INDEX_RESP = 16
-    PRE_VOTE = 17
-    PRE_VOTE_RESP = 18
-    STORAGE_APPEND = 19  # local: work for the append thread
-    STORAGE_APPEND_RESP = 20
-    STORAGE_APPLY = 21  # local: work for the apply thread
-    STORAGE_APPLY_RESP = 22
-    FORGET_LEADER = 23
-
-    # Enum.__hash__ is Python code and would double the cost of looking up a handler.
-    __hash__ = int.__hash__
-
-
 class Role(IntEnum):
     """The role of a member in its current term. A learner is a follower that may not vote."""
 
@@ -80,64 +36,9 @@ class Role(IntEnum):
     __hash__ = int.__hash__
 
 
-class Entry:
-    """One entry of the replicated log.
-
-    The proposer sets `type`, `data` and `request`. The leader sets `term` and `index` when it
-    appends the entry; after that, only `request` may change. On the leader, the proposed object
-    itself appears in the log, in `Ready.entries` and in `Ready.committed_entries`.
-
-    `request` holds the decoded call, so that the proposer need not decode it again at apply. It is
-    never stored or sent, so entries from other members have None. Code that passes messages between
-    members in one process without encoding them must drop it. Set it to None after apply, because
-    the log keeps the entry until it is compacted.
-    """
-
-    __slots__ = ("data", "index", "request", "term", "type")
-
-    def __init__(
-        self,
-        term: int = 0,
-        index: int = 0,
-        type: EntryType = EntryType.NORMAL,
-        data: bytes = b"",
-        request: object = None,
-    ) -> None:
-        self.term = term
-        self.index = index
-        self.type = type
-        self.data = data
-        self.request = request
-
-    def __eq__(self, other: object) -> bool:
-        """Compare the replicated fields, which exclude `request`."""
-        if not isinstance(other, Entry):
-            return NotImplemented
-        return (self.term, self.index, self.type, self.data) == (
-            other.term,
-            other.index,
-            other.type,
-            other.data,
-        )
-
-    __hash__ = None  # type: ignore[assignment]  # mutable until appended
-
-    def __repr__(self) -> str:
-        return f"Entry({self.term}/{self.index} {self.type.name} {self.data!r})"
-
-
 def payload_bytes(entries: Sequence[Entry]) -> int:
     """Return the total size of the entries' data, without encoding overhead."""
     return sum(len(entry.data) for entry in entries)
-
-
-@value
-class HardState:
-    """State that must survive a restart. It is persisted before any message that depends on it."""
-
-    term: int = 0
-    vote: int = NO_MEMBER
-    commit: int = 0
 
 
 @value
@@ -146,110 +47,6 @@ class SoftState:
 
     leader: int
     role: Role
-
-
-@value
-class ConfState:
-    """A configuration as snapshots and storage keep it. Ids are sorted.
-
-    Joint while `voters_outgoing` is not empty; `learners_next` become learners when it is left.
-    """
-
-    voters: tuple[int, ...] = ()
-    learners: tuple[int, ...] = ()
-    voters_outgoing: tuple[int, ...] = ()
-    learners_next: tuple[int, ...] = ()
-    auto_leave: bool = False
-
-    def equivalent(self, other: ConfState) -> bool:
-        """Whether both describe the same configuration, ignoring the order of ids."""
-        return _normal(self) == _normal(other)
-
-
-def _normal(state: ConfState) -> tuple[object, ...]:
-    groups = (state.voters, state.learners, state.voters_outgoing, state.learners_next)
-    return (*(tuple(sorted(ids)) for ids in groups), state.auto_leave)
-
-
-@value
-class Snapshot:
-    """The application's state after the entry at `index`, with the configuration at that point."""
-
-    index: int = 0
-    term: int = 0
-    conf_state: ConfState = ConfState()
-    data: bytes = b""
-
-
-class ConfChangeType(IntEnum):
-    """Numbers of raftpb.ConfChangeType."""
-
-    ADD_NODE = 0
-    REMOVE_NODE = 1
-    UPDATE_NODE = 2
-    ADD_LEARNER_NODE = 3
-
-
-class Transition(IntEnum):
-    """How a joint configuration is entered and left (diss. §4.3)."""
-
-    AUTO = 0  # simple change if one member changes, otherwise like JOINT_IMPLICIT
-    JOINT_IMPLICIT = 1  # joint, left by the leader as soon as it is applied
-    JOINT_EXPLICIT = 2  # joint, left when the application proposes an empty change
-
-
-@value
-class ConfChange:
-    """A change of one member (raftpb.ConfChange). `id` and `context` are the application's."""
-
-    type: ConfChangeType
-    node_id: int
-    context: bytes = b""
-    id: int = 0
-
-
-@value
-class ConfChangeSingle:
-    """One step of a ConfChangeV2. `node_id` 0 makes it a no-op."""
-
-    type: ConfChangeType
-    node_id: int
-
-
-@value
-class ConfChangeV2:
-    """A change of any number of members. An empty one leaves the joint configuration."""
-
-    changes: tuple[ConfChangeSingle, ...] = ()
-    transition: Transition = Transition.AUTO
-    context: bytes = b""
-
-
-@value
-class Message:
-    """One message between members, or between a member and its storage threads.
-
-    `term` 0 means that the term does not matter (local messages, forwarded proposals).
-    `index`/`log_term` is the entry before `entries` in APP, the last entry in a vote request, the
-    acknowledged index in APP_RESP. `reject_hint`/`log_term` in a rejection tell where to probe
-    next. `responses` (STORAGE_APPEND and STORAGE_APPLY) go out once the work is done: those
-    addressed to this member are passed to `step`, the others are sent. Messages are immutable.
-    """
-
-    type: MessageType
-    to: int = NO_MEMBER
-    sender: int = NO_MEMBER
-    term: int = 0
-    log_term: int = 0
-    index: int = 0
-    entries: Sequence[Entry] = ()
-    commit: int = 0
-    vote: int = NO_MEMBER
-    snapshot: Snapshot | None = None
-    reject: bool = False
-    reject_hint: int = 0
-    context: bytes = b""
-    responses: Sequence[Message] = ()
 
 
 @value

@@ -30,12 +30,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from corum.common.values import value
-from corum.raft import follower, leader
-from corum.raft.conf_entry import encode
-from corum.raft.confchange import Configuration
-from corum.raft.messages import (
-    APPEND_THREAD,
-    APPLY_THREAD,
+from corum.pb.codec.raft_values import (
     NO_MEMBER,
     ConfChange,
     ConfChangeV2,
@@ -43,12 +38,19 @@ from corum.raft.messages import (
     Entry,
     HardState,
     Message,
-    MessageInvalid,
     MessageType,
+    Snapshot,
+)
+from corum.raft import follower, leader
+from corum.raft.conf_entry import encode
+from corum.raft.confchange import Configuration
+from corum.raft.messages import (
+    APPEND_THREAD,
+    APPLY_THREAD,
+    MessageInvalid,
     ReadState,
     Role,
     RoleChange,
-    Snapshot,
     SoftState,
     StepLocalMessage,
     StepPeerNotFound,

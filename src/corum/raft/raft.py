@@ -19,13 +19,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corum.raft import confchange
-from corum.raft.conf_entry import as_v2, encode
-from corum.raft.confchange import Configuration, Membership
-from corum.raft.log import Log
-from corum.raft.messages import (
-    CAMPAIGN_TRANSFER,
-    ENTRY_OVERHEAD_BYTES,
+from corum.pb.codec.raft_values import (
     NO_MEMBER,
     ConfChange,
     ConfChangeV2,
@@ -34,10 +28,18 @@ from corum.raft.messages import (
     HardState,
     Message,
     MessageType,
+    Snapshot,
+)
+from corum.raft import confchange
+from corum.raft.conf_entry import as_v2, encode
+from corum.raft.confchange import Configuration, Membership
+from corum.raft.log import Log
+from corum.raft.messages import (
+    CAMPAIGN_TRANSFER,
+    ENTRY_OVERHEAD_BYTES,
     RaftError,
     Role,
     RoleChange,
-    Snapshot,
     SoftState,
     payload_bytes,
 )

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 from corum.raft.quorum import VoteResult, joint_vote_result
 
 if TYPE_CHECKING:
+    from corum.pb.codec.raft_values import Message
     from corum.raft.confchange import Configuration
-    from corum.raft.messages import Message
 
 PENDING_READS_MAX: Final = 4096
 """The maximum number of pending reads. Further ones are dropped, and their senders retry."""

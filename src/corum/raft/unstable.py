@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from corum.raft.messages import Entry, Snapshot
+    from corum.pb.codec.raft_values import Entry, Snapshot
 
 
 class Unstable:

@@ -16,8 +16,8 @@ from google.protobuf.message import DecodeError
 
 from corum import errors
 from corum.common.values import value
-from corum.mvcc.requests import Plan
 from corum.pb import rpc
+from corum.pb.codec.requests import Delete, Plan, Put
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.logins import address_of
 from corum.server.cluster.read_replica import REPLICA_BEHIND
@@ -224,22 +224,23 @@ class Admission:
     def authorize_read_txn(self, meta: Meta, plan: Plan) -> None:
         self._auth.authorizer.txn(meta, plan)
 
-    def authorize_put(self, message: bytes, meta: Meta, request: Any, size_bytes: int) -> bytes:
+    def authorize_put(self, message: bytes, meta: Meta, put: Put) -> bytes:
         """Check a put. The values cached by `begin_turn` make this cheap in the common case."""
         if not self._writable or meta[HAS_LEADER] is not None:
             self._check_writable(meta)
-        if PUT_COST + size_bytes > self._free_bytes:
-            self._space.admit(PUT_COST + size_bytes)
+        cost_bytes = PUT_COST + len(put.key) + len(put.value)
+        if cost_bytes > self._free_bytes:
+            self._space.admit(cost_bytes)
         authorizer = self._auth.authorizer
         if not authorizer.enabled:
             return b""
         self._check_before_permissions(PUT, message, meta, grows=True)
         try:
-            return authorizer.put(meta, request)
+            return authorizer.put(meta, put)
         except errors.AUTH_PERMISSION_DENIED:
             raise self._denial() from None
 
-    def authorize_delete(self, message: bytes, meta: Meta, request: Any) -> bytes:
+    def authorize_delete(self, message: bytes, meta: Meta, request: Delete) -> bytes:
         self._check_writable(meta)
         self._check_before_permissions(DELETE_RANGE, message, meta, grows=False)
         try:

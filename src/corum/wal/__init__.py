@@ -5,12 +5,12 @@ transport's log thread, or the caller), so that group commit runs off the loop; 
 restart, the log. Invariants: nothing is written after a gap, and a member either finds all its
 synced records or refuses to start.
 
-Reading order: `codec` (protobuf of what the log holds), `records` (frames and the CRC chain, pure),
+`pb.codec` encodes what the log holds. Reading order: `records` (frames and the CRC chain, pure),
 `segments` (the files), `replay` (reading them back, repair), `preallocation`, `snapshot_files`,
 `datadir`, `live_check`, `salvage`.
 """
 
-from corum.wal.codec import WalSnapshot
+from corum.pb.codec.log import WalSnapshot
 from corum.wal.datadir import DataDir
 from corum.wal.errors import (
     DataDirLocked,

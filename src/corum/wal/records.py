@@ -17,15 +17,10 @@ from struct import Struct
 from typing import Final
 
 from corum._transport import crc32c, log_frames, log_records
-from corum.pb.varints import VARINTS, varint
-from corum.raft.messages import Entry, HardState
-from corum.wal.codec import (
-    CodecError,
-    encode_entry,
-    encode_hard_state,
-    entry_heads,
-    numbers_and_bytes,
-)
+from corum.pb.codec.log import crc_record, decode_record, record_head, record_kind
+from corum.pb.codec.raft import encode_entry, encode_hard_state, entry_heads
+from corum.pb.codec.raft_values import Entry, HardState
+from corum.pb.wire import Malformed
 
 METADATA: Final = 1
 ENTRY: Final = 2
@@ -41,9 +36,7 @@ _U64: Final = Struct("<Q")
 _LENGTH_MASK: Final = (1 << 56) - 1
 _PADDING: Final = [bytes(-n % 8) for n in range(8)]  # by length & 7
 _PADDED: Final = [0] + [(0x80 | 8 - n) << 56 for n in range(1, 8)]
-_USUAL_MASK: Final = 0xF0_80_80_80_80_FF_80_FF
-_USUAL: Final = 0x00_80_80_80_80_10_00_08
-_HEAD: Final = [b"\x08%b\x10" % VARINTS[kind] for kind in range(8)]
+_ENTRY_HEAD: Final = record_head(ENTRY)
 
 
 def encode(records: Sequence[tuple[int, bytes]], crc: int) -> tuple[bytes, int]:
@@ -72,7 +65,7 @@ def encode_batch(
 
 def encode_crc(crc: int) -> bytes:
     """Encode the first frame of a segment, which holds only the running CRC."""
-    record = _HEAD[CRC] + varint(crc)
+    record = crc_record(CRC, crc)
     odd = len(record) & 7
     return _U64.pack(len(record) | _PADDED[odd]) + record + _PADDING[odd]
 
@@ -115,12 +108,11 @@ class Segment:
         """Parse the record at `offset`."""
         start = offset + FRAME_ALIGN
         length: int = _U64.unpack_from(self.image, offset)[0] & _LENGTH_MASK
-        return offset, *_parse(self.image[start : start + length])
+        return offset, *decode_record(self.image[start : start + length])
 
     def kind(self, offset: int) -> int:
         """Return the type of the record at `offset`, usually without parsing the whole record."""
-        tag, kind = self.image[offset + FRAME_ALIGN : offset + FRAME_ALIGN + 2]
-        return kind if tag == _HEAD[0][0] else self.frame(offset)[1]
+        return record_kind(self.image, offset + FRAME_ALIGN) or self.frame(offset)[1]
 
     @property
     def records(self) -> list[Frame]:
@@ -207,8 +199,8 @@ def _next_entry(image: bytes, at: int) -> tuple[Frame | None, int]:
 
     Its value is not searched, since a client may store records in one.
     """
-    at = image.find(_HEAD[ENTRY][:1], at)  # one byte is found fastest, and usually none follows
-    while at >= 0 and (at := image.find(_HEAD[ENTRY], max(at, FRAME_ALIGN))) >= 0:
+    at = image.find(_ENTRY_HEAD[:1], at)  # one byte is found fastest, and usually none follows
+    while at >= 0 and (at := image.find(_ENTRY_HEAD, max(at, FRAME_ALIGN))) >= 0:
         if at % FRAME_ALIGN == 0:
             frame, end, _ = _read_frame(image, at - FRAME_ALIGN)
             if frame is not None:
@@ -236,28 +228,10 @@ def _read_frame(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]
     if end > len(image):
         return None, at, Fault(at, "unexpected EOF", torn=True)
     try:
-        return (at, *_parse(image[start : start + length])), end, None
-    except CodecError as error:
+        return (at, *decode_record(image[start : start + length])), end, None
+    except Malformed as error:
         torn = _has_zero_sector(image, at)
         return None, at, Fault(at, f"wal: no record: {error}", torn)
-
-
-def _parse(record: bytes) -> tuple[int, int, bytes]:
-    """Return the kind, CRC and data of a walpb.Record."""
-    if len(record) > 10:
-        head: int = _U64.unpack_from(record)[0]
-        size, at = record[9], 10
-        if size > 127 and record[10] < 128:
-            size, at = size & 127 | record[10] << 7, 11
-        # Fast path for most records: fields in order, a five-byte CRC, and data below 16 KiB.
-        if head & _USUAL_MASK == _USUAL and record[8] == 26 and at + size == len(record):
-            crc = head >> 24 & 0x7F | head >> 25 & 0x3F80 | head >> 26 & 0x1FC000
-            return head >> 8 & 0xFF, crc | head >> 27 & 0xFE00000 | head >> 56 << 28, record[at:]
-    numbers, parts = numbers_and_bytes(record)
-    if not numbers.keys() <= {1, 2} or not parts.keys() <= {3}:
-        # otherwise a wrong length could absorb the following records
-        raise CodecError("unknown field")
-    return numbers.get(1, 0), numbers.get(2, 0), parts.get(3, b"")
 
 
 def _sector_end(offset: int) -> int:
@@ -296,8 +270,8 @@ def _is_flipped(image: bytes, offset: int, crc: int) -> bool:
         if not 4 <= length <= len(image) - start:
             continue
         try:
-            kind, claimed, data = _parse(image[start : start + length])
-        except CodecError:
+            kind, claimed, data = decode_record(image[start : start + length])
+        except Malformed:
             continue
         if not METADATA <= kind <= SNAPSHOT:
             continue

@@ -13,15 +13,10 @@ from typing import Final, NamedTuple
 
 from corum.common import system
 from corum.common.values import value
-from corum.raft.messages import Entry, EntryType, HardState, Snapshot
+from corum.pb.codec.log import WalSnapshot, decode_metadata, decode_wal_snapshot
+from corum.pb.codec.raft import decode_entry, decode_hard_state
+from corum.pb.codec.raft_values import Entry, EntryType, HardState, Snapshot
 from corum.wal import records
-from corum.wal.codec import (
-    WalSnapshot,
-    decode_entry,
-    decode_hard_state,
-    decode_metadata,
-    decode_wal_snapshot,
-)
 from corum.wal.errors import SnapshotNotFound, WalCorrupt, WalFilesMissing, WalTorn
 from corum.wal.locks import lock_file
 from corum.wal.snapshot_files import SnapshotFiles

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from corum.raft.messages import Entry
+from corum.pb.codec.raft import decode_entry
+from corum.pb.codec.raft_values import Entry
 from corum.wal import records
-from corum.wal.codec import decode_entry
 from corum.wal.errors import UNREADABLE
 from corum.wal.replay import read_file
 

@@ -29,9 +29,10 @@ from typing import Final, NamedTuple
 from corum.common import system
 from corum.common.files import sync_directory
 from corum.common.system import reserve
-from corum.raft.messages import Entry, HardState
+from corum.pb.codec.log import WalSnapshot, encode_wal_snapshot
+from corum.pb.codec.raft import encode_hard_state
+from corum.pb.codec.raft_values import Entry, HardState
 from corum.wal import records
-from corum.wal.codec import WalSnapshot, encode_hard_state, encode_wal_snapshot
 from corum.wal.errors import naming
 from corum.wal.locks import lock_file
 from corum.wal.preallocation import FIRST_BYTES, ZeroAhead

@@ -17,15 +17,10 @@ from typing import Final
 
 from corum._transport import crc32c
 from corum.common.files import write_file
-from corum.pb.varints import varint
-from corum.raft.messages import Snapshot
-from corum.wal.codec import (
-    CodecError,
-    WalSnapshot,
-    decode_snapshot,
-    encode_snapshot,
-    numbers_and_bytes,
-)
+from corum.pb.codec.log import WalSnapshot, decode_snapshot_file, encode_snapshot_file
+from corum.pb.codec.raft import decode_snapshot, encode_snapshot
+from corum.pb.codec.raft_values import Snapshot
+from corum.pb.wire import Malformed
 from corum.wal.errors import WalError
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
@@ -39,19 +34,19 @@ class SnapshotBroken(WalError):
 def encode_file(snapshot: Snapshot) -> bytes:
     """Encode a snapshot as the content of a `.snap` file."""
     data = encode_snapshot(snapshot)
-    return b"\x08%b\x12%b%b" % (varint(crc32c(data)), varint(len(data)), data)
+    return encode_snapshot_file(crc32c(data), data)
 
 
 def decode_file(content: bytes) -> Snapshot:
     """Decode the content of a `.snap` file. Raises SnapshotBroken."""
     try:
-        numbers, parts = numbers_and_bytes(content)
-        if not parts.get(2) or not numbers.get(1):
+        crc, data = decode_snapshot_file(content)
+        if not data or not crc:
             raise SnapshotBroken("snap: empty snapshot")
-        if crc32c(parts[2]) != numbers[1]:
+        if crc32c(data) != crc:
             raise SnapshotBroken("snap: crc mismatch")
-        return decode_snapshot(parts[2])
-    except CodecError as error:
+        return decode_snapshot(data)
+    except Malformed as error:
         raise SnapshotBroken(f"snap: no snapshot: {error}") from error
 
 

@@ -16,8 +16,9 @@ from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
 from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
-from corum.raft.messages import ConfState, EntryType, HardState
-from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec, valid_snapshots
+from corum.pb.codec.log import decode_metadata
+from corum.pb.codec.raft_values import ConfState, EntryType, HardState
+from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, valid_snapshots
 from support.go_files import golden
 
 GO_MEMBER = 10276657743932975437  # of "default" at http://localhost:2380, as Go computes it
@@ -216,7 +217,7 @@ def test_the_restored_log_bootstraps_the_new_cluster(run, deep: Path, tmp_path: 
     assert b'"peerURLs":["http://127.0.0.1:1","http://127.0.0.1:2"],"name":"a"' in (
         found.entries[0].data
     )
-    assert codec.decode_metadata(found.metadata)[0] == GO_MEMBER
+    assert decode_metadata(found.metadata)[0] == GO_MEMBER
 
 
 def test_restored_ids_match_go(run, deep: Path, tmp_path: Path) -> None:
@@ -224,7 +225,7 @@ def test_restored_ids_match_go(run, deep: Path, tmp_path: Path) -> None:
     run("snapshot", "restore", deep, "--data-dir", tmp_path / "n")
     wal = Wal.open(DataDir(tmp_path / "n").wal, WalSnapshot())
     assert wal.replay is not None
-    assert codec.decode_metadata(wal.replay.metadata) == (GO_MEMBER, GO_CLUSTER)
+    assert decode_metadata(wal.replay.metadata) == (GO_MEMBER, GO_CLUSTER)
     wal.close()
 
 

@@ -12,12 +12,12 @@ from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission
 from corum.backend.memory_backend import MemoryBackend
 from corum.common.values import LeaseId
 from corum.lease import Lessor
-from corum.mvcc.requests import plan_of
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, mark, own_mark
 from corum.server.core.callers import Meta
 from corum.server.core.entries import decode
+from support.lone_node import as_applied
 from support.talk import delete, get, nested, put
 
 MINE, YOURS = LeaseId(7), LeaseId(8)
@@ -67,7 +67,7 @@ class Users:
         return whole.SerializeToString()
 
     def ask(self, question: str, caller: Any, request: Any) -> bytes:
-        decoded = plan_of(request) if question == "txn" else request
+        decoded = as_applied(request)
         return getattr(self.authorizer, question)(caller, decoded)
 
     def apply(self, data: bytes) -> None:

@@ -2,28 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from corum import errors
-from corum.api.grpc.bounds import check_operations
 from corum.api.grpc.decoding import decoded
 from corum.api.grpc.deep_txn import read_deep
 from corum.mvcc.request_checks import check_delete, check_put, check_range, check_stream, check_txn
-from corum.mvcc.request_wire import read_plan, read_put
-from corum.mvcc.requests import Plan, delete_of, is_read_only, plan_of, put_of
 from corum.pb import rpc
-from corum.pb.scanner import Scanner, Unusual
+from corum.pb.codec.known_fields import encoded
+from corum.pb.codec.operation_counts import check_operations
+from corum.pb.codec.request_reader import decode_plan, decode_put, lone_key
+from corum.pb.codec.requests import Plan, delete_of, is_read_only, plan_of, put_of
+from corum.pb.scanner import Unusual
 from corum.server.admission import LIGHT_BYTES
 from corum.server.core.callers import Meta
-from corum.server.core.compatibility import encoded
 from corum.server.core.space import plan_cost
 from corum.server.services.kv import KvService
-
-KEY_TAG: Final = b"\x0a"
-SERIALIZABLE: Final = b"\x38\x01"
-"""Field 7 of a RangeRequest."""
-
-ONE_BYTE: Final = 0x80
 
 
 class KvHandlers:
@@ -34,15 +26,10 @@ class KvHandlers:
         self._ops_max = txn_ops_max
 
     def range(self, call: int, message: bytes, meta: Meta) -> None:
-        size = len(message)
-        # a message with only a short key is read without decoding it
-        if message[:1] == KEY_TAG and 2 < size < ONE_BYTE:
-            if message[1] == size - 2:
-                self._kv.get(call, message[2:], meta, serializable=False)
-                return
-            if message[1] == size - 4 and message[-2:] == SERIALIZABLE and size > 4:
-                self._kv.get(call, message[2:-2], meta, serializable=True)
-                return
+        key, is_serializable = lone_key(message)
+        if key:
+            self._kv.get(call, key, meta, is_serializable)
+            return
         request = decoded(rpc.RangeRequest, message)
         check_range(request)
         self._kv.range(call, request, meta)
@@ -54,7 +41,7 @@ class KvHandlers:
 
     def put(self, call: int, message: bytes, meta: Meta) -> None:
         try:
-            put = read_put(Scanner(message, 0, len(message)))
+            put = decode_put(message)
         except Unusual:
             request = decoded(rpc.PutRequest, message)
             put, message = put_of(request), encoded(request)
@@ -73,7 +60,7 @@ class KvHandlers:
         if len(message) > LIGHT_BYTES:
             check_operations(message, self._ops_max)
         try:
-            plan = read_plan(Scanner(message, 0, len(message)))
+            plan = decode_plan(message)
         except Unusual:
             plan, message = self._unusual_txn(message)
         check_txn(plan, self._ops_max)

@@ -21,7 +21,7 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.common.versions import Emulated
 from corum.pb import lenient
 from corum.pb.methods import Method, methods
-from corum.pb.wire import without_surrogates
+from corum.pb.text import without_surrogates
 from corum.server.core.callers import AUTHORIZATION, METADATA_KEYS
 
 SUCCESS_HEADERS: Final = (JSON, ("grpc-metadata-content-type", "application/grpc"))

@@ -18,13 +18,12 @@ from corum.client.errors import ClientError, Compacted, Unimplemented
 from corum.client.options import KEEPALIVE_MIN_S, Options
 from corum.common.values import value
 from corum.pb import kv, rpc
-from corum.pb.wire import BYTES, read_varint
+from corum.pb.codec.client import watch_fields
 
 COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"
 
 _SNAPSHOT_SILENCE_MAX_S: Final = 300
-_EVENT_TAG: Final = 11 << 3 | BYTES
 
 
 @value
@@ -143,17 +142,13 @@ class ChangeStream:
 
     def events(self, message: bytes) -> Iterator[kv.Event]:
         """Yield a response's events one by one: decoding all at once can take a lot of memory."""
-        other, field_start = b"", 0
-        while field_start < len(message):  # a WatchResponse has only varints and byte strings
-            tag, start = read_varint(message, field_start)
-            length, start = read_varint(message, start)
-            end = start + length if tag & 7 == BYTES else start
-            if tag == _EVENT_TAG:
+        other = b""
+        for is_event, data in watch_fields(message):
+            if is_event:
                 self.is_between_revisions = False
-                yield kv.Event.FromString(message[start:end])
+                yield kv.Event.FromString(data)
             else:
-                other += message[field_start:end]
-            field_start = end
+                other += data
         response = rpc.WatchResponse.FromString(other)
         if response.compact_revision:
             raise HistoryBroken(COMPACTED)

@@ -22,8 +22,8 @@ from corum.apps.progress import Progress, no_progress
 from corum.backend import schema
 from corum.backend.bbolt import Database, Image, Row, Source, with_trailer
 from corum.common.values import LeaseId
-from corum.lease import decode_lease, encode_lease
 from corum.mvcc.revision import main_of, stored_key
+from corum.pb.codec.records import decode_lease, encode_lease
 
 UNKNOWN_TTL_S: Final = 60
 """The TTL given to a lease that ended before the agent could look it up."""

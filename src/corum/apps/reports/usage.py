@@ -21,9 +21,10 @@ from corum.backend.saved import Saved, open_saved
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common.values import MIB, JsonObject, value
-from corum.mvcc.revision import REVISION_BYTES, encode_kv
+from corum.mvcc.revision import REVISION_BYTES
 from corum.mvcc.usage import Query, Tally, measure
 from corum.mvcc.watch_ranges import prefix_end
+from corum.pb.codec.key_values import encode_kv
 
 STEP_BYTES: Final = 4 * MIB
 SILENCE_MAX_S: Final = 120.0

@@ -27,10 +27,10 @@ from corum.membership.bootstrap import FIRST_TERM, FirstList
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
 from corum.pb import raft_internal
+from corum.pb.codec.log import decode_metadata
 from corum.raft import Entry
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles, WalError
-from corum.wal.codec import decode_metadata
 from corum.wal.errors import UNREADABLE
 
 ALWAYS_CHECKED_BYTES: Final = 64 * MIB

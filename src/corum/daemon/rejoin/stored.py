@@ -19,7 +19,8 @@ from corum.datadir.stopped import Log, applied_term, consistent_index, current_v
 from corum.membership.lineage import parse_ids
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
-from corum.server.core.space import CORRUPT, alarm_bytes
+from corum.pb.codec.records import alarm_bytes
+from corum.server.core.space import CORRUPT
 from corum.wal import DataDir, SnapshotFiles, WalError
 from corum.wal.replay import ids_in
 

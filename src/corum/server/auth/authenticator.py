@@ -29,7 +29,7 @@ from corum.auth.tokens import names_previous_index
 from corum.backend.backend import Backend
 from corum.common.values import NS_PER_S
 from corum.pb import raft_internal
-from corum.pb.wire import bytes_field, int_field
+from corum.pb.codec.responses import auth_status_body, token_body
 from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, OpenAuthorizer
 from corum.server.auth.logins import LoginAttempt, Logins
@@ -358,7 +358,7 @@ class Auth:
         return b""
 
     def _status(self, request: Any) -> bytes:
-        return int_field(2, self.store.enabled) + int_field(3, self.store.revision)
+        return auth_status_body(self.store.enabled, self.store.revision)
 
     def _authenticate(self, request: Any) -> bytes:
         self.store.may_have_token(request.name)
@@ -373,7 +373,7 @@ class Auth:
             if self._has_newer_go_member():
                 # Newer Go members expect the token to name the entry's index minus one.
                 token = f"{request.simple_token}.{self._index - 1}"
-        return bytes_field(2, token.encode())
+        return token_body(token)
 
 
 def _without_scheme(token: str) -> str:

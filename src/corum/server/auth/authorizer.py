@@ -12,24 +12,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.auth import AuthStore, Identity
 from corum.common.values import LeaseId
 from corum.lease import Lessor
-from corum.mvcc.requests import Delete, Plan, Put, Range
 from corum.pb import lenient, raft_internal, rpc
+from corum.pb.codec.entries import encode_user, user_fields
+from corum.pb.codec.requests import Delete, Plan, Put, Range
 from corum.pb.scanner import Unusual
-from corum.pb.wire import bytes_field, bytes_of, int_field
 from corum.server.core import operations as op
 from corum.server.core.callers import Meta
-from corum.server.core.entries import user_fields
 from corum.server.core.linearizable import Read
 
 OWNERS_SPARE: Final = 1_024
-_USER: Final = 2
-_REVISION: Final = 3
 
 
 class OpenAuthorizer:
@@ -60,11 +57,11 @@ class OpenAuthorizer:
     def read(self, meta: Meta, key: bytes, end: bytes) -> None:
         """Require READ on the whole range."""
 
-    def put(self, meta: Meta, request: Any) -> bytes:
+    def put(self, meta: Meta, request: Put) -> bytes:
         """Require WRITE on the key and on all keys of its lease, and READ if `prev_kv` is set."""
         return b""
 
-    def delete(self, meta: Meta, request: Any) -> bytes:
+    def delete(self, meta: Meta, request: Delete) -> bytes:
         """Require WRITE on the range, and READ if `prev_kv` is set."""
         return b""
 
@@ -163,13 +160,13 @@ class Authorizer:
         """See `OpenAuthorizer`."""
         self._store.check_read(self._who(meta), key, end)
 
-    def put(self, meta: Meta, request: Any) -> bytes:
+    def put(self, meta: Meta, request: Put) -> bytes:
         """See `OpenAuthorizer`."""
         who = self._who(meta)
         self._may_put(who, request)
         return mark(who)
 
-    def delete(self, meta: Meta, request: Any) -> bytes:
+    def delete(self, meta: Meta, request: Delete) -> bytes:
         """See `OpenAuthorizer`."""
         who = self._who(meta)
         self._may_delete(who, request)
@@ -224,18 +221,12 @@ class Authorizer:
     def _may_read_key(self, who: Identity, key: bytes) -> None:
         self._store.check_read(who, key, b"")
 
-    def _may_put(self, who: Identity, request: Any) -> None:
-        if type(request) is tuple:  # key and value of a put without options
-            self._store.check_write(who, cast("tuple[bytes, bytes]", request)[0])
-        else:
-            self._may_write(who, request.key, request.lease, request.prev_kv)
+    def _may_put(self, who: Identity, put: Put) -> None:
+        self._store.check_write(who, put.key, prev_kv=put.prev_kv)
+        if put.lease:
+            self._may_lease(who, put.lease, True)
 
-    def _may_write(self, who: Identity, key: bytes, lease: int, prev_kv: bool) -> None:
-        self._store.check_write(who, key, prev_kv=prev_kv)
-        if lease:
-            self._may_lease(who, lease, True)
-
-    def _may_delete(self, who: Identity, request: Any) -> None:
+    def _may_delete(self, who: Identity, request: Delete) -> None:
         self._store.check_write(who, request.key, request.range_end, prev_kv=request.prev_kv)
 
     def _may_txn(self, who: Identity, plan: Plan) -> None:
@@ -244,7 +235,7 @@ class Authorizer:
             self._store.check_read(who, compare.key, compare.range_end)
         for step in plan.success + plan.failure:
             if isinstance(step, Put):
-                self._may_write(who, step.key, step.lease, step.prev_kv)
+                self._may_put(who, step)
             elif isinstance(step, Range):
                 self._store.check_read(who, step.key, step.range_end)
             elif isinstance(step, Delete):
@@ -324,9 +315,8 @@ def _identity(fields: bytes) -> Identity:
 
 @lru_cache(1_024)
 def mark(who: Identity) -> bytes:
-    """Return the caller's fields of a RequestHeader: username (2), auth_revision (3)."""
-    user = bytes_field(_USER, bytes_of(who.user)) if who.user else b""
-    return user + int_field(_REVISION, who.revision)
+    """Return the caller's fields of a RequestHeader."""
+    return encode_user(who.user, who.revision)
 
 
 def own_mark(store: AuthStore) -> bytes:

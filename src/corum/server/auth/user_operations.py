@@ -12,8 +12,8 @@ from corum.auth import (
     Permission,
     unpack_hash,
 )
-from corum.auth.records import encode_permission
-from corum.pb.wire import bytes_field, bytes_of
+from corum.pb.codec.responses import names_body, role_body
+from corum.pb.text import bytes_of
 from corum.server.core import operations as op
 from corum.server.core.compatibility import StableGrant
 
@@ -30,12 +30,12 @@ class UserOperations:
         return {
             op.AUTH_USER_ADD: self._user_add,
             op.AUTH_USER_DELETE: lambda r: _done(self._store.user_delete(r.name)),
-            op.AUTH_USER_GET: lambda r: _strings(self._store.user_get(r.name)),
+            op.AUTH_USER_GET: lambda r: names_body(self._store.user_get(r.name)),
             op.AUTH_USER_CHANGE_PASSWORD: self._user_change_password,
             op.AUTH_USER_GRANT_ROLE: lambda r: _done(self._store.user_grant_role(r.user, r.role)),
             op.AUTH_USER_REVOKE_ROLE: lambda r: _done(self._store.user_revoke_role(r.name, r.role)),
-            op.AUTH_USER_LIST: lambda r: _strings(self._store.user_list()),
-            op.AUTH_ROLE_LIST: lambda r: _strings(self._store.role_list()),
+            op.AUTH_USER_LIST: lambda r: names_body(self._store.user_list()),
+            op.AUTH_ROLE_LIST: lambda r: names_body(self._store.role_list()),
             op.AUTH_ROLE_ADD: lambda r: _done(self._store.role_add(r.name)),
             op.AUTH_ROLE_DELETE: lambda r: _done(self._store.role_delete(r.role)),
             op.AUTH_ROLE_GET: self._role_get,
@@ -70,8 +70,7 @@ class UserOperations:
         return unpack_hash(request.hashedPassword)
 
     def _role_get(self, request: Any) -> bytes:
-        permissions = self._store.role_get(request.role)
-        return b"".join([bytes_field(2, encode_permission(each)) for each in permissions])
+        return role_body(self._store.role_get(request.role))
 
     def _role_grant(self, request: Any) -> bytes:
         sorts_stably = isinstance(request, StableGrant)
@@ -83,11 +82,6 @@ class UserOperations:
             permission = Permission(perm.permType, perm.key, perm.range_end)
         self._store.role_grant_permission(request.name, permission, sorts_stably=sorts_stably)
         return b""
-
-
-def _strings(names: list[str]) -> bytes:
-    """Encode the names as the repeated field 2 of a response."""
-    return b"".join([bytes_field(2, bytes_of(name)) for name in names])
 
 
 def _done(_: None) -> bytes:

@@ -15,7 +15,7 @@ from corum import errors
 from corum.backend import schema
 from corum.common.versions import major_minor, without_patch
 from corum.membership.members import Member, write_rows
-from corum.pb.wire import without_surrogates
+from corum.pb.text import without_surrogates
 from corum.server.cluster.v2_members import V2Members
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext

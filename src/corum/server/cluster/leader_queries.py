@@ -16,7 +16,7 @@ from typing import Any, Final
 from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
-from corum.server.core.compatibility import encoded
+from corum.pb.codec.known_fields import encoded
 from corum.server.core.peering import Network
 from corum.server.core.state import NodeState
 

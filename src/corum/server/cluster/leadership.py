@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+from corum.pb.codec.headers import Headers
 from corum.raft import Role, RoleChange, SoftState
 from corum.server.core.context import NodeContext
-from corum.server.core.headers import Headers
 from corum.server.core.slowness import Slowness
 
 ROLES: Final = {

@@ -26,7 +26,8 @@ from corum import errors
 from corum.common.values import value
 from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
-from corum.pb.wire import VARINT, bytes_field, bytes_of, tag, varint
+from corum.pb.codec.entries import has_header_first, request_head
+from corum.pb.text import bytes_of
 from corum.server.core import operations as op
 
 LEVEL: Final = 2
@@ -38,7 +39,6 @@ NAME_BYTES_MAX: Final = 32_768
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _SHALLOW_BYTES_MAX: Final = 190
 """A message of up to this size cannot reach protobuf's nesting limit of 100."""
-_HEADER_TAG: Final = b"\xa2\x06"
 
 
 @value
@@ -101,30 +101,6 @@ class Compatibility:
         return errors.EtcdError(errors.FAILED_PRECONDITION, text)
 
 
-def encoded(request: Any) -> bytes:
-    """Encode the known fields of a client's decoded request, so that every member reads it alike.
-
-    Protobuf libraries disagree about unusual bytes, and Go etcd crashes on an entry that it cannot
-    decode, such as a number of more than 64 bits, even in an unknown field. Up to 3.6 it also reads
-    an explicitly empty range_end as "all keys from here on". `DiscardUnknownFields` would not do:
-    it silently stops at some depth.
-    """
-    parts: list[bytes] = []
-    for field, content in request.ListFields():
-        if isinstance(content, str):
-            parts.append(bytes_field(field.number, bytes_of(content)))
-        elif not isinstance(content, (int, bytes)):
-            items = content if field.default_value == [] else [content]
-            parts += [bytes_field(field.number, encoded(item)) for item in items]
-        elif not content and field.containing_oneof is None:
-            continue
-        elif isinstance(content, int):
-            parts.append(tag(field.number, VARINT) + varint(int(content)))
-        else:
-            parts.append(bytes_field(field.number, content))
-    return b"".join(parts)
-
-
 def begins_with_header(operation: int, request: Any) -> bool:
     """Whether the request's entry must begin with the header.
 
@@ -136,7 +112,7 @@ def begins_with_header(operation: int, request: Any) -> bool:
 
 
 def is_stable_grant(operation: int, data: bytes) -> bool:
-    return operation == op.AUTH_ROLE_GRANT_PERMISSION and not data.startswith(_HEADER_TAG)
+    return operation == op.AUTH_ROLE_GRANT_PERMISSION and not has_header_first(data)
 
 
 def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
@@ -146,7 +122,7 @@ def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
     the log after an upgrade. The header's position identifies the proposer: level 0 writes it last,
     whereas Go etcd and higher levels write it first in these entries.
     """
-    return _adds_long_name(operation, request) and not data.startswith(_HEADER_TAG)
+    return _adds_long_name(operation, request) and not has_header_first(data)
 
 
 def _adds_long_name(operation: int, request: Any) -> bool:
@@ -170,7 +146,9 @@ def _needs_level_1(operation: int, message: bytes, request: Any) -> str:
         return "a negative lease id"
     if len(message) > _SHALLOW_BYTES_MAX:
         try:
-            raft_internal.InternalRaftRequest.FromString(bytes_field(operation, message))
+            raft_internal.InternalRaftRequest.FromString(
+                request_head(operation, len(message)) + message
+            )
         except DecodeError:
             return "such a deeply nested request"
     return ""

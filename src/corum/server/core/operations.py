@@ -40,8 +40,6 @@ DOWNGRADE_INFO_SET: Final = 1302
 DOWNGRADE_VERSION_TEST: Final = 9900
 REFUSED_NAME: Final = -1
 """Not a field: see `compatibility.is_refused_by_proposer`."""
-V2_ENTRY: Final = b"\x08"
-"""The first byte of a v2 entry: the tag of its id (field 1). v3 entries lack that field."""
 
 NAMES: Final = {
     RANGE: "Range",

@@ -16,13 +16,12 @@ from typing import Any, Final, TypeAlias
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS
 from corum.pb import raftpb
-from corum.pb.varints import varint
-from corum.pb.wire import BYTES, tag
+from corum.pb.codec.entries import entry_data, request_head
 from corum.raft import Entry, EntryType, Message
 from corum.server.core.compatibility import Compatibility, begins_with_header
 from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT, TXN
 from corum.server.core.outbox import Call
-from corum.server.core.request_ids import ID_AT, RequestIds
+from corum.server.core.request_ids import RequestIds
 from corum.server.core.state import TurnClock
 
 APPLY_GAP_MAX: Final = 5_000
@@ -121,7 +120,6 @@ class Proposals:
         self.for_leader: list[Entry] = []
         """The entries of `queued` that only a leader may propose; dropped when another member
         leads."""
-        self._frames = {op: tag(op, BYTES) for op in range(1, 16)}
 
     def add(
         self,
@@ -141,7 +139,7 @@ class Proposals:
             self.check_entry(op, message)
         if len(self.waiting) >= PENDING_MAX:
             raise errors.TOO_MANY_REQUESTS()
-        if self._compatibility is not None and (op != PUT or type(request) is not tuple):
+        if self._compatibility is not None and op != PUT:
             self._compatibility.check(op, message, request)
             if op == AUTH_ROLE_GRANT_PERMISSION:
                 request = self._compatibility.grant(request)
@@ -150,15 +148,9 @@ class Proposals:
     def _queue(
         self, op: int, message: bytes, request: Any, call: Call, answer: Answer | None, user: bytes
     ) -> int:
-        size = len(message)
         request_id, header = self.ids.next()
-        field = self._frames.get(op) or tag(op, BYTES)
-        if user:
-            header = _header_with(header, user)
-        if op not in (PUT, TXN) and begins_with_header(op, request):
-            data = b"%b%b%b%b" % (header, field, varint(size), message)
-        else:
-            data = b"%b%b%b%b" % (field, varint(size), message, header)
+        is_header_first = op not in (PUT, TXN) and begins_with_header(op, request)
+        data = entry_data(op, message, header, user, is_header_first)
         deadline_ns = self._clock.now_ns + self.timeout_ns
         waiter = Waiter(request_id, call, op, request, answer, deadline_ns)
         self.waiting[request_id] = waiter
@@ -214,7 +206,7 @@ class Proposals:
     def check_entry(self, op: int, message: bytes) -> None:
         """Raise REQUEST_TOO_LARGE if the request's log entry would exceed the size limit."""
         size = len(message)
-        self.check_size(len(tag(op, BYTES)) + len(varint(size)) + size + ENTRY_OVERHEAD - 3)
+        self.check_size(len(request_head(op, size)) + size + ENTRY_OVERHEAD - 3)
 
     def check_size(self, size: int) -> None:
         """Raise REQUEST_TOO_LARGE if `size` exceeds the limit."""
@@ -340,8 +332,3 @@ def nobody_waits(call: Call, result: object) -> None:
 
 def _size_of(message: Message) -> int:
     return sum(len(entry.data) + ENTRY_OVERHEAD for entry in message.entries)
-
-
-def _header_with(header: bytes, extra: bytes) -> bytes:
-    inner = header[ID_AT:] + extra
-    return header[:2] + varint(len(inner)) + inner

@@ -8,14 +8,14 @@ every member, but its client gets an error.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.common.values import GIB
-from corum.mvcc.requests import Plan, Put, Step
-from corum.pb.varints import varint
+from corum.pb.codec.records import alarm_bytes
+from corum.pb.codec.requests import Plan, Put, Step
 from corum.server.core import operations as op
 from corum.telemetry.logger import Logger
 
@@ -46,19 +46,10 @@ def _branch_cost(steps: list[Step]) -> int:
 def cost_of(operation: int, request: Any) -> int:
     """Estimate the bytes that a request adds; 0 if it only deletes or reads."""
     if operation == op.PUT:
-        if type(request) is tuple:
-            key, stored = cast("tuple[bytes, bytes]", request)
-            return PUT_COST + len(key) + len(stored)
         return PUT_COST + len(request.key) + len(request.value)
     if operation == op.LEASE_GRANT:
         return GRANT_COST
     return plan_cost(request) if operation == op.TXN else 0
-
-
-def alarm_bytes(member: int, alarm: int) -> bytes:
-    """Encode an AlarmMember message, which is the alarm's key in the `alarm` bucket."""
-    out = b"\x08" + varint(member) if member else b""
-    return out + b"\x10" + varint(alarm) if alarm else out
 
 
 class Alarms:

@@ -13,8 +13,8 @@ from corum.lease import Lessor
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
+from corum.pb.codec.headers import Headers
 from corum.server.core.context import NodeContext
-from corum.server.core.headers import Headers
 from corum.server.core.key_waiters import Listeners
 from corum.server.core.space import Alarms
 

@@ -12,13 +12,13 @@ from threading import Lock
 from typing import Final
 
 from corum.backend import View
-from corum.mvcc.reads import RangeResult, ReadView, in_pieces
+from corum.mvcc.reads import ReadView, in_pieces
 from corum.mvcc.store import RangeJob
-from corum.mvcc.txn import TxnResult, read
-from corum.pb.wire import varint
-from corum.server.core.headers import revision_only
+from corum.mvcc.txn import read
+from corum.pb.codec.headers import revision_only
+from corum.pb.codec.responses import kv_fields, range_tail, txn_body, txn_range_head
+from corum.pb.codec.results import RangeResult, TxnResult
 from corum.server.reads.fair_queue import Ticket
-from corum.server.writes.apply import kv_fields, range_tail, txn_body
 
 CHUNK_BYTES: Final = 262_144
 """A RangeStream message is sent once its KeyValues reach this size."""
@@ -59,9 +59,7 @@ def big_txn_body(view: View, reads: ReadView, header: bytes, ticket: Ticket) -> 
             one.kvs[at : at + SLICE_KEYS] = [b""] * len(kvs)
             body += [kv_fields(piece) for piece in in_pieces(kvs)]
         body.append(range_tail(one))
-        size = sum(map(len, body))
-        head = b"\x0a" + varint(size)
-        pieces += [b"\x1a" + varint(len(head) + size) + head, *body]
+        pieces += [txn_range_head(sum(map(len, body))), *body]
     return pieces
 
 
@@ -111,10 +109,10 @@ def range_chunks(
         ends = list(accumulate(map(len, waiting)))
         first = sent = 0
         while (last := bisect_left(ends, sent + CHUNK_BYTES)) < len(ends):
-            chunks.append(kv_fields(waiting[first : last + 1], nested=1))
+            chunks.append(kv_fields(waiting[first : last + 1], is_streamed=True))
             first, sent = last + 1, ends[last]
         del waiting[:first]
-    chunks.append(kv_fields(waiting, header, tail(), nested=1))
+    chunks.append(kv_fields(waiting, header, tail(), is_streamed=True))
     return chunks
 
 

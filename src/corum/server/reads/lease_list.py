@@ -10,7 +10,7 @@ from heapq import merge
 from typing import Final
 
 from corum.lease import Lease
-from corum.pb.varints import varint
+from corum.pb.codec.responses import listed_lease
 
 SORTED_AT_ONCE: Final = 5_000
 
@@ -21,5 +21,4 @@ def lease_list(leases: list[Lease], header: bytes) -> bytes:
         sorted([(lease.deadline_ns or 0, lease.id) for lease in leases[at : at + SORTED_AT_ONCE]])
         for at in range(0, len(leases), SORTED_AT_ONCE)
     ]
-    ids = [b"\x08" + varint(lease) for _, lease in merge(*pieces)]
-    return header + b"".join([b"\x12" + varint(len(one)) + one for one in ids])
+    return header + b"".join([listed_lease(lease) for _, lease in merge(*pieces)])

@@ -8,13 +8,15 @@ from typing import Final
 from corum import errors
 from corum.backend import BackendCorrupt
 from corum.common.values import MIB
-from corum.mvcc.reads import RangeOptions, RangeResult, bounds
+from corum.mvcc.reads import bounds
+from corum.pb.codec.requests import RangeOptions
+from corum.pb.codec.responses import kv_fields, range_tail
+from corum.pb.codec.results import RangeResult
 from corum.server.core.context import NodeContext
 from corum.server.core.stores import Stores
 from corum.server.core.streams import Stream
 from corum.server.reads.fair_queue import Ticket
 from corum.server.reads.large_answers import CHUNK_BYTES
-from corum.server.writes.apply import kv_fields, range_tail
 
 STREAM_BATCH_BYTES: Final = 32 * MIB
 """A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
@@ -79,12 +81,12 @@ class RangeInParts(Stream):
         self._count += len(kvs)
         if rest is None:
             tail = range_tail(RangeResult([], self._count, False, self._options.revision))
-            out.messages.append((ticket.call, kv_fields(kvs, self._header, tail, nested=1)))
+            out.messages.append((ticket.call, kv_fields(kvs, self._header, tail, is_streamed=True)))
             out.finish(ticket.call)
             ticket.has_ended = True
             return
         if kvs:
-            out.messages.append((ticket.call, kv_fields(kvs, nested=1)))
+            out.messages.append((ticket.call, kv_fields(kvs, is_streamed=True)))
         # Keys beyond a full chunk are scanned again for the next, so the step follows their size.
         is_full = sum(map(len, kvs)) >= CHUNK_BYTES
         self._step = len(kvs) if is_full else min(2 * self._step, reads.thresholds.chunk_keys)

@@ -24,10 +24,10 @@ from corum.backend import BackendCorrupt, schema
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES
-from corum.mvcc.requests import Plan, Put, range_of, range_options, ranges_of
 from corum.mvcc.store import Page
 from corum.mvcc.txn import read, read_inputs
-from corum.pb.varints import varint
+from corum.pb.codec.requests import Plan, Put, range_of, range_options, ranges_of
+from corum.pb.codec.responses import get_response, range_frame, range_response, range_tail, txn_body
 from corum.server.auth.authenticator import Auth
 from corum.server.core.callers import PEER, Meta
 from corum.server.core.context import NodeContext
@@ -44,7 +44,6 @@ from corum.server.reads.large_answers import (
     with_pauses,
 )
 from corum.server.reads.range_stream import RangeInParts, RangeStream
-from corum.server.writes.apply import range_body, range_tail, txn_body
 
 SMALL_KEYS: Final = 16
 SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
@@ -204,11 +203,10 @@ class Ranges:
             return result
         if kind == STREAM:
             return range_chunks([result.kvs], header, partial(range_tail, result))
-        return range_body(result, header)
+        return range_response(header, result)
 
     def _key_body(self, kv: bytes | None) -> bytes:
-        header = self._headers.at(self._store.revision)
-        return header if kv is None else b"%b\x12%b%b\x20\x01" % (header, varint(len(kv)), kv)
+        return get_response(self._headers.at(self._store.revision), kv)
 
     def _tried(self, ticket: Ticket, answer: Message | Page | None, queue: FairQueue) -> None:
         """Send the answer if the loop could build it.
@@ -340,7 +338,7 @@ class Ranges:
     # ---- workers
 
     def _start_copy(self, ticket: Ticket, page: Page) -> None:
-        frame = (self._headers.at(page.result.revision), b"\x12", range_tail(page.result))
+        frame = range_frame(self._headers.at(page.result.revision), page.result)
         bytes_max = self._limits.inline_keys_max * BUDGET_KEY_BYTES
         gather = self._store.backend.gather(schema.KEY, page.stored, frame, bytes_max)
         self._apart_total += 1

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from corum.common.values import value
+from corum.pb.codec.known_fields import encoded
 from corum.server.core.callers import Meta
-from corum.server.core.compatibility import encoded
 
 
 @value

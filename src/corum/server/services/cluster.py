@@ -12,9 +12,9 @@ from corum.common.values import NS_PER_S, MemberId
 from corum.config import urls
 from corum.membership.members import Member, Members, member_id
 from corum.pb import raftpb, rpc
+from corum.pb.codec.headers import Headers
 from corum.server.auth.authenticator import token_of
 from corum.server.cluster.reconfiguration import Reconfiguration
-from corum.server.core.headers import Headers
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Call, Outbox
 from corum.server.core.ports import Clock

@@ -16,7 +16,7 @@ from typing import Any
 
 from corum import errors
 from corum.pb import electionpb, rpc
-from corum.pb.wire import bytes_field
+from corum.pb.codec.responses import campaign_body, leader_body, lock_body
 from corum.server.services.calls import Rpc
 from corum.server.services.multi_step import MultiStepCall, Recipe, Step, StepContext
 
@@ -108,7 +108,7 @@ class LockService(_Recipes):
         except errors.EtcdError:
             yield from self._leave(call, key, created)
             raise
-        return context.stores.headers.at(context.stores.kv.revision) + bytes_field(2, key)
+        return context.stores.headers.at(context.stores.kv.revision) + lock_body(key)
 
     def unlock(self, call: Rpc) -> None:
         """Delete the key that `Lock` returned."""
@@ -142,7 +142,7 @@ class ElectionService(_Recipes):
             raise
         leader = electionpb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
         header = self.context.stores.headers.at(answer.header.revision)
-        return header + bytes_field(2, leader.SerializeToString())
+        return header + campaign_body(leader.SerializeToString())
 
     def _set_value(
         self, call: MultiStepCall, key: bytes, created: int, lease: int, value: bytes
@@ -212,4 +212,4 @@ class ElectionService(_Recipes):
             found = call.oldest(folder)
 
     def _leader_answer(self, revision: int, stored: bytes) -> bytes:
-        return self.context.stores.headers.at(revision) + bytes_field(2, stored)
+        return self.context.stores.headers.at(revision) + leader_body(stored)

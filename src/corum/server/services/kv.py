@@ -10,10 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from corum.mvcc.requests import Plan, Put, ranges_of
+from corum.pb.codec.requests import Delete, Plan, Put, ranges_of
 from corum.server.admission import Admission
 from corum.server.core.callers import Meta
-from corum.server.core.entries import as_applied
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import COMPACTION, DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import Proposals
@@ -76,13 +75,12 @@ class KvService:
             self._reads.add(self._ranges.read_txn, call, plan, meta)
 
     def put(self, call: int, message: bytes, meta: Meta, put: Put) -> None:
-        request = as_applied(put)
-        user = self._admission.authorize_put(message, meta, request, len(put.key) + len(put.value))
+        user = self._admission.authorize_put(message, meta, put)
         if put.ignore_value or put.ignore_lease:
             self._ranges.read_inputs(put)
-        self._proposals.add(PUT, message, request, call, None, user)
+        self._proposals.add(PUT, message, put, call, None, user)
 
-    def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
+    def delete_range(self, call: int, message: bytes, meta: Meta, request: Delete) -> None:
         user = self._admission.authorize_delete(message, meta, request)
         self._proposals.add(DELETE_RANGE, message, request, call, None, user)
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from corum import errors
-from corum.mvcc.requests import plan_of, range_options
 from corum.pb import kv, rpc
+from corum.pb.codec.requests import delete_of, plan_of, range_options
 from corum.server.admission import Admission
 from corum.server.auth.open_readers import Observer, OpenReaders
 from corum.server.core import operations as op
@@ -197,7 +197,7 @@ class MultiStepCall(Stream):
         if not key:
             raise errors.EMPTY_KEY()
         request = rpc.DeleteRangeRequest(key=key)
-        answer = yield from self._propose(op.DELETE_RANGE, request, request)
+        answer = yield from self._propose(op.DELETE_RANGE, request, delete_of(request))
         return rpc.DeleteRangeResponse.FromString(answer)
 
     def first(self, folder: bytes) -> Generator[Step, Any, Any]:

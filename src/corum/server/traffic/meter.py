@@ -13,13 +13,13 @@ from typing import Final
 from corum.common.values import JsonObject
 from corum.errors import CANCELLED
 from corum.mvcc.watch import WatchHub
+from corum.pb.codec.request_keys import HEAD_BYTES, key_range
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import token_of
 from corum.server.auth.logins import address_of
 from corum.server.core.callers import PEER, Meta
 from corum.server.core.context import NodeContext
 from corum.server.core.outbox import GRPC_OK, Outbox, size_of
-from corum.server.traffic.request_keys import HEAD_BYTES, key_range
 from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window
 from corum.telemetry.metrics import Grpc

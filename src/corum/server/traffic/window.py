@@ -6,8 +6,8 @@ from typing import Final, TypeAlias
 
 from corum.common.plain_text import printable
 from corum.common.values import NS_PER_S, JsonObject
-from corum.server.traffic.request_keys import prefix_of
 
+PREFIX_BYTES_MAX: Final = 128
 SLOT_NS: Final = 5 * NS_PER_S
 SLOTS: Final = 12
 ROWS_MAX: Final = 512
@@ -105,3 +105,15 @@ def _row(source: Source, totals: Totals) -> JsonObject:
         "seconds": totals.time_ns / NS_PER_S,
         "watchers": totals.watchers,
     }
+
+
+def prefix_of(key: bytes, depth: int) -> bytes:
+    """Return the first `depth` directories of a key, or the key if it is in no directory."""
+    key = key[:PREFIX_BYTES_MAX]
+    end = 0
+    for _ in range(depth):
+        slash = key.find(b"/", end + 1)
+        if slash < 0:
+            break
+        end = slash + 1
+    return key[:end] if end else key

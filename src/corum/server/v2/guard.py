@@ -19,9 +19,9 @@ from typing import Any, Final
 from corum import errors
 from corum.common.values import NS_PER_S, MemberId
 from corum.common.versions import major_minor
+from corum.pb.codec.v2_entries import V2_ENTRY
 from corum.raft import EntryType, MemoryStorage
 from corum.server.core.context import NodeContext
-from corum.server.core.operations import V2_ENTRY
 from corum.server.core.outbox import Call
 from corum.server.core.proposals import Answer
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store

@@ -11,14 +11,15 @@ from typing import Any, Final
 
 from corum import errors, v2store
 from corum.common.values import NS_PER_MS
+from corum.pb.codec.entries import id_field
+from corum.pb.codec.v2_entries import METHODS
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import V2_REQUEST
 from corum.server.core.outbox import Call
 from corum.server.core.proposals import Answer, Proposals, nobody_waits
-from corum.server.core.request_ids import ID_AT
-from corum.server.core.v2_entries import METHODS, encode
+from corum.server.core.v2_entries import encode
 from corum.server.v2.guard import Guard
 from corum.v2store import Event, Request, V2Error
 
@@ -71,7 +72,7 @@ class V2:
         """Propose a request that every member can apply."""
         proposals = self._proposals
         request_id, header = proposals.ids.next()
-        data = encode(request, header[ID_AT:])
+        data = encode(request, id_field(header))
         waiter = proposals.wait(request_id, call, V2_REQUEST, request, answer)
         proposals.queued.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
 

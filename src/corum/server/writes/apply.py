@@ -6,33 +6,29 @@ that result. The replicated state never depends on a clock.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final, cast
+from collections.abc import Callable
+from typing import Any, Final
 
 from corum import errors
 from corum.backend import BackendCorrupt, schema
 from corum.common.values import NS_PER_MS, LeaseId
 from corum.lease import bucket_key
-from corum.mvcc.reads import RangeResult
-from corum.mvcc.requests import Delete, Plan, Put, delete_of, has_put, put_of, range_options
 from corum.mvcc.revision import Change
-from corum.mvcc.txn import (
-    DeleteResult,
-    PutResult,
-    TxnResult,
-    apply_put,
-    apply_txn,
-    execute_delete,
-)
+from corum.mvcc.txn import apply_put, apply_txn, execute_delete
 from corum.mvcc.write import Write, put_alone
 from corum.pb import rpc
-from corum.pb.varints import bytes_field, varint
-from corum.pb.wire import BYTES, tag
+from corum.pb.codec.requests import Delete, Plan, Put, has_put, range_options
+from corum.pb.codec.responses import (
+    alarms_body,
+    delete_body,
+    grant_body,
+    put_body,
+    range_response,
+    txn_body,
+)
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
-from corum.server.core.headers import revision_only
 from corum.server.core.key_waiters import KeyWaiter
-from corum.server.core.space import alarm_bytes
 from corum.server.core.stores import Stores
 from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.server.writes.durations import KeyOperations
@@ -99,17 +95,15 @@ class Applier:
             result = self.store.range(request.key, request.range_end, range_options(request))
         except (errors.EtcdError, BackendCorrupt) as error:
             return error
-        return range_body(result, self.headers.at(self.store.revision))
+        return range_response(self.headers.at(self.store.revision), result)
 
-    def put(self, request: Any) -> Result:
+    def put(self, put: Put) -> Result:
         """Put one key at a new revision."""
         if self.alarms.refuses_growth:
             return self.alarms.refusal()
-        if type(request) is tuple:
-            key, value = cast("tuple[bytes, bytes]", request)
-            revision = self._put_alone(key, value)
+        if put.key and not (put.lease or put.prev_kv or put.ignore_value or put.ignore_lease):
+            revision = self._put_alone(put.key, put.value)
             return self.headers.at(revision) if self.is_awaited else b""
-        put = request if isinstance(request, Put) else put_of(request)
         write = self._begin()
         try:
             result = apply_put(write, put, self._lease_exists)
@@ -119,8 +113,7 @@ class Applier:
         self.counted.request(put)
         if write.is_answer_lost:
             return _answer_lost()
-        header = self.headers.at(self.store.revision)
-        return header if result.prev is None else header + bytes_field(2, result.prev)
+        return self.headers.at(self.store.revision) + put_body(result)
 
     def _put_alone(self, key: bytes, value: bytes) -> int:
         """Apply a put without options and return its revision."""
@@ -132,12 +125,11 @@ class Applier:
             self._changes.append(change)
         return change[0]
 
-    def delete_range(self, request: Any) -> Result:
+    def delete_range(self, deletion: Delete) -> Result:
         """Delete a key or a range; deleting nothing leaves the revision as it is."""
         if self.alarms.corrupt:
             return errors.CORRUPT()
         write = self._begin()
-        deletion = request if isinstance(request, Delete) else delete_of(request)
         result = execute_delete(write, deletion)
         self._finish(write)
         self.counted.request(deletion)
@@ -259,8 +251,7 @@ class Applier:
         self.granted_total += 1
         self._lease_ttls.observe(ttl_s)
         self.backend.put(schema.LEASE, *self.lessor.persist(lease))
-        body = b"\x10" + varint(lease) + b"\x18" + varint(ttl_s)
-        return self.headers.at(self.store.revision) + body
+        return self.headers.at(self.store.revision) + grant_body(lease, ttl_s)
 
     def lease_revoke(self, request: Any) -> Result:
         """Forget the lease, delete its keys in one revision, in key order."""
@@ -307,83 +298,9 @@ class Applier:
             self.alarms.changed()
         else:
             found = []
-        body = b"".join([bytes_field(2, alarm_bytes(*one)) for one in found])
-        return self.headers.at(self.store.revision) + body
+        return self.headers.at(self.store.revision) + alarms_body(found)
 
 
 def _answer_lost() -> errors.EtcdError:
     """Not Unavailable, after which a client might send the write again."""
     return errors.EtcdError(errors.DATA_LOSS, errors.ANSWER_DAMAGED_TEXT)
-
-
-def kv_fields(
-    kvs: Sequence[bytes], before: bytes = b"", behind: bytes = b"", *, nested: int = 0
-) -> bytes:
-    """Encode KeyValues as field 2 of a RangeResponse, between `before` and `behind`.
-
-    A nonzero `nested` wraps the result in that field. There is only one join, because copying a
-    large answer costs as much as finding its keys.
-    """
-    if len(kvs) == 1 and not nested:
-        kv = kvs[0]
-        return before + b"\x12" + varint(len(kv)) + kv + behind
-    sizes = list(map(len, kvs))
-    heads = {size: b"\x12" + varint(size) for size in set(sizes)}
-    parts = [before] * (2 * len(kvs) + 3)
-    parts[2:-1:2] = map(heads.__getitem__, sizes)
-    parts[3:-1:2] = kvs
-    parts[-1] = behind
-    parts[0] = tag(nested, BYTES) + varint(sum(map(len, parts)) - len(before)) if nested else b""
-    return b"".join(parts)
-
-
-def range_body(result: RangeResult, header: bytes = b"") -> bytes:
-    """Encode a RangeResponse after `header`. Stored KeyValues are copied without decoding."""
-    return kv_fields(result.kvs, header, range_tail(result))
-
-
-def range_tail(result: RangeResult) -> bytes:
-    """Encode `more` and `count`, the fields that follow a RangeResponse's KeyValues."""
-    tail = b"\x18\x01" if result.more else b""
-    return tail + b"\x20" + varint(result.count) if result.count else tail
-
-
-def delete_body(result: DeleteResult) -> bytes:
-    """Encode a DeleteRangeResponse without its header."""
-    body = b"\x10" + varint(result.deleted) if result.deleted else b""
-    if result.prevs:
-        body += b"".join([bytes_field(3, kv) for kv in result.prevs])
-    return body
-
-
-def put_body(revision: int) -> bytes:
-    """Encode the TxnResponse field for a put whose response holds only the revision."""
-    header = revision_only(revision)
-    size = len(header)
-    return b"\x1a%b\x12%b%b" % (varint(size + 2), varint(size), header)
-
-
-def txn_body(result: TxnResult) -> bytes:
-    """Encode a TxnResponse without its header. Nested headers carry only the revision."""
-    parts = [b"\x10\x01"] if result.succeeded else []
-    revision, bare = 0, b""
-    for one in result.responses:
-        if type(one) is PutResult and one.prev is None:
-            if one.revision != revision:  # all puts of a transaction have the same revision
-                revision, bare = one.revision, put_body(one.revision)
-            parts.append(bare)
-            continue
-        if one is None:
-            part = b""
-        elif type(one) is RangeResult:
-            part = bytes_field(1, range_body(one, revision_only(one.revision)))
-        elif type(one) is PutResult:
-            assert one.prev is not None  # puts without `prev` were handled above
-            part = bytes_field(2, revision_only(one.revision) + bytes_field(2, one.prev))
-        elif type(one) is DeleteResult:
-            part = bytes_field(3, revision_only(one.revision) + delete_body(one))
-        else:
-            assert type(one) is TxnResult
-            part = bytes_field(4, b"\x0a\x00" + txn_body(one))
-        parts.append(bytes_field(3, part))
-    return b"".join(parts)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from corum.mvcc.requests import Delete, Plan, Put, Range
-from corum.mvcc.txn import TxnResult
+from corum.pb.codec.requests import Delete, Plan, Put, Range
+from corum.pb.codec.results import TxnResult
 from corum.server.core.operations import NAMES
 from corum.telemetry import metrics
 

@@ -13,9 +13,9 @@ from typing import Final
 
 from corum.backend.backend import BackendFull
 from corum.backend.memory_backend import MemoryDisk
-from corum.raft.messages import Snapshot
+from corum.pb.codec.log import WalSnapshot
+from corum.pb.codec.raft_values import Snapshot
 from corum.sim.environment.world import World
-from corum.wal.codec import WalSnapshot
 from corum.wal.records import SECTOR_BYTES
 from corum.wal.replay import SegmentName
 from corum.wal.snapshot_files import decode_file, encode_file

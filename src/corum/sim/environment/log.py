@@ -12,11 +12,11 @@ from typing import Any, Final, Protocol, cast
 from corum._transport import LOG_SYNCED, SyncFailed
 from corum.common.values import TransportEvent
 from corum.membership.bootstrap import FirstList, first_entries
-from corum.raft.messages import HardState, Snapshot
+from corum.pb.codec.log import WalSnapshot, encode_metadata, encode_wal_snapshot
+from corum.pb.codec.raft_values import HardState, Snapshot
 from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.environment.world import World
 from corum.wal import records
-from corum.wal.codec import WalSnapshot, encode_metadata, encode_wal_snapshot
 from corum.wal.errors import SnapshotNotFound, WalCorrupt, WalFilesMissing, WalTorn
 from corum.wal.replay import Replay, SegmentName, _Reader, segment_path, snapshots_in
 from corum.wal.segments import Cut, Wal

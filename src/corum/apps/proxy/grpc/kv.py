@@ -17,10 +17,10 @@ from corum.apps.proxy.grpc.range_cache import Confirmations, Question, RangeCach
 from corum.apps.proxy.grpc.upstream import UnaryCall
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
+from corum.pb.codec.headers import revision_of
+from corum.pb.codec.request_reader import SERIALIZABLE
 from corum.server.core.callers import Meta
 
-SERIALIZABLE: Final = b"\x38\x01"
-"""The encoded `serializable` field. Only a hint, since a key may contain the same bytes."""
 PLAIN: Final = ("/etcdserverpb.KV/Compact",)
 """Calls that involve no key."""
 GIVE_UP_NS: Final = 30 * NS_PER_S
@@ -63,6 +63,7 @@ class KeyValues:
 
     def _range(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         question = None
+        # SERIALIZABLE is only a hint, since a key may contain the same bytes.
         may_keep = not self._ordered and (self._is_used or SERIALIZABLE in message)
         if self.leasing is not None or may_keep:
             request = decoded(rpc.RangeRequest, message)
@@ -279,11 +280,3 @@ def _question(request: Any, token: str | None) -> Question:
     form = request.SerializeToString()
     request.serializable = is_serializable
     return Question(token, form, request.key, request_end, request.revision)
-
-
-def revision_of(answer: bytes) -> int:
-    """Return the revision in the header of an answer; 0 when there is none."""
-    if answer[:1] != b"\x0a":
-        return 0
-    # A header is shorter than 128 bytes, so its length takes one byte.
-    return rpc.ResponseHeader.FromString(answer[2 : 2 + answer[1]]).revision

@@ -17,11 +17,12 @@ from corum import errors
 from corum.api.grpc.decoding import decoded
 from corum.apps.proxy.grpc.parts import Parts, needs_leader, token_of
 from corum.apps.proxy.grpc.upstream import Ended, Metadata
-from corum.apps.proxy.grpc.watch_sharing import QUEUE_MAX, Broadcast, Request, Sharing, parts
+from corum.apps.proxy.grpc.watch_sharing import QUEUE_MAX, Broadcast, Request, Sharing
 from corum.apps.proxy.grpc.watch_sharing import Stream as Client
 from corum.client.retry import may_need_token
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.pb.codec.watches import head_and_body
 from corum.server.core.callers import Meta
 
 PATH: Final = "/etcdserverpb.Watch/Watch"
@@ -136,7 +137,7 @@ class Watches:
                     return
                 self._restores += 1
                 self._parts.logger("warn", RESTORED, revision=revision, known_revision=known)
-                self._sharing.restored(parts(answer)[0], revision)
+                self._sharing.restored(head_and_body(answer)[0], revision)
             then(code, text, answer)
 
         self._parts.own(RANGE, probe.SerializeToString(), CHECK_NS, ended, metadata)
@@ -148,7 +149,7 @@ class Watches:
             reason = f"rpc error: code = {errors.code_name(code)} desc = {text}"
             self._sharing.checked(request, b"", 0, reason)
         else:
-            head, _ = parts(answer)
+            head, _ = head_and_body(answer)
             revision = rpc.RangeResponse.FromString(answer).header.revision
             self._sharing.checked(request, head, revision)
 

@@ -27,13 +27,16 @@ from typing import Any, Final
 from corum.backend.thresholds import DEFAULT
 from corum.common.values import value
 from corum.mvcc.watch import COMPACTED, DUPLICATE_ID, EMPTY_RANGE
-from corum.mvcc.watch_wire import (
+from corum.pb.codec.watches import (
+    EMPTY_HEAD,
     INVALID_ID,
     canceled_body,
     created_body,
+    event_options,
+    field_of_event,
+    head_and_body,
     id_field,
 )
-from corum.pb import wire
 
 RESPONSE_BYTES: Final = DEFAULT.response_bytes
 QUEUE_MAX: Final = 10_000
@@ -148,7 +151,7 @@ class Sharing:
         self.events_shared = 0
         self._groups: dict[Spec, Group] = {}
         self.revision = 0  # the newest revision seen in any response
-        self._head = b"\x0a\x00"  # the header of that response; Go's client requires one
+        self._head = EMPTY_HEAD  # the header of that response; Go's client requires one
         self._numbers = 0
         self._blocked = 0
 
@@ -209,7 +212,7 @@ class Sharing:
 
     def received(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
         """Distribute a WatchResponse to a broadcast's watchers. `data` is its encoded form."""
-        head, body = parts(data)
+        head, body = head_and_body(data)
         if response.header.revision >= self.revision:
             self.revision, self._head = response.header.revision, head
         if response.canceled:
@@ -413,27 +416,11 @@ def _cut(events: Iterable[Any]) -> list[bytes]:
             pieces.append(b"".join(piece))
             piece, size = [], 0
         revision = event.kv.mod_revision
-        piece.append(wire.bytes_field(11, event.SerializeToString()))
+        piece.append(field_of_event(event.SerializeToString()))
         size += len(piece[-1])
     return [*pieces, b"".join(piece)]
 
 
 def options_of(wanted: Any) -> bytes:
     """Encode the fields of a WatchCreateRequest that affect events: filters and prev_kv."""
-    filters = b"".join(b"\x28" + wire.varint(kind) for kind in sorted(set(wanted.filters)))
-    return filters + (b"\x30\x01" if wanted.prev_kv else b"")
-
-
-def parts(data: bytes) -> tuple[bytes, bytes]:
-    """Split a response into its header field and the bytes after the watch id.
-
-    Assumes that fields are encoded in the order of their numbers.
-    """
-    at = 0
-    if data[:1] == b"\x0a":
-        size, at = wire.read_varint(data, 1)
-        at += size
-    head = data[:at]
-    if data[at : at + 1] == b"\x10":
-        _, at = wire.read_varint(data, at + 1)
-    return head, data[at:]
+    return event_options(wanted.filters, wanted.prev_kv)

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from corum.pb.varints import varint
+from typing import Final
+
+from corum.pb import tag_bytes, tags
+from corum.pb.varints import optional_number, read_varint, sized, varint
+from corum.pb.wire import Fields
+
+_HEADER: Final = tag_bytes.RANGE_RESPONSE_HEADER
+"""Every response has its header in the same field."""
 
 
 class Headers:
-    """Field 1 of every response: cluster, member, revision, term."""
+    """The first field of every response: cluster, member, revision, term."""
 
     def __init__(self, cluster: int, member: int) -> None:
-        self._ids = b"\x08" + varint(cluster) + b"\x10" + varint(member)
+        self._ids = tag_bytes.HEADER_CLUSTER_ID + varint(cluster)
+        self._ids += tag_bytes.HEADER_MEMBER_ID + varint(member)
         self._tail = b""
         self._heads: list[bytes] = []
         self._last, self._last_revision = b"", -1
@@ -23,11 +31,11 @@ class Headers:
         if term == self.term:
             return
         self.term, self._last_revision = term, -1
-        self._tail = b"\x20" + varint(term) if term else b""
-        fixed = len(self._ids) + len(self._tail) + 1
-        self._heads = [b"\x0a" + varint(fixed + size) + self._ids + b"\x18" for size in range(11)]
-        body = self._ids + self._tail
-        self.bare = b"\x0a" + varint(len(body)) + body
+        self._tail = optional_number(tag_bytes.HEADER_RAFT_TERM, term)
+        before = self._ids + tag_bytes.HEADER_REVISION
+        fixed = len(before) + len(self._tail)
+        self._heads = [_HEADER + varint(fixed + size) + before for size in range(11)]
+        self.bare = _HEADER + sized(self._ids + self._tail)
 
     def at(self, revision: int) -> bytes:
         """Return the encoded header field for `revision`, including its tag and length."""
@@ -41,4 +49,12 @@ class Headers:
 def revision_only(revision: int) -> bytes:
     """Return the header of an operation inside a transaction: only the revision is set."""
     number = varint(revision)
-    return b"\x0a" + varint(len(number) + 1) + b"\x18" + number
+    return b"%b%b%b%b" % (_HEADER, varint(len(number) + 1), tag_bytes.HEADER_REVISION, number)
+
+
+def revision_of(response: bytes) -> int:
+    """Return the revision in the header of any response; 0 if there is none."""
+    if not response.startswith(_HEADER):
+        return 0
+    size, at = read_varint(response, 1)
+    return Fields(response[at : at + size]).number(tags.HEADER_REVISION)

@@ -1,7 +1,7 @@
 """Requests on keys as plain objects, because each access to a protobuf field is slow.
 
 A transaction becomes a `Plan` once on each member. Validation, quota, permissions and apply share
-it. `request_wire` decodes the usual messages directly, and `plan_of` converts all others from
+it. `request_reader` decodes the usual messages directly, and `plan_of` converts all others from
 protobuf's objects, or from any with the same fields: protobuf is not imported here.
 """
 
@@ -11,8 +11,17 @@ from collections.abc import Iterator, Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
 from corum.common.values import value
-from corum.mvcc.reads import RangeOptions
 
+# RangeRequest.SortOrder
+NONE: Final = 0
+ASCEND: Final = 1
+DESCEND: Final = 2
+# RangeRequest.SortTarget
+BY_KEY: Final = 0
+BY_VERSION: Final = 1
+BY_CREATE: Final = 2
+BY_MOD: Final = 3
+BY_VALUE: Final = 4
 # Compare.CompareResult
 EQUAL: Final = 0
 GREATER: Final = 1
@@ -24,6 +33,45 @@ TARGET_CREATE: Final = 1
 TARGET_MOD: Final = 2
 TARGET_VALUE: Final = 3
 TARGET_LEASE: Final = 4
+
+
+@value
+class RangeOptions:
+    """The fields of a RangeRequest other than key and range_end. Zero means unset."""
+
+    revision: int = 0
+    limit: int = 0
+    sort_order: int = NONE
+    sort_target: int = BY_KEY
+    keys_only: bool = False
+    count_only: bool = False
+    min_mod_revision: int = 0
+    max_mod_revision: int = 0
+    min_create_revision: int = 0
+    max_create_revision: int = 0
+
+    @property
+    def plain(self) -> bool:
+        """Whether the range is in key order and unfiltered, so it can be sent as it is read."""
+        in_order = self.sort_order != DESCEND and self.sort_target == BY_KEY
+        return in_order and not self.filtered
+
+    @property
+    def is_verbatim(self) -> bool:
+        """Whether the answer consists of stored KeyValues in key order."""
+        return self.plain and not (self.keys_only or self.count_only)
+
+    @property
+    def filtered(self) -> bool:
+        return bool(
+            self.min_mod_revision
+            or self.max_mod_revision
+            or self.min_create_revision
+            or self.max_create_revision
+        )
+
+
+EVERYTHING: Final = RangeOptions()
 
 
 @value

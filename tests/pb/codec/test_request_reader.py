@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corum.mvcc.request_wire import read_plan
-from corum.mvcc.requests import Plan, plan_of
 from corum.pb import rpc
+from corum.pb.codec.request_reader import read_plan
+from corum.pb.codec.requests import Plan, plan_of
 from corum.pb.scanner import Scanner, Unusual
 from corum.pb.wire import bytes_field
 from support.build import put, txn

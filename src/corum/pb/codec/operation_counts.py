@@ -1,7 +1,7 @@
 """Counts the operations of a large transaction before it is decoded. Pure.
 
 An operation can take just two bytes, so a 2 MiB message can hold a million. Decoding them would
-block the loop for longer than an election timeout. Messages of up to `LIGHT_BYTES` are not checked.
+block the loop for longer than an election timeout.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 from corum import errors
+from corum.pb import tags
 from corum.pb.varints import read_varint
 from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT
-from corum.server.admission import LIGHT_BYTES
 
 NESTED_SHARE: Final = 128
 """Limit on a transaction's total operations, including nested ones, as a multiple of --max-txn-ops.
@@ -19,21 +19,12 @@ etcd limits only each list. By default, one level of nesting then allows 96 time
 DEPTH_MAX: Final = 128
 """Limit on transaction nesting. etcd's default --max-txn-ops allows no more."""
 
-_TXN_FIELD: Final = 4
-"""`request_txn` of a RequestOp."""
 
+def check_operations(message: bytes, ops_max: int) -> int:
+    """Return how deep a TxnRequest is nested.
 
-def check_operations(message: bytes, ops_max: int) -> None:
-    """Raise TOO_MANY_OPS if a list exceeds `ops_max` or the total number of operations is too high.
-
-    The scan stops at the limit.
+    Raises TOO_MANY_OPS, as soon as a list exceeds `ops_max` or the total is too high.
     """
-    if len(message) > LIGHT_BYTES:
-        _Count(message, ops_max).transaction(0, len(message), 0)
-
-
-def depth_of(message: bytes, ops_max: int) -> int:
-    """Return how deep a TxnRequest of any length is nested. Raises like `check_operations`."""
     count = _Count(message, ops_max)
     count.transaction(0, len(message), 0)
     return count.depth
@@ -50,28 +41,28 @@ class _Count:
         """Remaining field budget. Each operation uses two: its list item and its request."""
 
     def transaction(self, at: int, end: int, depth: int) -> None:
-        """Scan a TxnRequest's lists: compare (field 1), success (2) and failure (3)."""
-        counts = [0, 0, 0, 0]
+        """Scan a TxnRequest's three lists."""
+        counts = {tags.TXN_COMPARE: 0, tags.TXN_SUCCESS: 0, tags.TXN_FAILURE: 0}
         if depth > DEPTH_MAX:
             raise errors.TOO_MANY_OPS()
         self.depth = max(self.depth, depth)
         while at < end:
-            field, start, at = self._field(at, end)
-            if 0 < field < len(counts):
-                counts[field] += 1
-                if counts[field] > self._ops_max:
+            tag, start, at = self._field(at, end)
+            if tag in counts:
+                counts[tag] += 1
+                if counts[tag] > self._ops_max:
                     raise errors.TOO_MANY_OPS()
-                if field > 1:
+                if tag != tags.TXN_COMPARE:
                     self._operation(start, at, depth)
 
     def _operation(self, at: int, end: int, depth: int) -> None:
         while at < end:
-            field, start, at = self._field(at, end)
-            if field == _TXN_FIELD:
+            tag, start, at = self._field(at, end)
+            if tag == tags.REQUEST_OP_REQUEST_TXN:
                 self.transaction(start, at, depth + 1)
 
     def _field(self, at: int, end: int) -> tuple[int, int, int]:
-        """Return (number, start, end) of the field at an offset. An invalid field ends the scan,
+        """Return (tag, start, end) of the field at an offset. An invalid field ends the scan,
         and the decoder reports it."""
         self._left -= 1
         if self._left < 0:
@@ -81,7 +72,7 @@ class _Count:
             kind = key & 7
             if kind == BYTES:
                 length, start = read_varint(self._message, at)
-                return key >> 3, start, min(start + length, end)
+                return key, start, min(start + length, end)
             if kind == VARINT:
                 return 0, at, read_varint(self._message, at)[1]
             if kind in (FIXED32, FIXED64):

@@ -1,0 +1,120 @@
+"""Encodes and decodes mvccpb.KeyValue, the values of etcd's `key` bucket.
+
+Protobuf would cost three times as much. Golden tests compare the bytes with Go's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from corum.common.values import value
+from corum.pb import tag_bytes, tags
+from corum.pb.varints import read_varint, signed, varint
+
+
+@value
+class KeyValue:
+    """mvccpb.KeyValue."""
+
+    key: bytes
+    create_revision: int = 0
+    mod_revision: int = 0
+    version: int = 0
+    value: bytes = b""
+    lease: int = 0
+
+
+def encode_kv(
+    key: bytes, create_revision: int, mod_revision: int, version: int, data: bytes, lease: int
+) -> bytes:
+    """Encode a live key's KeyValue, omitting zero and empty fields as Go does."""
+    mod = varint(mod_revision)
+    create = mod if create_revision == mod_revision else varint(create_revision)
+    return b"%b%b%b%b%b%b%b%b%b%b%b%b" % (
+        tag_bytes.KV_KEY, varint(len(key)), key,
+        tag_bytes.KV_CREATE_REVISION, create,
+        tag_bytes.KV_MOD_REVISION, mod,
+        tag_bytes.KV_VERSION, varint(version),
+        tag_bytes.KV_VALUE + varint(len(data)) if data else b"", data,
+        tag_bytes.KV_LEASE + varint(lease) if lease else b"",
+    )  # fmt: skip
+
+
+def encode_tombstones(keys: Sequence[bytes]) -> list[bytes]:
+    """Encode each key's tombstone value, which is a KeyValue with only the key set."""
+    heads = {size: tag_bytes.KV_KEY + varint(size) for size in set(map(len, keys))}
+    if len(heads) == 1:
+        (head,) = heads.values()
+        return [head + key for key in keys]
+    return [heads[len(key)] + key for key in keys]
+
+
+def key_of(kv: bytes) -> bytes:
+    """Return the key of an encoded KeyValue, which is its first field."""
+    if not kv:  # the row that Go's `etcdutl snapshot restore --bump-revision` writes
+        return b""
+    assert kv[0] == tags.KV_KEY, f"KeyValue begins with {kv[0]:#x}, not with its key"
+    size = kv[1]
+    if size < 0x80:
+        return kv[2 : 2 + size]
+    size, at = read_varint(kv, 1)
+    return kv[at : at + size]
+
+
+def was_created_at(kv: bytes, key: bytes, revision: int) -> bool:
+    """Whether `revision` is the create revision, which the store writes right after the key."""
+    at = 1 + len(varint(len(key))) + len(key)
+    field = tag_bytes.KV_CREATE_REVISION + varint(revision)
+    return kv[at : at + len(field)] == field
+
+
+def index_fields(kv: bytes) -> tuple[bytes, int, int, int]:
+    """Decode the fields that the index keeps: key, create revision, version and lease.
+
+    The value is skipped because it may be large. A tombstone has only the key.
+    """
+    key = key_of(kv)
+    create = version = lease = 0
+    at, end = len(key) + 1, len(kv)
+    at += len(varint(len(key)))
+    while at < end:
+        tag = kv[at]
+        number, at = read_varint(kv, at + 1)
+        if tag == tags.KV_CREATE_REVISION:
+            create = number
+        elif tag == tags.KV_VERSION:
+            version = number
+        elif tag == tags.KV_VALUE:
+            at += number
+        elif tag == tags.KV_LEASE:
+            lease = signed(number)
+        elif tag != tags.KV_MOD_REVISION:
+            raise ValueError(f"KeyValue with the tag {tag:#x} behind its key")
+    return key, create, version, lease
+
+
+def decode_kv(kv: bytes) -> KeyValue:
+    """Decode a KeyValue, whose fields may be in any order."""
+    key = data = b""
+    create = mod = version = lease = 0
+    at, end = 0, len(kv)
+    while at < end:
+        tag = kv[at]
+        number, at = read_varint(kv, at + 1)
+        if tag == tags.KV_KEY:
+            key = kv[at : at + number]
+            at += number
+        elif tag == tags.KV_CREATE_REVISION:
+            create = number
+        elif tag == tags.KV_MOD_REVISION:
+            mod = number
+        elif tag == tags.KV_VERSION:
+            version = number
+        elif tag == tags.KV_VALUE:
+            data = kv[at : at + number]
+            at += number
+        elif tag == tags.KV_LEASE:
+            lease = signed(number)
+        else:
+            raise ValueError(f"KeyValue with an unknown tag {tag:#x}")
+    return KeyValue(key, create, mod, version, data, lease)

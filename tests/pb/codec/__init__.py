@@ -1,0 +1,1 @@
+"""Each hand-written encoder and decoder agrees with protobuf's."""
