@@ -109,7 +109,8 @@ class Authorizer:
             op.LEASE_REVOKE: self._may_revoke,
             op.AUTH_USER_GET: self._may_get_user,
             op.AUTH_ROLE_GET: self._may_get_role,
-        } | dict.fromkeys(_ADMIN, self._may_all)
+        }
+        self._committed.update(dict.fromkeys(_ADMIN, self._may_all))
         self._served: dict[Any, Callable[[Identity, Any], None]] = {
             rpc.RangeRequest: self._may_range,
             bytes: self._may_read_key,
