@@ -79,9 +79,11 @@ test: lint ## lint, the quick tests, a simulator run and the main job; needs no 
 	CORUM_INTERPRETED=1 $(PYTEST) -m "interpreted or main_job or ($(QUICK))"
 	$(BIN)/python -m corum.sim --seeds 1-4 --members 3 --jobs $(JOBS)
 
-# The quick tests run again here, because compiled modules check types at run time.
+# The quick tests run again here, because compiled modules check types at run time. The transport's
+# also run with as many client threads as a member starts on a large machine.
 test-all: dev native $(GO_PROGRAMS) ## all other tests but the long ones, on the optimised build
 	$(PYTEST) -m "not interpreted"
+	$(PYTEST) -m "not interpreted" tests/transport --client-threads=4
 
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
@@ -89,8 +91,8 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 
 ##@ Test for longer
 
-# The commits of releases 0.1.0, 0.2.0 and 0.3.0 (docs/releases.md).
-RELEASES ?= f8ca777 758bc3a 3ecc3da
+# The commits of releases 0.1.0 to 0.4.0 (docs/releases.md).
+RELEASES ?= f8ca777 758bc3a 3ecc3da de1b92e
 BUILT_RELEASES = $(RELEASES:%=.build/releases/%/.venv/.built)
 
 compat: dev native $(GO_PROGRAMS) $(BUILT_RELEASES) ## all tests with the long ones, such as etcd's end-to-end tests

@@ -40,6 +40,7 @@ settings.load_profile(os.environ.get("EXAMPLES") or ("ci" if os.environ.get("CI"
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also what takes minutes")
     parser.addoption("--require-tools", action="store_true", help="fail if a test lacks a tool")
+    parser.addoption("--client-threads", type=int, default=2, help="of tests/transport's servers")
 
 
 def pytest_configure(config: pytest.Config) -> None:

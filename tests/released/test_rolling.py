@@ -23,7 +23,7 @@ def database(member: servers.Server) -> Path:
 
 
 @pytest.mark.long  # it needs the git history and builds of the earlier releases
-@pytest.mark.parametrize("commit", ["3ecc3da", "758bc3a", "f8ca777"])
+@pytest.mark.parametrize("commit", ["de1b92e", "3ecc3da", "758bc3a", "f8ca777"])
 def test_members_upgrade_go_back_and_upgrade_again(
     cluster: Cluster, our_program: servers.Program, commit: str
 ) -> None:

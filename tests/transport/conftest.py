@@ -28,7 +28,6 @@ class EchoServer:
 
     def __init__(self, **settings: Any) -> None:
         settings.setdefault("keepalive_min_time_ms", 0)
-        settings.setdefault("client_threads", 2)  # members in other tests mostly have none
         self.transport = _transport.Transport(
             _transport.Settings(methods=METHODS, metadata_keys=["token", "x-other"], **settings)
         )
@@ -109,11 +108,13 @@ class EchoServer:
 
 
 @pytest.fixture
-def start_server() -> Iterator[Callable[..., EchoServer]]:
+def start_server(pytestconfig: pytest.Config) -> Iterator[Callable[..., EchoServer]]:
     """A function that starts servers with settings; they end with the test."""
     servers: list[EchoServer] = []
 
     def start(**settings: Any) -> EchoServer:
+        # Members in other tests have none on a small machine.
+        settings.setdefault("client_threads", pytestconfig.getoption("--client-threads"))
         server = EchoServer(**settings)
         servers.append(server)
         server.thread.start()
