@@ -16,9 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from chaos.comparison import SHAPES, compare
+from chaos.comparison import compare
 from chaos.run import run_seed
 from chaos.setups import ALL_GO, GO, TESTED, draw_setup
+from chaos.shapes import CLIENTS, CONDITIONS, PAIRS, SHAPES, draw_shapes, is_pair
 from chaos.steps import DURING_FAULTS, FAULTS, OPERATIONS, draw_steps, is_step
 from support.servers import REPOSITORY
 from support.tools import need
@@ -39,8 +40,11 @@ def steps(text: str) -> list[str]:
 
 
 def shapes(text: str) -> list[str]:
-    if not SHAPES.keys() >= set(text.split(",")):
-        raise argparse.ArgumentTypeError(f"use {', '.join(SHAPES)}")
+    if not all(name in (PAIRS, *SHAPES) or is_pair(name) for name in text.split(",")):
+        raise argparse.ArgumentTypeError(
+            f"use {', '.join(SHAPES)}, {PAIRS}, or a client ({', '.join(CLIENTS)}) and a condition "
+            f"({', '.join(CONDITIONS)}) as CLIENT+CONDITION"
+        )
     return text.split(",")
 
 
@@ -67,8 +71,12 @@ def parse() -> argparse.Namespace:
     add("--steps", type=steps, help="such as kill+compactions,wipe, instead of the seed's choice")
     add("--logs", type=Path, default=REPOSITORY / ".build/chaos", help="where failed seeds stay")
     add("--keep", action="store_true", help="keep the logs of passed seeds too")
-    compares = "compare with Go's etcd under these loads, such as leases,bursts; default: all"
-    add("--compare", type=shapes, nargs="?", const=list(SHAPES), metavar="SHAPES", help=compares)
+    compares = (
+        "compare with Go's etcd under these loads, such as leases,gateway+slow_disk; default: all"
+    )
+    every = [PAIRS, *SHAPES]
+    add("--compare", type=shapes, nargs="?", const=every, metavar="SHAPES", help=compares)
+    add("--skip", type=shapes, default=[], metavar="SHAPES", help="leave these loads out")
     add("--attempts", type=int, default=3, help="how often corum must do worse in a comparison")
     options = parser.parse_args()
     if options.mix not in (None, TESTED, GO, ALL_GO, *dict(options.release)):
@@ -114,7 +122,9 @@ def passes(seed: int, options: argparse.Namespace, end_s: float) -> bool:
 
 def is_no_worse(seed: int, options: argparse.Namespace, end_s: float) -> bool:
     builds, has_passed = {TESTED: options.bin, GO: options.go_bin}, True
-    for shape in options.compare:
+    for shape in draw_shapes(seed, [name for name in options.compare if name not in options.skip]):
+        if shape in options.skip:
+            continue
         if time.monotonic() >= end_s:
             break
         folder = Path(tempfile.mkdtemp(prefix=f"{shape}-{seed}-", dir=options.logs)).absolute()

@@ -1,12 +1,13 @@
 """The comparison run: one shape of load on Go etcd and on corum, and what the clients lose on each.
 
-The shapes are in tests/go/compare. Members run with default settings, except for a shape's `flags`.
+The loads are in `shapes`. Members run with default settings, except for a shape's `flags`.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import select
 import shutil
 import signal
@@ -14,17 +15,16 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from pathlib import Path
-from random import Random
 
 from chaos.cluster import Cluster
 from chaos.faults import HANG_MS, shut_down
 from chaos.judge import Finding, Judge
 from chaos.members import Member
-from chaos.setups import GO, TESTED, Setup
-from support.production import LOGINS
+from chaos.setups import GO, TESTED
+from chaos.shapes import draw_cluster, flags_of, is_pair
 from support.servers import Server, plain_environment
 from support.tools import need
 
@@ -33,39 +33,18 @@ Losses = Counter[str]
 
 SHAPE_TIMEOUT_S = 300
 SLOW_LINK_BYTES_S = 500_000
-DESCRIPTORS = "descriptors"
-NOISE = 1.5
-"""corum does worse if its best count exceeds Go's worst count by more than this factor."""
-SPARE_DESCRIPTORS = 50
-"""A member may have so many more, because the two programs keep different files open."""
-
-
-@dataclass(frozen=True)
-class Needs:
-    tls: bool = False
-    users: bool = False
-    flags: tuple[str, ...] = ()
-
-
-SHAPES = {
-    "leases": Needs(),
-    "short_streams": Needs(),
-    "pings": Needs(tls=True),
-    "catching_up": Needs(),
-    "slow_readers": Needs(),
-    "large_values": Needs(),
-    "bursts": Needs(),
-    "database_stalls": Needs(),
-    "paused_leader": Needs(),
-    "large_deletion": Needs(),
-    "moving_leader": Needs(flags=("--auto-compaction-retention=4s",)),
-    "large_lease": Needs(users=True),
-    "restarts": Needs(),
-    "watchers": Needs(),
-    "logins": Needs(users=True, flags=("--bcrypt-cost=4",)),
-    "locks": Needs(),
-    "maintenance": Needs(),
+DESCRIPTORS, MEMORY = "descriptors", "MiB of added memory"
+NOISE = (1.5, 0)
+"""corum does worse if its best count exceeds Go's worst count times the first, plus the second."""
+MARGINS = {
+    DESCRIPTORS: (1.5, 50),  # the two programs keep different files open
+    MEMORY: (1.5, 100),
+    "ms of slowest member's put": (3, 1_000),
+    "ms of late lease": (1.5, 5_000),  # the lease clock may be 3 s behind (decision 15)
+    "ms of snapshot": (3, 2_000),
+    "ms of slowest renewal": (3, 250),
 }
+"""The same for measures. They are wide enough for a busy machine: benchmarks judge speed."""
 
 
 class DefaultMember(Member):
@@ -74,6 +53,7 @@ class DefaultMember(Member):
             *Server.argv(self),
             f"--listen-peer-urls={self.peer_scheme}://127.0.0.1:{self.inner_port}",
             f"--initial-cluster={self.initial_cluster}",
+            f"--initial-cluster-state={self.initial_state}",
         ]
 
 
@@ -85,8 +65,10 @@ class Side(Cluster):
     def attach_clients(self, member: Member) -> None:
         pass
 
-    def inject(self, fault: str, member: Member) -> None:
+    def inject(self, fault: str, member: Member, amount: int) -> None:
         self.note(f"{fault} {member.name}")
+        others = [other for other in self.serving if other is not member]
+        links = [link for other in others for link in ((member, other), (other, member))]
         match fault:
             case "kill":
                 member.kill()
@@ -101,6 +83,14 @@ class Side(Cluster):
                 self.faulty = [member]
             case "pause" | "resume":
                 os.kill(member.pid, signal.SIGSTOP if fault == "pause" else signal.SIGCONT)
+            case "cut":
+                self.set_links(links, cut=True)
+            case "delay_links":
+                self.set_links(links, delayMs=amount)
+            case "narrow_links":
+                self.set_links(links, bytesPerS=amount)
+            case "delay_syncs":
+                member.delay_syncs(amount)
             case "stall_databases":
                 for each in self.members:
                     each.delay_syncs(HANG_MS, of="db")
@@ -113,33 +103,30 @@ class Side(Cluster):
             case _:
                 raise ValueError(f"unknown fault {fault}")
 
-    def descriptors(self) -> int:
-        """Return the most that a member has open now."""
-        counts = [0]
-        for member in self.members:
+    def resources(self) -> Losses:
+        """Return the most that a member uses now. Memory leaves out the pages of mapped files."""
+        most = Losses()
+        for member in self.serving:
             with suppress(OSError):  # it is not running
-                counts.append(len(os.listdir(f"/proc/{member.pid}/fd")))
-        return max(counts)
-
-
-def draw_security(seed: int, shape: str) -> Setup:
-    rng, needs = Random(f"comparison {seed} {shape}"), SHAPES[shape]
-    has_tls = rng.random() < 0.5 or needs.tls
-    has_users = rng.random() < 0.3 or needs.users
-    login = rng.choice(LOGINS) if has_tls else "password"
-    return Setup(has_tls=has_tls, login=login if has_users else None)
+                process = Path(f"/proc/{member.pid}")
+                heap = re.search(r"RssAnon:\s+(\d+)", (process / "status").read_text())
+                most |= {DESCRIPTORS: len(os.listdir(process / "fd"))}
+                most |= {MEMORY: int(heap[1]) // 1024 if heap else 0}
+        return most
 
 
 def _drive(side: Side, shape: str, clients: subprocess.Popen[str]) -> Losses:
     """Do the faults that the clients ask for, until they report their losses."""
-    endpoints = [member.client_url for member in side.members]
-    task = {"shape": shape, "seed": side.seed, "endpoints": endpoints}
+    endpoints = [member.client_url for member in side.serving]
+    pids = [member.pid for member in side.serving]
+    task = {"shape": shape, "seed": side.seed, "endpoints": endpoints, "pids": pids}
     print(
         json.dumps(task | {"login": side.credentials.login("root")}), file=clients.stdin, flush=True
     )
-    descriptors, end_s = 0, time.monotonic() + SHAPE_TIMEOUT_S
+    idle, peak = Losses({MEMORY: side.resources()[MEMORY]}), Losses()
+    end_s = time.monotonic() + SHAPE_TIMEOUT_S
     while time.monotonic() < end_s:
-        descriptors = max(descriptors, side.descriptors())
+        peak |= side.resources()
         if not select.select([clients.stdout], [], [], 0.05)[0]:
             continue
         side.poll()
@@ -149,24 +136,24 @@ def _drive(side: Side, shape: str, clients: subprocess.Popen[str]) -> Losses:
         side.note(line.strip())
         if "losses" in message:
             assert message["calls"], "the shape made no calls"
-            return Losses({**message["losses"], DESCRIPTORS: descriptors})
-        side.inject(message["fault"], side.members[message["member"]])
+            times = {f"ms of {name}": ms for name, ms in message["times"].items()}
+            return Losses(message["losses"] | times) + (peak - idle)
+        side.inject(message["fault"], side.serving[message["member"]], message["amount"])
         print(file=clients.stdin, flush=True)
     raise Finding(f"progress: the shape did not end within {SHAPE_TIMEOUT_S} s")
 
 
 def measure(seed: int, shape: str, build: str, builds: Mapping[str, Path], folder: Path) -> Losses:
-    """Run a shape on a new cluster of three. Logs stay in `folder`."""
-    security = draw_security(seed, shape)
-    setup = Setup(build, (build,) * 3, security.has_tls, security.login)
+    """Run a shape on a new cluster. Logs stay in `folder`."""
+    setup = draw_cluster(seed, shape, build)
     folder.mkdir(parents=True)
     with (
         closing(Judge(need("chaos"), folder)) as judge,
         closing(Side(seed, setup, builds, judge, folder)) as side,
         (folder / "clients.log").open("w") as log,
     ):
-        for member in side.members:
-            member.flags = [*member.flags, *SHAPES[shape].flags]
+        for member in side.machines:
+            member.flags = [*member.flags, *flags_of(shape)]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
         with subprocess.Popen(
             [need("compare")], text=True, env=plain_environment(), **pipes
@@ -178,7 +165,7 @@ def measure(seed: int, shape: str, build: str, builds: Mapping[str, Path], folde
                 losses = Losses({f"broken runs: {finding}": 1})
             finally:
                 clients.kill()
-    for member in side.members:
+    for member in side.serving:
         shutil.rmtree(member.data_dir, ignore_errors=True)
     return losses
 
@@ -197,7 +184,8 @@ def worse(theirs: Sequence[Losses], ours: Sequence[Losses]) -> list[str]:
     for what in sorted(_totals(ours[0])):
         least = min(_totals(losses)[what] for losses in ours)
         most = max(_totals(losses)[what] for losses in theirs)
-        if least > NOISE * most + SPARE_DESCRIPTORS * (what == DESCRIPTORS):
+        factor, spare = MARGINS.get(what, NOISE)
+        if least > factor * most + spare:
             found.append(f"{what}: at least {least}, with Go's etcd at most {most}")
     return found
 
@@ -205,16 +193,30 @@ def worse(theirs: Sequence[Losses], ours: Sequence[Losses]) -> list[str]:
 def compare(
     seed: int, shape: str, builds: Mapping[str, Path], folder: Path, attempts: int
 ) -> list[str]:
-    """Return what corum does worse. The shape is repeated as long as that is the case."""
-    security = draw_security(seed, shape)
+    """Return what corum does worse. The shape is repeated as long as that is the case.
+
+    A pair leaves the machine room for both clusters at once, so other work disturbs them alike.
+    """
+    security = draw_cluster(seed, shape, TESTED)
     print(f"seed {seed}, {shape}: TLS {security.has_tls}, login {security.login}", flush=True)
     results: dict[str, list[Losses]] = {GO: [], TESTED: []}
+
+    def run(build: str, attempt: int) -> None:
+        start_s = time.monotonic()
+        losses = measure(seed, shape, build, builds, folder / f"{build}-{attempt}")
+        results[build].append(losses)
+        shown = "; ".join(f"{count} {name}" for name, count in sorted(losses.items()))
+        print(f"  {build:5} {time.monotonic() - start_s:3.0f} s: {shown}", flush=True)
+
     for attempt in range(attempts):
-        for build, measured in results.items():
-            start_s = time.monotonic()
-            measured.append(measure(seed, shape, build, builds, folder / f"{build}-{attempt}"))
-            shown = "; ".join(f"{count} {name}" for name, count in sorted(measured[-1].items()))
-            print(f"  {build:5} {time.monotonic() - start_s:3.0f} s: {shown}", flush=True)
+        if is_pair(shape):
+            with ThreadPoolExecutor(1) as pool:
+                theirs = pool.submit(run, GO, attempt)
+                run(TESTED, attempt)
+                theirs.result()
+        else:
+            run(GO, attempt)
+            run(TESTED, attempt)
         if not worse(results[GO], results[TESTED]):
             break
     if all(_totals(losses)["broken runs"] for losses in results[GO]):

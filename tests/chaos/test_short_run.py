@@ -3,13 +3,15 @@
 import re
 import subprocess
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
 
-from chaos.comparison import SHAPES, Losses, compare, worse
+from chaos.comparison import Losses, compare, worse
 from chaos.run import run_seed
 from chaos.setups import GO, TESTED, Setup, draw_setup
+from chaos.shapes import CLIENTS, CONDITIONS, PAIRS, SHAPES, draw_shapes, is_pair
 from chaos.steps import FAULTS, OPERATIONS, draw_steps, is_step
 from support.servers import REPOSITORY, Program
 from support.tools import need
@@ -49,8 +51,8 @@ def test_a_short_run_finds_no_violation(name: str, newest: Program, tmp_path: Pa
 
 @pytest.mark.compat
 @pytest.mark.timeout(900)  # Go's build cache may be empty
-def test_the_history_checker_passes_its_own_tests() -> None:
-    command = [need("go"), "test", "-trimpath", "-vet=off", "./chaos"]
+def test_the_history_checkers_pass_their_own_tests() -> None:
+    command = [need("go"), "test", "-trimpath", "-vet=off", "./chaos", "./compare"]
     subprocess.run(command, cwd=REPOSITORY / "tests/go", check=True)
 
 
@@ -69,7 +71,7 @@ def test_an_explicit_mix_reproduces_the_setup_of_a_seed() -> None:
 @pytest.mark.long
 @pytest.mark.compat
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("shape", ["pings", "bursts"])
+@pytest.mark.parametrize("shape", ["pings", "bursts", "lock_rpcs+lagging_replica"])
 def test_a_short_comparison_finds_nothing_worse(
     shape: str, newest: Program, tmp_path: Path
 ) -> None:
@@ -85,6 +87,19 @@ def test_only_a_loss_that_repeats_is_a_finding() -> None:
     assert worse([none], [Losses(descriptors=400)])
 
 
-def test_the_driver_knows_every_shape() -> None:
-    source = (REPOSITORY / "tests/go/compare/shapes.go").read_text()
-    assert re.findall(r'^\t"(\w+)": +\w+,$', source, re.MULTILINE) == list(SHAPES)
+def test_a_measure_is_worse_only_beyond_its_margin() -> None:
+    go, close, far = (Losses({"ms of late lease": ms}) for ms in (500, 3_500, 15_000))
+    assert worse([go], [close]) == []
+    assert worse([go], [far]) == ["ms of late lease: at least 15000, with Go's etcd at most 500"]
+
+
+def test_seeds_draw_every_pair() -> None:
+    pairs = {pair for seed in range(30) for pair in draw_shapes(seed, [PAIRS])}
+    assert all(map(is_pair, pairs))
+    assert len(pairs) == len(CLIENTS) * len(CONDITIONS)
+
+
+@pytest.mark.parametrize(("file", "names"), [("shapes", SHAPES), ("pairs", CLIENTS + CONDITIONS)])
+def test_the_driver_knows_every_shape(file: str, names: Iterable[str]) -> None:
+    source = (REPOSITORY / f"tests/go/compare/{file}.go").read_text()
+    assert re.findall(r'^\t"(\w+)": +\w+,$', source, re.MULTILINE) == list(names)

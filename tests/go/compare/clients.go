@@ -77,10 +77,25 @@ func (r *run) connect(o options, timeout time.Duration) (*client, error) {
 
 func (r *run) mustConnect(o options) *client { return must(r.connect(o, setUpTimeout)) }
 
+// at returns a client of one member.
+func (r *run) at(member int) *client {
+	return r.mustConnect(options{endpoints: r.Endpoints[member : member+1]})
+}
+
+// atEach returns a client of each member, except that the first stands in for a dead one.
+func (r *run) atEach() (clients []*client) {
+	for member := range r.Endpoints {
+		if c, err := r.connect(options{endpoints: r.Endpoints[member : member+1]}, callTimeout); err == nil {
+			clients = append(clients, c)
+		} else {
+			clients = append(clients, r.admin)
+		}
+	}
+	return clients
+}
+
 func (r *run) isDisturbed(address string) bool {
-	r.mutex.Lock()
-	defer r.mutex.Unlock()
-	return r.disturbed[slices.IndexFunc(r.Endpoints, func(url string) bool { return strings.HasSuffix(url, address) })]
+	return r.hasDisturbed(slices.IndexFunc(r.Endpoints, func(url string) bool { return strings.HasSuffix(url, address) }))
 }
 
 type slowLink struct {

@@ -20,15 +20,18 @@ type task struct {
 	Shape     string
 	Seed      uint64
 	Endpoints []string
+	Pids      []int // of the members' first processes
 	Login     struct{ User, Password, CACert, Cert, Key string }
 }
 
 // A run is one shape on one cluster.
 type run struct {
 	task
-	rng    *rand.Rand // only for the shape's own goroutine, so that both clusters get the same load
-	driver *bufio.Scanner
-	admin  *client
+	rng   *rand.Rand // only for the shape's own goroutine, so that both clusters get the same load
+	admin *client
+
+	driver     *bufio.Scanner
+	driverTurn sync.Mutex
 
 	ctx        context.Context // ends with the shape
 	background sync.WaitGroup
@@ -36,7 +39,8 @@ type run struct {
 	mutex     sync.Mutex
 	calls     int
 	losses    map[string]int // by "what" or "what: cause"
-	disturbed map[int]bool   // members whose connections the shape has ended itself
+	timesMs   map[string]int64
+	disturbed map[int]bool // members that the shape has stopped or cut off
 }
 
 func must[T any](value T, err error) T {
@@ -47,27 +51,32 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
-	r := &run{driver: bufio.NewScanner(os.Stdin), losses: map[string]int{}, disturbed: map[int]bool{}}
+	r := &run{driver: bufio.NewScanner(os.Stdin), losses: map[string]int{}, timesMs: map[string]int64{}, disturbed: map[int]bool{}}
 	r.driver.Scan()
 	must(0, json.Unmarshal(r.driver.Bytes(), &r.task))
-	shape := shapes[r.Shape]
-	if shape == nil {
-		log.Fatalf("unknown shape %q", r.Shape)
-	}
 	r.rng = rand.New(rand.NewPCG(r.Seed, 0))
 	ctx, end := context.WithCancel(context.Background())
 	r.ctx = ctx
-	r.admin = r.mustConnect(options{})
+	shape := shapes[r.Shape]
+	if shape == nil {
+		shape, r.admin = pair, r.at(0)
+		r.leadByFirst()
+	} else {
+		r.admin = r.mustConnect(options{})
+	}
 	term := r.leader().RaftTerm
 
 	r.bystander()
+	r.timeExpiries()
+	notePuts := r.timePuts()
 	shape(r)
 	r.lose("elections", int(r.leader().RaftTerm-term))
 	end()
 	r.background.Wait()
+	notePuts()
 
 	r.mutex.Lock()
-	must(0, json.NewEncoder(os.Stdout).Encode(map[string]any{"calls": r.calls, "losses": r.losses}))
+	must(0, json.NewEncoder(os.Stdout).Encode(map[string]any{"calls": r.calls, "losses": r.losses, "times": r.timesMs}))
 }
 
 func (r *run) lose(what string, count int) {
@@ -79,16 +88,40 @@ func (r *run) lose(what string, count int) {
 }
 
 // fault has the driver do something to a member, and returns when that is done.
-func (r *run) fault(name string, member int) {
+func (r *run) fault(name string, member int) { r.faultOf(name, member, 0) }
+
+// faultOf is for a fault with an amount, such as a delay.
+func (r *run) faultOf(name string, member, amount int) {
 	if name == "kill" || name == "stop" || name == "pause" {
-		r.mutex.Lock()
-		r.disturbed[member] = true
-		r.mutex.Unlock()
+		r.disturb(member)
 	}
-	must(0, json.NewEncoder(os.Stdout).Encode(map[string]any{"fault": name, "member": member}))
+	r.driverTurn.Lock()
+	defer r.driverTurn.Unlock()
+	must(0, json.NewEncoder(os.Stdout).Encode(map[string]any{"fault": name, "member": member, "amount": amount}))
 	if !r.driver.Scan() {
 		os.Exit(1)
 	}
+}
+
+func (r *run) disturb(member int) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	r.disturbed[member] = true
+}
+
+func (r *run) hasDisturbed(member int) bool {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	return r.disturbed[member]
+}
+
+// pause waits for d and reports whether ctx is still active.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
 }
 
 // between draws a number from low to high.

@@ -37,6 +37,9 @@ var shapes = map[string]func(*run){
 	"logins":          logins,
 	"locks":           locks,
 	"maintenance":     maintenance,
+	"busy_snapshot":   busySnapshot,
+	"slow_streams":    slowStreams,
+	"huge_deletion":   hugeDeletion,
 }
 
 // leases holds thousands of leases. Some of the clients renew theirs through a follower.
@@ -207,7 +210,7 @@ func movingLeader(r *run) {
 		time.Sleep(time.Second)
 		from := r.leader().member
 		to := must(r.status((from + 1) % len(r.Endpoints))).Header.MemberId
-		c := r.mustConnect(options{endpoints: r.Endpoints[from : from+1]})
+		c := r.at(from)
 		r.call("move", callTimeout, func(ctx context.Context) error {
 			_, err := c.MoveLeader(ctx, to)
 			return err

@@ -1,0 +1,77 @@
+package main
+
+// Shapes in which one job reads or changes much of the store.
+
+import (
+	"context"
+	"io"
+	"math"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+)
+
+// busySnapshot saves a snapshot of a member whose clients keep searching a large range.
+func busySnapshot(r *run) {
+	r.fill("small/", r.between(50_000, 60_000), 8)
+	r.fill("large/", 500, 100_000)
+	c := r.at(r.follower())
+	saving, saved := context.WithCancel(r.ctx)
+	defer saved()
+	for range 3 {
+		r.background.Go(func() {
+			for saving.Err() == nil {
+				c.do("search", setUpTimeout, clientv3.OpGet("small/", clientv3.WithLastRev()...))
+			}
+		})
+	}
+	time.Sleep(time.Second)
+	r.call("snapshot", setUpTimeout, func(ctx context.Context) error {
+		defer func(begin time.Time) { r.took("snapshot", time.Since(begin)) }(time.Now())
+		snapshot, err := c.Snapshot(ctx)
+		if err == nil {
+			_, err = io.Copy(io.Discard, snapshot)
+		}
+		return err
+	})
+}
+
+// slowStreams has clients on slow links stream a large range from one member.
+func slowStreams(r *run) {
+	r.fill("files/", r.between(550, 650), 100_000)
+	ctx, cancel := context.WithTimeout(r.ctx, 12*time.Second)
+	defer cancel()
+	together(10, 10, func(int) {
+		c := r.mustConnect(options{bytesPerS: 300_000, endpoints: r.Endpoints[:1]})
+		request := &pb.RangeRequest{Key: []byte("files/"), RangeEnd: []byte("files0")}
+		stream, err := pb.NewKVClient(c.ActiveConnection()).RangeStream(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		if ctx.Err() == nil && err != io.EOF {
+			r.lose("failed streams: "+kind(err), 1)
+		}
+	})
+}
+
+// hugeDeletion times renewals while hundreds of thousands of watched keys are deleted.
+func hugeDeletion(r *run) {
+	r.fill("events/", r.between(350_000, 400_000), 1)
+	c, lease := r.at(r.leader().member), r.admin.grant(600)
+	watcher := r.at(r.leader().member)
+	r.background.Go(func() {
+		for range watcher.Watch(r.ctx, "events/", clientv3.WithPrefix(), clientv3.WithPrevKV()) {
+		}
+	})
+	r.repeat(100*time.Millisecond, func() {
+		r.call("renewal", setUpTimeout, func(ctx context.Context) error {
+			defer func(begin time.Time) { r.took("slowest renewal", time.Since(begin)) }(time.Now())
+			_, err := c.KeepAliveOnce(ctx, lease)
+			return err
+		})
+	})
+	r.admin.do("deletion", setUpTimeout, clientv3.OpDelete("events/", clientv3.WithPrefix()))
+	time.Sleep(3 * time.Second)
+}
