@@ -15,10 +15,12 @@ from itertools import starmap
 
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.coverage import summary
+from corum.sim.pair_simulation import PAIRS, PairSimulation
 from corum.sim.simulation import Simulation
 from corum.sim.workloads.features import PLAIN, random_features
 
 STORY_LINES = 25
+ANY_PAIR = "any"
 Outcome = tuple[int, str, str, Counter[str]]
 """(seed, hash of its trace, failure, coverage counts)."""
 
@@ -32,6 +34,10 @@ def main() -> int:
     parser.add_argument(
         "--plain", action="store_true", help="none of what only some seeds have (features)"
     )
+    parser.add_argument(
+        "--pairs", nargs="?", const=ANY_PAIR, default="", choices=(ANY_PAIR, *PAIRS, ""),
+        metavar="PROGRAM+CONDITION", help="uneven machines, with this pair or the seed's",
+    )  # fmt: skip
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--fail-fast", action="store_true", help="stop at the first failed seed")
     parser.add_argument("--steps", action="store_true", help="print the whole trace")
@@ -42,7 +48,7 @@ def main() -> int:
         first, _, last = arguments.seeds.partition("-")
         seeds += range(int(first), int(last or first) + 1)
     seeds = seeds or [1]
-    shown = (arguments.members, arguments.steps, arguments.story, arguments.plain)
+    shown = (arguments.members, arguments.steps, arguments.story, arguments.plain, arguments.pairs)
     jobs = [(seed, *shown) for seed in seeds]
     begin, failed = time.monotonic(), list[int]()
     told: list[Counter[str]] = []
@@ -63,13 +69,15 @@ def main() -> int:
                 end=end, file=sys.stderr, flush=True,
             )  # fmt: skip
     took_s = time.monotonic() - begin
-    if len(seeds) > 1 and arguments.members > 1:
+    if len(seeds) > 1 and (arguments.members > 1 or arguments.pairs):
         print(summary(told))
     print(f"{len(seeds)} seeds, {len(seeds) / took_s:.2f}/s, failed: {failed}")
     return 1 if failed else 0
 
 
-def _outcomes(jobs: list[tuple[int, int, bool, int, bool]], processes: int) -> Iterator[Outcome]:
+def _outcomes(
+    jobs: list[tuple[int, int, bool, int, bool, str]], processes: int
+) -> Iterator[Outcome]:
     if processes == 1:
         yield from starmap(run, jobs)
         return
@@ -77,14 +85,18 @@ def _outcomes(jobs: list[tuple[int, int, bool, int, bool]], processes: int) -> I
         yield from pool.map(run, *zip(*jobs, strict=True), chunksize=4)
 
 
-def run(seed: int, members: int, steps: bool, story: int, plain: bool = False) -> Outcome:
-    """Run one seed; `plain` turns the optional features off."""
+def run(
+    seed: int, members: int, steps: bool, story: int, plain: bool = False, pair: str = ""
+) -> Outcome:
+    """Run one seed; `plain` turns the optional features off. A pair needs three members."""
     on_trace = print if steps else None
     features = PLAIN if plain else random_features(seed)
-    if members == 1:
-        simulation: Simulation | ClusterSimulation = Simulation(
-            seed, on_trace=on_trace, features=features
-        )
+    simulation: Simulation | ClusterSimulation | PairSimulation
+    if pair:
+        pair = "" if pair == ANY_PAIR else pair
+        simulation = PairSimulation(seed, members=max(3, members), pair=pair, on_trace=on_trace)
+    elif members == 1:
+        simulation = Simulation(seed, on_trace=on_trace, features=features)
     else:
         simulation = ClusterSimulation(seed, members=members, on_trace=on_trace, features=features)
     gc.disable()  # a run leaves only a few MB of garbage, and collecting costs 10% of the time

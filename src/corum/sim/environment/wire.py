@@ -102,6 +102,8 @@ class Fabric:
         self.delay_ns = NETWORK_NS
         self.slow: set[Link] = set()
         """Links that take `SLOW_NS` for everything."""
+        self.distances_ns: dict[str, int] = {}
+        """By machine: a steady delay that its links add in both directions."""
         self._late_until_ns: dict[Link, int] = {}
         """By link: the arrival time of the last data that was sent while the link was slow."""
 
@@ -110,6 +112,9 @@ class Fabric:
         if link in self.cut or link in self.slow or self.delay_ns > NETWORK_NS:
             return False
         return self.world.now_ns >= self._late_until_ns.get(link, 0)
+
+    def _distance_ns(self, link: Link) -> int:
+        return self.distances_ns.get(link[0], 0) + self.distances_ns.get(link[1], 0)
 
     def call_id(self) -> int:
         """Return an unused call id."""
@@ -181,7 +186,8 @@ class Fabric:
         world = self.world
         link = (sender.host.name, to.host.name)
         delay_ns = SLOW_NS if link in self.slow else self.delay_ns
-        to.arrived_ns = max(to.arrived_ns, world.now_ns + world.delay(delay_ns))
+        due_ns = world.now_ns + world.delay(delay_ns) + self._distance_ns(link)
+        to.arrived_ns = max(to.arrived_ns, due_ns)
         if delay_ns > NETWORK_NS:
             self._late_until_ns[link] = max(self._late_until_ns.get(link, 0), to.arrived_ns)
 
@@ -270,7 +276,7 @@ class Fabric:
                 else:
                     other.deliver((_transport.HTTP, *about, body, None))
 
-        server.arrived_ns = world.now_ns + world.delay(self.delay_ns)
+        server.arrived_ns = world.now_ns + world.delay(self.delay_ns) + self._distance_ns(link)
         world.at(server.arrived_ns, connect)
         if timeout_ms:
             world.after(timeout_ms * NS_PER_MS, lambda: self._given_up(exchange, DEADLINE))

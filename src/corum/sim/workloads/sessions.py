@@ -23,6 +23,7 @@ Steps: TypeAlias = Generator[Later, Any, T]
 Process = Steps[None]
 
 INDEX: Final = {path: number for number, (path, _) in enumerate(METHODS)}
+_PATHS: Final = {path.rpartition(".")[2]: path for path in INDEX}
 _RESPONSES: Final = {path: method.response_class for path, method in methods().items()}
 
 GAVE_UP: Final = "sim: the client gave up"
@@ -113,7 +114,7 @@ class Client:
 
         With `timeout_ns` the client gives up after that time, without learning the outcome.
         """
-        world, path = self.world, f"/etcdserverpb.{name}"
+        world, path = self.world, _PATHS[name]
         operation = Operation(self.name, name, request, world.ticket(), world.now_ns)
         self.operations.append(operation)
         world.trace(f"{self.name}: {name}")
