@@ -18,6 +18,7 @@ conda=(
   kubernetes-helm
   kubernetes-server
   minio-server
+  postgresql
 )
 
 if ! dpkg --status "${debian[@]}" > /dev/null 2>&1; then

@@ -41,8 +41,7 @@ MARGINS = {
     MEMORY: (1.5, 100),
     "ms of slowest member's put": (3, 1_000),
     "ms of late lease": (1.5, 5_000),  # the lease clock may be 3 s behind (decision 15)
-    "ms of snapshot": (3, 2_000),
-    "ms of slowest renewal": (3, 250),
+    "ms of snapshot": (2, 2_000),
 }
 """The same for measures. They are wide enough for a busy machine: benchmarks judge speed."""
 

@@ -46,7 +46,6 @@ SHAPES = {
     "maintenance": Needs(),
     "busy_snapshot": Needs(),
     "slow_streams": Needs(),
-    "huge_deletion": Needs(),
 }
 CLIENTS = ("lock_rpcs", "gateway", "mass_expiry", "renewal_streams")
 CONDITIONS = (

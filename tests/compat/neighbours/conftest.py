@@ -42,17 +42,14 @@ class Foreign:
         return done.stdout
 
 
-@pytest.fixture(scope="session")
-def installed(request: pytest.FixtureRequest) -> Path:
-    """The environment; made at the first `--long` run."""
-    if not request.config.getoption("--long"):
-        pytest.skip("foreign packages: --long")
-    stamp = FOLDER / "installed"
-    wanted = f"{sys.version}\n{PACKAGES}\n"
+def install(folder: Path, packages: tuple[str, ...]) -> Path:
+    """Make an environment with these packages, unless it exists."""
+    stamp = folder / "installed"
+    wanted = f"{sys.version}\n{packages}\n"
     if not stamp.exists() or stamp.read_text() != wanted:
-        shutil.rmtree(FOLDER, ignore_errors=True)
-        venv.create(FOLDER, with_pip=True)
-        argv = [str(FOLDER / "bin" / "python"), "-m", "pip", "install", "-q", *PACKAGES]
+        shutil.rmtree(folder, ignore_errors=True)
+        venv.create(folder, with_pip=True)
+        argv = [str(folder / "bin" / "python"), "-m", "pip", "install", "-q", *packages]
         try:
             done = subprocess.run(argv, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S)
         except subprocess.TimeoutExpired:
@@ -60,7 +57,15 @@ def installed(request: pytest.FixtureRequest) -> Path:
         if done.returncode:
             pytest.skip(f"the neighbours' packages cannot be had: {done.stderr[-300:]}")
         stamp.write_text(wanted)
-    return FOLDER
+    return folder
+
+
+@pytest.fixture(scope="session")
+def installed(request: pytest.FixtureRequest) -> Path:
+    """The environment; made at the first `--long` run."""
+    if not request.config.getoption("--long"):
+        pytest.skip("foreign packages: --long")
+    return install(FOLDER, PACKAGES)
 
 
 @pytest.fixture

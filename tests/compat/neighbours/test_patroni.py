@@ -1,4 +1,4 @@
-"""Patroni in `etcd:` mode manages a real PostgreSQL cluster through corum.
+"""Patroni manages a real PostgreSQL cluster through corum's v2 API, and through its JSON gateway.
 
 PostgreSQL refuses to run as root, so under root Patroni runs as another user.
 """
@@ -10,6 +10,7 @@ import pwd
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -17,27 +18,35 @@ from typing import Any
 
 import pytest
 
-from compat.neighbours.conftest import Foreign
-from support.servers import Server, free_port
+from chaos.comparison import Side
+from chaos.faults import HANG_MS
+from chaos.judge import Judge
+from chaos.setups import TESTED, Setup
+from compat.neighbours.conftest import FOLDER, Foreign, install
+from support.servers import Program, Server, free_port
+from support.tools import need
 from support.waiting import until
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.slow,
+    pytest.mark.long,
     pytest.mark.compat,
     pytest.mark.timeout(600),
 ]
 
 SCOPE = "corum-test"
 USERS = ("postgres", "nobody")
+TTL_S = 30
+VERSIONS = {"4.1.5": (), "3.0.2": ("urllib3<2", "setuptools<80")}
+"""With what else each needs. 3.0 tries another member only if it gets no answer."""
 
 CONFIG = """\
 scope: {scope}
 name: {name}
 restapi: {{listen: '127.0.0.1:{rest}', connect_address: '127.0.0.1:{rest}'}}
-etcd: {{host: '127.0.0.1:{etcd}'}}
+{api}: {{host: '127.0.0.1:{etcd}'}}
 bootstrap:
-  dcs: {{ttl: 20, loop_wait: 1, retry_timeout: 3, maximum_lag_on_failover: 1048576}}
+  dcs: {{ttl: {ttl}, loop_wait: 2, retry_timeout: 10, maximum_lag_on_failover: 1048576}}
   initdb: [{{encoding: UTF8}}, {{auth-local: trust}}, {{auth-host: trust}}]
   pg_hba: [host all all 127.0.0.1/32 trust, host replication all 127.0.0.1/32 trust]
 postgresql:
@@ -54,12 +63,10 @@ postgresql:
 """
 
 
-def postgres_folder() -> Path | None:
-    """Where PostgreSQL's programs are."""
-    candidates = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
-    found = shutil.which("pg_ctl")
-    candidates += [Path(os.path.realpath(found)).parent] if found else []
-    return next((one for one in candidates if (one / "initdb").exists()), None)
+def postgres_folder() -> Path:
+    """Where PostgreSQL's programs are. Debian keeps them off the PATH."""
+    debians = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+    return (debians[-1] if debians else need("initdb").resolve()).parent
 
 
 def unprivileged() -> str | None:
@@ -73,7 +80,7 @@ def unprivileged() -> str | None:
 class Node:
     """One Patroni with its PostgreSQL."""
 
-    def __init__(self, foreign: Foreign, etcd: Server, name: str, base: Path, programs: Path):
+    def __init__(self, foreign: Foreign, etcd: Server, api: str, name: str, base: Path):
         self.name, self.foreign = name, foreign
         self.rest, self.port = free_port(), free_port()
         self.folder = base / name
@@ -82,7 +89,7 @@ class Node:
         self.config.write_text(
             CONFIG.format(
                 scope=SCOPE, name=name, rest=self.rest, port=self.port, etcd=etcd.client_port,
-                folder=self.folder, bin=programs,
+                folder=self.folder, bin=postgres_folder(), api=api, ttl=TTL_S,
             )
         )  # fmt: skip
         self.process: subprocess.Popen[bytes] | None = None
@@ -151,30 +158,70 @@ def base() -> Iterator[Path]:
         yield Path(name)
 
 
-def test_patroni_elects_a_primary_and_fails_over(
-    foreign: Foreign, our_server: Server, base: Path
-) -> None:
-    """The replica receives the primary's rows, and takes over with them when the primary dies."""
-    programs = postgres_folder()
-    if programs is None:
-        pytest.skip("PostgreSQL is not installed")
-    nodes = [Node(foreign, our_server, name, base, programs) for name in ("one", "two")]
-    by_name = {node.name: node for node in nodes}
+@contextlib.contextmanager
+def replicating(foreign: Foreign, etcd: Server, api: str, base: Path) -> Iterator[list[Node]]:
+    """Start a primary, and a standby that has received its row."""
+    one, two = nodes = [Node(foreign, etcd, api, name, base) for name in ("one", "two")]
     try:
-        nodes[0].start()
-        first = wait_for("a leader", lambda: value_of(our_server, "leader"), nodes)
-        assert first == "one"
-        nodes[1].start()
-        one, two = by_name["one"], by_name["two"]
+        one.start()
         wait_for("SQL", lambda: one.sql("create table if not exists t (n int)") == "ok", nodes)
+        two.start()
         assert one.sql("insert into t values (42)") == "ok"
         wait_for("replication", lambda: two.sql("select n from t") == "[(42,)]", nodes)
-        one.crash()
-        wait_for("fail-over", lambda: value_of(our_server, "leader") == "two", nodes)
-        wait_for("promotion", lambda: two.sql("insert into t values (43)") == "ok", nodes)
-        assert two.sql("select n from t order by n") == "[(42,), (43,)]"
-        history = value_of(our_server, "history")
-        assert history is None or json.loads(history)[-1][-1] == "two"
+        yield nodes
     finally:
         for node in nodes:
             node.crash()
+
+
+def fail_over(nodes: list[Node]) -> None:
+    one, two = nodes
+    one.crash()
+    wait_for("promotion", lambda: two.sql("insert into t values (43)") == "ok", nodes)
+    assert two.sql("select n from t order by n") == "[(42,), (43,)]"
+
+
+def test_patroni_elects_a_primary_and_fails_over(
+    foreign: Foreign, our_server: Server, base: Path
+) -> None:
+    """The standby receives the primary's rows, and takes over with them when the primary dies."""
+    with replicating(foreign, our_server, "etcd", base) as nodes:
+        assert value_of(our_server, "leader") == "one"
+        fail_over(nodes)
+        assert value_of(our_server, "leader") == "two"
+        history = value_of(our_server, "history")
+        assert history is None or json.loads(history)[-1][-1] == "two"
+
+
+@pytest.fixture
+def cluster(our_program: Program, tmp_path: Path) -> Iterator[Side]:
+    """Three members and a read replica, whose disks and links can fail."""
+    if sys.platform != "linux":
+        pytest.skip("the faults need Linux")
+    setup = Setup(has_tls=False, login=None, replicas=1)
+    builds = {TESTED: Path(our_program.argv[0]).parent}
+    with (
+        contextlib.closing(Judge(need("chaos"), tmp_path)) as judge,
+        contextlib.closing(Side(1, setup, builds, judge, tmp_path)) as side,
+    ):
+        side.start()
+        yield side
+
+
+@pytest.mark.parametrize("fault", ["delay_syncs", "cut"])
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_sick_read_replica_neither_stops_the_primary_nor_prevents_a_failover(
+    cluster: Side, our_program: Program, base: Path, version: str, fault: str
+) -> None:
+    """Both nodes start at the replica, and learn of the other members from its list."""
+    packages = (f"patroni[etcd3]=={version}", "psycopg2-binary", *VERSIONS[version])
+    foreign = Foreign(install(FOLDER.with_name(f"patroni-{version}"), packages), our_program)
+    replica = cluster.replicas[0]
+    with replicating(foreign, replica, "etcd3", base) as nodes:
+        primary, started = nodes[0], "select pg_postmaster_start_time(), pg_is_in_recovery()"
+        before = primary.sql(started)
+        cluster.inject(fault, replica, HANG_MS)
+        cluster.write()  # the replica misses this, so it lags
+        cluster.run_for(TTL_S)
+        assert primary.sql(started) == before, primary.tail()
+        fail_over(nodes)

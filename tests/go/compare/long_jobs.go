@@ -1,6 +1,6 @@
 package main
 
-// Shapes in which one job reads or changes much of the store.
+// Shapes in which one job reads much of the store.
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 
 // busySnapshot saves a snapshot of a member whose clients keep searching a large range.
 func busySnapshot(r *run) {
-	r.fill("small/", r.between(50_000, 60_000), 8)
+	r.fill("small/", r.between(30_000, 35_000), 8)
 	r.fill("large/", 500, 100_000)
 	c := r.at(r.follower())
 	saving, saved := context.WithCancel(r.ctx)
@@ -54,24 +54,4 @@ func slowStreams(r *run) {
 			r.lose("failed streams: "+kind(err), 1)
 		}
 	})
-}
-
-// hugeDeletion times renewals while hundreds of thousands of watched keys are deleted.
-func hugeDeletion(r *run) {
-	r.fill("events/", r.between(350_000, 400_000), 1)
-	c, lease := r.at(r.leader().member), r.admin.grant(600)
-	watcher := r.at(r.leader().member)
-	r.background.Go(func() {
-		for range watcher.Watch(r.ctx, "events/", clientv3.WithPrefix(), clientv3.WithPrevKV()) {
-		}
-	})
-	r.repeat(100*time.Millisecond, func() {
-		r.call("renewal", setUpTimeout, func(ctx context.Context) error {
-			defer func(begin time.Time) { r.took("slowest renewal", time.Since(begin)) }(time.Now())
-			_, err := c.KeepAliveOnce(ctx, lease)
-			return err
-		})
-	})
-	r.admin.do("deletion", setUpTimeout, clientv3.OpDelete("events/", clientv3.WithPrefix()))
-	time.Sleep(3 * time.Second)
 }

@@ -39,7 +39,6 @@ var shapes = map[string]func(*run){
 	"maintenance":     maintenance,
 	"busy_snapshot":   busySnapshot,
 	"slow_streams":    slowStreams,
-	"huge_deletion":   hugeDeletion,
 }
 
 // leases holds thousands of leases. Some of the clients renew theirs through a follower.

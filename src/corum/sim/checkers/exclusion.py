@@ -52,7 +52,7 @@ class Exclusion:
         self._waiting.remove(claim)
         if claim.successor:
             raise Violation(
-                f"two holders: {claim.machine} grants {claim.key} after {claim.successor} has got it"
+                f"two holders: {claim.machine} grants {claim.key} after {claim.successor}"
             )
         newest = self._service.newest()
         if newest is None or not claim.is_served:
