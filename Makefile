@@ -99,9 +99,10 @@ compat: dev native $(GO_PROGRAMS) $(BUILT_RELEASES) ## all tests with the long o
 	@$(BIN)/python -m pytest -m "not interpreted" --long
 	@CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m interpreted --long
 
-sim: native ## the simulator with one member and with three; SEEDS=1-1000
+sim: native ## the simulator with one member, with three, and on uneven machines; SEEDS=1-1000
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-200) --jobs $(JOBS)
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-100) --jobs $(JOBS) --members 3
+	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-90) --jobs $(JOBS) --pairs
 
 planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
 	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs

@@ -18,6 +18,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
+from threading import Barrier, BrokenBarrierError
 
 from chaos.cluster import Cluster
 from chaos.faults import HANG_MS, shut_down
@@ -142,8 +143,10 @@ def _drive(side: Side, shape: str, clients: subprocess.Popen[str]) -> Losses:
     raise Finding(f"progress: the shape did not end within {SHAPE_TIMEOUT_S} s")
 
 
-def measure(seed: int, shape: str, build: str, builds: Mapping[str, Path], folder: Path) -> Losses:
-    """Run a shape on a new cluster. Logs stay in `folder`."""
+def measure(
+    seed: int, shape: str, build: str, builds: Mapping[str, Path], folder: Path, ready: Barrier
+) -> Losses:
+    """Run a shape on a new cluster, once all at `ready` have started. Logs stay in `folder`."""
     setup = draw_cluster(seed, shape, build)
     folder.mkdir(parents=True)
     with (
@@ -159,6 +162,8 @@ def measure(seed: int, shape: str, build: str, builds: Mapping[str, Path], folde
         ) as clients:
             try:
                 side.start()
+                with suppress(BrokenBarrierError):  # the other cluster does not start
+                    ready.wait()
                 losses = _drive(side, shape, clients)
             except Finding as finding:
                 losses = Losses({f"broken runs: {finding}": 1})
@@ -200,22 +205,26 @@ def compare(
     print(f"seed {seed}, {shape}: TLS {security.has_tls}, login {security.login}", flush=True)
     results: dict[str, list[Losses]] = {GO: [], TESTED: []}
 
-    def run(build: str, attempt: int) -> None:
+    def run(build: str, attempt: int, ready: Barrier) -> None:
         start_s = time.monotonic()
-        losses = measure(seed, shape, build, builds, folder / f"{build}-{attempt}")
+        try:
+            losses = measure(seed, shape, build, builds, folder / f"{build}-{attempt}", ready)
+        finally:
+            ready.abort()
         results[build].append(losses)
         shown = "; ".join(f"{count} {name}" for name, count in sorted(losses.items()))
         print(f"  {build:5} {time.monotonic() - start_s:3.0f} s: {shown}", flush=True)
 
     for attempt in range(attempts):
         if is_pair(shape):
+            both = Barrier(2)
             with ThreadPoolExecutor(1) as pool:
-                theirs = pool.submit(run, GO, attempt)
-                run(TESTED, attempt)
+                theirs = pool.submit(run, GO, attempt, both)
+                run(TESTED, attempt, both)
                 theirs.result()
         else:
-            run(GO, attempt)
-            run(TESTED, attempt)
+            run(GO, attempt, Barrier(1))
+            run(TESTED, attempt, Barrier(1))
         if not worse(results[GO], results[TESTED]):
             break
     if all(_totals(losses)["broken runs"] for losses in results[GO]):

@@ -9,6 +9,7 @@ from typing import Final
 
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
+from corum.server.core.ports import NodeConfig
 from corum.sim.checkers.service import Service
 from corum.sim.environment.cluster import REPLICA, Cluster
 from corum.sim.environment.machines import url_of
@@ -39,7 +40,9 @@ class PairSimulation:
         """`pair` overrides the seed's choice."""
         self.pair = pair or PAIRS[seed % len(PAIRS)]
         self.world = World(seed, on_trace)
-        config = random_config(self.world, PLAIN)
+        # Small limits send snapshots to members that are merely slow, whose calls then time out.
+        has_faults = self.pair.endswith("+faults")
+        config = random_config(self.world, PLAIN) if has_faults else NodeConfig()
         self.cluster = Cluster(self.world, config, members, segment_bytes=65_536)
         self.service = Service(self.cluster)
 

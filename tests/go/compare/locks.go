@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	contenderTTL = 2 // seconds
+	contenderTTL = 3 // seconds
 	// answerDelay is how long a true answer may be under way on a long link or a busy machine.
 	answerDelay = 2 * time.Second
 )
@@ -84,7 +84,7 @@ func campaign(ctx context.Context, c *client, name string, lease clientv3.LeaseI
 
 // lockRPCs has clients at every member take turns at some locks and elections.
 func lockRPCs(r *run) func(context.Context) {
-	clients, names := r.atEach(), r.between(3, 4)
+	clients, names := r.atEach(), r.between(4, 5)
 	return func(ctx context.Context) {
 		var all sync.WaitGroup
 		all.Go(func() { r.contest(ctx, clients, "lock", lock, names) })

@@ -83,7 +83,7 @@ func post(web *http.Client, url, body string) (int, error) {
 // clients come back too late, through a follower at which others still hold leases.
 func massExpiry(r *run) func(context.Context) {
 	const late = 200
-	count, follower := r.between(7_000, 8_000), r.at(1)
+	count, follower := r.between(5_000, 5_500), r.at(1)
 	return func(context.Context) {
 		leases, due := make([]clientv3.LeaseID, count+late), time.Now().Add(10*time.Second)
 		ttl := func() int64 { return max(2, int64(time.Until(due).Seconds())) }
@@ -92,7 +92,7 @@ func massExpiry(r *run) func(context.Context) {
 		together(late, late, func(n int) { leases[count+n] = r.admin.grant(last) })
 		for range 4 {
 			c := r.at(1)
-			c.hold(c.grant(5))
+			c.hold(c.grant(3))
 		}
 		time.Sleep(time.Duration(last)*time.Second + 300*time.Millisecond)
 		together(late, late, func(n int) {

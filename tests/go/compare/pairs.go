@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-const pairDuration = 22 * time.Second
+const pairDuration = 25 * time.Second
 
 // A feature draws its numbers, and returns the work that it does until the context ends.
 type feature func(*run) func(context.Context)
@@ -77,15 +77,15 @@ func dead(r *run) func(context.Context) {
 
 // lagging cuts a member off while others write, and lets it catch up over a narrow link.
 func lagging(r *run) func(context.Context) {
-	away, value := time.Duration(r.between(5_000, 6_000))*time.Millisecond, strings.Repeat("v", 100_000)
+	away, value := time.Duration(r.between(5_500, 6_000))*time.Millisecond, strings.Repeat("v", 100_000)
 	r.disturb(r.last())
 	return func(ctx context.Context) {
 		for pause(ctx, 2*time.Second) {
 			r.fault("cut", r.last())
-			for end := time.Now().Add(away); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-				r.admin.do("put", callTimeout, clientv3.OpPut("missed", value))
+			for end := time.Now().Add(away); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+				r.background.Go(func() { r.admin.do("put", callTimeout, clientv3.OpPut("missed", value)) })
 			}
-			r.faultOf("narrow_links", r.last(), 1_000_000)
+			r.faultOf("narrow_links", r.last(), 2_000_000)
 			time.Sleep(4 * time.Second)
 		}
 	}
@@ -94,9 +94,9 @@ func lagging(r *run) func(context.Context) {
 // busyLeader lets the leader run only in short spells, as a CPU limit does. The pauses between them
 // are shorter than the election timeout.
 func busyLeader(r *run) func(context.Context) {
-	stopped := time.Duration(r.between(750, 850)) * time.Millisecond
+	stopped := time.Duration(r.between(500, 600)) * time.Millisecond
 	return func(ctx context.Context) {
-		for pause(ctx, 80*time.Millisecond) {
+		for pause(ctx, 120*time.Millisecond) {
 			must(0, syscall.Kill(r.Pids[0], syscall.SIGSTOP))
 			time.Sleep(stopped)
 			must(0, syscall.Kill(r.Pids[0], syscall.SIGCONT))

@@ -44,6 +44,8 @@ def _lag(machine: Machine, service: Service) -> Process:
     service.excused.append(machine)
     while True:
         yield service.sleep(world.between(1, 3) * NS_PER_S)
+        if machine.node.state.is_leader:
+            continue  # a leader with a slow disk has handed over to it
         away_ns = world.between(2, 7) * NS_PER_S
         if world.chance(0.6):
             world.trace(f"{machine}: is cut off")
