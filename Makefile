@@ -102,7 +102,7 @@ compat: dev native $(GO_PROGRAMS) $(BUILT_RELEASES) ## all tests with the long o
 sim: native ## the simulator with one member, with three, and on uneven machines; SEEDS=1-1000
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-200) --jobs $(JOBS)
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-100) --jobs $(JOBS) --members 3
-	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-90) --jobs $(JOBS) --pairs
+	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-108) --jobs $(JOBS) --pairs
 
 planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
 	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs

@@ -17,17 +17,18 @@ from .cluster_scenes import ClusterScene
 CHECKED = {
     "locks": "locks granted",
     "elections": "locks granted",
-    "leases": "renewals in order",
+    "expiries": "leases ended in time",
+    "renewals": "renewals in order",
     "gateway": "HTTP requests served",
     "v2": "HTTP requests served",
 }
 SOME = (
     "locks+lagging_follower",
     "elections+calm",
-    "leases+busy_leader",
+    "expiries+busy_leader",
     "gateway+lagging_replica",
     "v2+dead_replica",
-    "locks+faults",
+    "renewals+faults",
 )
 
 

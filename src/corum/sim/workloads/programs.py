@@ -108,9 +108,12 @@ def _elections(service: Service) -> list[Process]:
 # ---- leases
 
 
-def _leases(service: Service) -> list[Process]:
-    renewers = [_renew(service, machine) for machine in service.cluster.machines]
-    return [*renewers, _every(service, 500 * NS_PER_MS, lambda: _abandon(service, _any(service)))]
+def _expiries(service: Service) -> list[Process]:
+    return [_every(service, 500 * NS_PER_MS, lambda: _abandon(service, _any(service)))]
+
+
+def _renewals(service: Service) -> list[Process]:
+    return [_renew(service, machine) for machine in service.cluster.machines]
 
 
 def _abandon(service: Service, machine: Machine) -> Process:
@@ -233,7 +236,8 @@ def _v2(service: Service) -> list[Process]:
 PROGRAMS: Final[dict[str, Callable[[Service], list[Process]]]] = {
     "locks": _locks,
     "elections": _elections,
-    "leases": _leases,
+    "expiries": _expiries,
+    "renewals": _renewals,
     "gateway": _gateway,
     "v2": _v2,
 }
