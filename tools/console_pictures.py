@@ -2,13 +2,15 @@
 
 import json
 import shutil
+import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from playwright.sync_api import Page, sync_playwright
 
 import corum
+from corum.recipes import Election, Registration, Session, Tasks
 
 PICTURES = Path(__file__).resolve().parents[1] / "docs" / "pictures"
 PASSWORD = "example"
@@ -44,6 +46,29 @@ def generate_load(cluster: corum.LocalCluster, page: Page) -> None:
             page.wait_for_timeout(1_000 * (1 - (time.monotonic() - began) % 1))
 
 
+def coordinate(client: corum.Client) -> None:
+    """Use each recipe that the Coordination page shows, until the client is closed."""
+
+    def campaign(session: Session, name: str, value: str) -> None:
+        with suppress(Exception):  # the waiters never get their turn
+            Election(session, name).campaign(value)
+
+    sessions = [Session(client).open() for _ in range(3)]
+    for number, session in enumerate(sessions, 1):
+        Registration(session, "/app/services/web", f"web-{number}:8000", {"zone": "a"}).register()
+        for name in ("/app/locks/migration", "/app/scheduler")[number // 3 :]:
+            words = (session, name, f"web-{number}")
+            threading.Thread(target=campaign, args=words, daemon=True).start()
+    tasks = Tasks(client, "/app/thumbnails")
+    for number in range(40):
+        tasks.submit("", f"image-{number}", delay_s=3_600 * (number > 35))
+    for _ in range(20):
+        tasks.take(sessions[0]).finish()
+    tasks.take(sessions[0]).fail(OSError("not an image"), retry=False)
+    for session in sessions[:2]:
+        tasks.take(session)
+
+
 def save(page: Page, name: str, selector: str) -> None:
     page.locator(selector).first.wait_for()
     page.screenshot(path=PICTURES / f"console-{name}.png")
@@ -65,6 +90,10 @@ def main() -> None:
         save(page, "clients", ".legend")
         page.goto(f"{console}#/usage")
         save(page, "usage", ".tile")
+        with corum.Client(cluster.endpoints, user="root", password=PASSWORD) as client:
+            coordinate(client)
+            page.goto(f"{console}#/coordination")
+            save(page, "coordination", "tbody")
         page.goto(f"{console}#/keys?key=/app/config/web")
         page.get_by_text("Show history").click()
         save(page, "keys", "text=No older versions")

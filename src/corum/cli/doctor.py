@@ -63,7 +63,7 @@ def doctor(
     from corum.apps.doctor.data_rules import details
     from corum.apps.doctor.facts import collect
     from corum.apps.doctor.findings import Shell
-    from corum.apps.doctor.rules import examine
+    from corum.apps.doctor.rules import examine, verdict
 
     if home := login_home():
         peer_cacert = peer_cacert or home.file("tls/members-ca.crt")
@@ -78,11 +78,13 @@ def doctor(
     findings = examine(cluster, shell)
     if home:
         findings = _with_roster(findings, home)
+    judged = verdict(cluster, findings)
     if as_json:
         found = {
             "version": BUILD_VERSION,
             "members": len(cluster.members),
             "answered": sum(answer.status is not None for answer in cluster.answers),
+            "verdict": judged and asdict(judged),
             "findings": [asdict(finding) for finding in findings],
             "details": dict(details(cluster)),
         }
@@ -91,6 +93,8 @@ def doctor(
         click.echo(f"corum doctor {BUILD_VERSION}")
         for subject, text in details(cluster):
             click.echo(f"  {subject}: {text}")
+        if judged:
+            click.secho(judged.text, bold=True)
         _print(findings)
     worst = findings[0].severity if findings else ""
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
@@ -130,11 +134,14 @@ def _typed_options(options: dict[str, object]) -> dict[str, str]:
 
 
 def _print(findings: list[Finding]) -> None:
+    explained: set[str] = set()
     for finding in findings:
         subject = f"{finding.member} " if finding.member else ""
         severity = click.style(finding.severity.upper(), fg=_COLORS[finding.severity], bold=True)
         click.echo(f"{severity} {finding.topic}: {subject}{finding.fact}")
-        click.echo(f"    {finding.meaning}")
+        if finding.meaning not in explained or finding.next_steps:
+            click.echo(f"    {finding.meaning}")
+        explained.add(finding.meaning)
         for step in finding.next_steps:
             click.echo(f"      {step}")
     if not findings:

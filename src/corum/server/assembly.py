@@ -18,6 +18,7 @@ from corum.server.services.multi_step import StepContext
 from corum.server.services.usage import UsageService
 from corum.server.services.v2 import V2Service
 from corum.server.services.watch import WatchService
+from corum.server.traffic.history import History
 from corum.server.traffic.meter import Meter
 
 
@@ -28,6 +29,9 @@ def services_of(node: Node) -> Services:
     ports, state, out = context.ports, context.state, context.out
     steps = StepContext(context, stores, admission, auth.readers, proposals, reads, applier)
     compactions = node.maintenance.compactions
+    meter, monitoring = Meter(context, admission, stores.watch), _monitoring(node)
+    history = History(ports, ports.metrics, meter, monitoring.export)
+    node.loop.ticks.subscribe(history)
     return Services(
         admission=admission,
         kv=KvService(admission, reads, node.ranges, proposals, compactions, applier.counted),
@@ -43,9 +47,10 @@ def services_of(node: Node) -> Services:
         lock=LockService(steps),
         election=ElectionService(steps),
         v2=V2Service(node.v2, state, reads, ports),
-        monitoring=_monitoring(node),
+        monitoring=monitoring,
         usage=UsageService(state, context.backend, ports.jobs),
-        meter=Meter(context, admission, stores.watch),
+        meter=meter,
+        history=history,
         out=out,
         streams=context.streams,
         deadlines=node.deadlines,

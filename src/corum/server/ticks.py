@@ -32,9 +32,13 @@ class Ticks:
         self._state = state
         self._raft = raft
         self._slowness = slowness
-        self._parts = parts
+        self._parts = list(parts)
         self._grace_ns = 0
         self.next_ns = 0
+
+    def subscribe(self, part: Ticking) -> None:
+        """Have a service tick after all other parts."""
+        self._parts.append(part)
 
     def join(self, now_ns: int) -> None:
         """Align ticks with the leader's heartbeat: if the next tick is near, run it in this turn.

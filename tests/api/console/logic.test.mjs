@@ -12,12 +12,12 @@ import {
   beforeAdding,
   beforeRemoving,
   majority,
-  outageOf,
-  verdictOf,
 } from "../../../src/corum/api/console/static/quorum.mjs";
 import { integrityOf } from "../../../src/corum/api/console/static/integrity.mjs";
 import { missingPermission } from "../../../src/corum/api/console/static/permissions.mjs";
 import { hrefOf, routeOf, subjectOf } from "../../../src/corum/api/console/static/route.mjs";
+import * as series from "../../../src/corum/api/console/static/series.mjs";
+import { contests } from "../../../src/corum/api/console/static/recipekeys.mjs";
 import { search } from "../../../src/corum/api/console/static/search.mjs";
 import { languageOf, partsOf, problemIn } from "../../../src/corum/api/console/static/syntax.mjs";
 import { layout } from "../../../src/corum/api/console/static/treemap.mjs";
@@ -134,21 +134,52 @@ test("a key's history goes back through its deletions, as far as it is kept", as
   assert.deepEqual(await told([]), []);
 });
 
-test("rates are taken from the sums of a metric, and a restart is a gap", () => {
+test("metrics are summed over their labels, and lines have gaps", () => {
   const text = '# HELP a b\na_total{x="1 2"} 10\na_total{x="}"} 5\nb 1.5e+03\n';
   const sums = numbers.sums(text);
   assert.deepEqual(sums, { a_total: 15, b: 1500 });
-  const at = (seconds, number) => ({ at: seconds * 1000, sums: { a_total: number } });
-  assert.equal(numbers.rate(at(0, 10), at(2, 50), "a_total"), 20);
-  assert.equal(numbers.rate(at(0, 10), at(2, 5), "a_total"), null);
+  assert.deepEqual(numbers.labelsOf('p{L="a",R="b"} 1\np{L="a",R="c"} 0\n', "p", "R"), ["b"]);
   assert.equal(numbers.linePath([0, null, 5, 10], 4, 30, 10), "M0.0 10.0M20.0 5.0L30.0 0.0");
 });
 
-test("members that were reached later count from then on", () => {
-  const samples = (...numbers) => numbers.map((a, at) => ({ at: at * 1000, sums: { a } }));
-  assert.deepEqual(numbers.rates([samples(0, 1, 3, 6), samples(0, 10)], "a"), [1, 2, 13]);
-  assert.deepEqual(numbers.rates([samples(5, 1), samples(7, 0)], "a"), [null]);
-  assert.deepEqual(numbers.rates([samples(1)], "a"), []);
+const samples = (first, ...totals) =>
+  totals.map((requests, at) => ({
+    at: (first + at) * 10_000,
+    counters: { requests },
+    latencies: { reads: [requests, at === 2 ? 10 : 0, 0] },
+    bounds: { reads: [1, 2] },
+  }));
+const TIMES = [-5_000, 5_000, 15_000, 25_000, 45_000];
+
+test("members count while they run, and a restart is a gap", () => {
+  const rates = (...all) => series.rates(all, "requests", TIMES);
+  assert.deepEqual(rates(samples(0, 0, 10, 30, 60), samples(2, 0, 100)), [null, 1, 2, 13, null]);
+  assert.deepEqual(rates(samples(0, 50, 0, 10)), [null, null, 1, 1, null]);
+  assert.deepEqual(rates(samples(0, 1)), [null, null, null, null, null]);
+});
+
+test("a latency is that of its interval", () => {
+  const medians = series.quantiles([samples(0, 0, 10, 10)], "reads", 0.5, TIMES);
+  assert.deepEqual(medians, [null, 0.5, 1.5, 1.5, null]);
+});
+
+test("a page that stays open keeps one hour of samples", () => {
+  let kept = [];
+  for (let at = 0; at <= 2 * series.HOUR_MS; at += 2_000) kept = series.withSample(kept, { at });
+  const times = series.timesOf([kept], 2 * series.HOUR_MS);
+  assert.ok(kept.length < 500 && kept[0].at <= times[0]);
+  assert.equal(times.at(-1) - times[0], series.HOUR_MS);
+});
+
+test("readers share a lock until a writer waits", () => {
+  const line = ["read/a", "read/b", "write/c", "read/d"].map((end, at) => ({
+    name: `index/${end}`,
+    lease: String(10 + at),
+    create_revision: String(9 + at),
+  }));
+  const [{ name, holders, waiters }] = contests(line.toReversed(), line);
+  assert.deepEqual([name, holders, waiters], ["index", line.slice(0, 2), line.slice(2)]);
+  assert.deepEqual(contests(line.slice(2), line)[0].holders, [line[2]]);
 });
 
 test("numbers are formatted for reading", () => {
@@ -180,34 +211,6 @@ test("scrubs and repairs are read from the metrics", () => {
   assert.equal(integrityOf("etcd_server_has_leader 1\n", 1120).scrub, "–");
 });
 
-test("the verdict counts the failures that the cluster still tolerates", () => {
-  const verdict = (members, running, leader = "1") =>
-    verdictOf(
-      Array.from({ length: members }, (_, at) => ({
-        name: `m${at + 1}`,
-        root: "/",
-        status: at < running ? { leader } : undefined,
-      })),
-    ).text;
-  assert.equal(verdict(1, 1), "All members are running. One failure stops writes.");
-  assert.equal(verdict(5, 5), "All members are running. The cluster tolerates 2 failures.");
-  assert.equal(verdict(5, 4), "m5 is unreachable. The cluster tolerates 1 more failure.");
-  assert.equal(verdict(5, 3), "m4, m5 are unreachable. One more failure stops writes.");
-  assert.equal(verdict(3, 2, "0"), "The cluster has no leader, so writes fail.");
-  assert.equal(verdict(3, 1, "0"), "The cluster has no quorum, so writes fail.");
-  assert.equal(verdict(3, 1), "The cluster has a leader, but this page cannot reach m2, m3.");
-});
-
-test("the verdict knows alarms, learners and members that never started", () => {
-  const running = { name: "m1", root: "/", status: { leader: "1" } };
-  const full = { ...running, status: { leader: "1", errors: ["memberID:1 alarm:NOSPACE "] } };
-  assert.equal(verdictOf([full]).text, "The alarm NOSPACE is active, so writes fail.");
-  const added = { name: "(not started)", peerURLs: ["http://m2:2380"], isLearner: true };
-  const { text, kind } = verdictOf([running, added]);
-  assert.equal(text, "http://m2:2380 is unreachable. One failure stops writes.");
-  assert.equal(kind, "warn");
-});
-
 test("membership changes warn about their effect on the quorum", () => {
   assert.deepEqual([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
   const alone = beforeAdding({ voters: 1, healthy: 1 }).join(" ");
@@ -235,19 +238,6 @@ test("routes round-trip through the URL", () => {
   assert.equal(page, "keys");
   assert.deepEqual([...query], [["prefix", details.prefix]]);
   assert.equal(routeOf("").page, "overview");
-});
-
-test("the outage message depends on the reachable members", () => {
-  const members = (...states) =>
-    states.map((state) => ({
-      status: state === "gone" ? undefined : {},
-      isLeader: state === "leader",
-      isLearner: state === "learner",
-    }));
-  assert.match(outageOf(members("", "gone", "gone")), /^1 of 3 members is reachable/);
-  assert.match(outageOf(members("", "", "gone", "gone", "learner")), /^2 of 4 members are reachable/);
-  assert.match(outageOf(members("", "", "gone")), /electing a leader/);
-  assert.match(outageOf(members("", "leader", "")), /Open the console of another member/);
 });
 
 test("a search reads on until its page is full, and says where to go on", async () => {

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import corum
-from corum.api.console import app
+from corum.api.console import app, judging
 from corum.api.http.routes import Rules
 from corum.config.model import FLAGS
 
@@ -89,6 +89,21 @@ def test_security_headers_forbid_framing_and_foreign_scripts(endpoint: str) -> N
     assert answer.getheader("Set-Cookie") is None
 
 
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [
+        ('[{"member_id": "1", "name": "m1", "peers": ["2"]}]', 200),
+        *((body, 400) for body in ("", "[]", "7", "[7]", "[{}]", "[" * 100_000)),
+        ('[{"member_id": "1", "name": 1}]', 400),
+        ('[{"member_id": "1", "name": "m1", "peers": [[]]}]', 400),
+        ('[{"member_id": "1", "name": "m1", "colour": null}]', 400),
+    ],
+    ids=lambda given: str(given)[:50],
+)
+def test_a_verdict_needs_well_formed_members(body: str, status: int) -> None:
+    assert judging.answer("POST", body.encode()).status == status
+
+
 def test_member_addresses_cannot_inject_into_the_content_policy() -> None:
     """An address that could add directives to the policy is left out."""
     urls = [
@@ -107,7 +122,7 @@ def test_the_guide_names_every_page_and_only_existing_flags() -> None:
     guide = (Path(__file__).resolve().parents[3] / "docs/operating/monitoring.md").read_text()
     guide = guide[guide.index("## The web console") :]
     menu = re.findall(r"^  \w+: \[\"([^\"]+)\"", (app.STATIC / "app.mjs").read_text(), re.M)
-    assert len(menu) == 10
+    assert len(menu) == 11
     for title in menu:
         assert f"\n| {title} |" in guide
     assert set(re.findall(r"`--([a-z-]+)", guide)) <= set(FLAGS)

@@ -212,14 +212,14 @@ def assert_the_navigation_fits(page: Page) -> None:
     links = "[...document.querySelectorAll('#nav a')]"
     assert page.run(f"{links}.every((one) => one.scrollWidth <= one.clientWidth)")
     rows = page.run(f"new Set({links}.map((one) => one.offsetTop)).size")
-    assert rows == (2 if page.run("innerWidth") < 500 else 10)
+    assert rows == (2 if page.run("innerWidth") < 500 else 11)
     words = page.run(
         "[...document.querySelectorAll('#nav span')].filter((one) => one.checkVisibility()"
         " && one.getBoundingClientRect().right <= innerWidth).map((one) => one.innerText)"
     )
     assert words == [
         *("Overview", "Keys", "Watch", "Leases"),
-        *("Members", "Maintenance", "Users", "v2 keys", "Usage", "Clients"),
+        *("Members", "Maintenance", "Users", "v2 keys", "Usage", "Clients", "Coordination"),
     ]
 
 

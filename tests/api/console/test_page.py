@@ -63,7 +63,7 @@ def test_the_console_shows_the_status_of_every_member(
 
 def test_every_page_opens(page: Page) -> None:
     """No page causes an error or violates the content security policy."""
-    for name in (*PAGES, "usage", "clients"):
+    for name in (*PAGES, "usage", "clients", "coordination"):
         page.go(f"#/{name}")
         page.wait(f"document.querySelector('.page.{name} .card')")
         assert page.run("document.querySelector('#nav [aria-current]').hash") == f"#/{name}"

@@ -76,6 +76,16 @@ def test_a_read_replica_is_reported_only_if_it_lags_or_leaves_no_place() -> None
     assert [one.fact for one in cluster(limit=1)] == ["--max-learners is below 2 on m1, m2, m3, m4"]
 
 
+def test_dead_replicas_are_named_warnings_with_one_piece_of_advice() -> None:
+    dead = [Answer(f"m{n}:2379", None, (), Page(), "connection refused") for n in (4, 5)]
+    members = (*map(member, (1, 2, 3)), member(4, learner=True), member(5, learner=True))
+    found = findings(answer(1), answer(2), answer(3), *dead, members=members)
+    assert [(one.severity, one.member, len(one.next_steps)) for one in found] == [
+        ("warning", "m4 at m4:2379", 2),
+        ("warning", "m5 at m5:2379", 0),
+    ]
+
+
 def test_differing_limits_of_learners_are_reported() -> None:
     go = answer(2, arguments=("etcd", "--max-learners", "2"))
     found = only(answer(1, f"{QUIET}corum_learners_max 3\n"), go, answer(3))

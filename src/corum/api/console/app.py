@@ -18,6 +18,8 @@ from corum.common.values import value
 
 PREFIX: Final = "/console"
 INDEX: Final = "index.html"
+RELAY: Final = "relayworker.mjs"
+"""Runs as a worker, under a policy of its own: that one names members newer than the page."""
 STATIC: Final = Path(__file__).parent / "static"
 
 _TYPES: Final = {
@@ -29,7 +31,7 @@ _TYPES: Final = {
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-    "require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'"
+    "require-trusted-types-for 'script'; trusted-types relay; connect-src 'self'"
 )
 """Forbids foreign resources, eval and framing. `policy` appends the members' URLs."""
 _NAMED: Final = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]+)?")
@@ -64,13 +66,14 @@ def answer(verb: str, path: str, headers: Mapping[str, str], client_urls: Iterab
     if path == PREFIX:
         # relative, because a proxy may serve the console below another path
         return moved(verb, "console/")
-    file = _file(path.removeprefix(f"{PREFIX}/") or INDEX)
+    name = path.removeprefix(f"{PREFIX}/") or INDEX
+    file = _file(name)
     if file is None:
         return not_found()
     if verb not in ("GET", "HEAD"):
         return wrong_verb("GET", "HEAD")
     found = [("etag", file.etag), *_GUARDS]
-    if file.kind == _TYPES[".html"]:
+    if name in (INDEX, RELAY):
         found.append(("content-security-policy", policy(client_urls)))
     if file.etag in headers.get("if-none-match", ""):
         return Answer(304, tuple(found), b"")

@@ -1,4 +1,4 @@
-"""Serves /corum/top and /corum/usage to users with the role root."""
+"""Serves /corum/top and /corum/usage to users with the role root, and /corum/history to all."""
 
 from __future__ import annotations
 
@@ -21,11 +21,13 @@ if TYPE_CHECKING:
 
 TOP: Final = "/corum/top"
 USAGE: Final = "/corum/usage"
-PATHS: Final = (TOP, USAGE)
+HISTORY: Final = "/corum/history"
+PATHS: Final = (TOP, USAGE, HISTORY)
 DEPTH_MAX: Final = 8
 LIMIT_MAX: Final = 100
 _POLICY: Final = POLICIES[MAINTENANCE + "Snapshot"]
-"""Reports reveal the names of all keys, so they have the requirements of a snapshot."""
+"""Top and usage reveal the names of all keys, so they have the requirements of a snapshot."""
+_HISTORY_POLICY: Final = POLICIES[MAINTENANCE + "Status"]
 _HEADERS: Final = (JSON, NOSNIFF, ("cache-control", "no-store"))
 
 
@@ -56,10 +58,13 @@ class Reports:
             self._finish(call, overdue)
             return
         services = self._services
+        policy = _HISTORY_POLICY if path == HISTORY else _POLICY
         try:
-            services.admission.admit(_POLICY, b"", meta)
-            services.admission.authorize(_POLICY, None, meta)
-            if path == TOP:
+            services.admission.admit(policy, b"", meta)
+            services.admission.authorize(policy, None, meta)
+            if path == HISTORY:
+                self._finish(call, services.history.report(is_whole=query != "now"))
+            elif path == TOP:
                 self._finish(call, services.monitoring.identity() | services.meter.report())
             elif query == "progress":
                 self._finish(call, services.usage.progress())

@@ -187,7 +187,7 @@ class HttpRouter:
         elif gateway.is_gateway(path) and self._rules.gateway:
             self._gateway.request(HttpRequest(call, verb, path, query, headers, body, peer))
         elif path.startswith("/console") and self._rules.console:
-            self._console(call, verb, path, dict(headers))
+            self.answer(call, self._console(verb, path, dict(headers), body))
         elif path == "/" and verb in ("GET", "HEAD") and self._rules.console:
             self.answer(call, Answer(302, (("location", "console/"),), b""))
         elif path in reports.PATHS:
@@ -195,10 +195,12 @@ class HttpRouter:
         else:
             self._status(call, verb, path, query, headers)
 
-    def _console(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:
-        from corum.api.console import app
+    def _console(self, verb: str, path: str, headers: dict[str, str], body: bytes) -> Answer:
+        from corum.api.console import app, judging
 
-        self.answer(call, app.answer(verb, path, headers, self._services.cluster.client_urls()))
+        if path == judging.PATH:
+            return judging.answer(verb, body)
+        return app.answer(verb, path, headers, self._services.cluster.client_urls())
 
     def _v2(self, request: HttpRequest) -> None:
         call, verb, path, peer = request.call, request.verb, request.path, request.peer

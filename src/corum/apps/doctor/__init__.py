@@ -2,5 +2,5 @@
 
 `facts` queries the members, using `pages`, `samples`, `certificates` and `live_data`. `rules` turns
 the facts into `findings`, using `member_rules`, `space_rules`, `machine_rules` and
-`data_rules`.
+`data_rules`. `observations` prepares them for the verdict that the console shows too.
 """

@@ -10,6 +10,7 @@ from typing import Final
 from corum.apps.doctor.data_rules import compared_with_backup, recover_command
 from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.observations import member_at, observed
 
 ENTRIES_BEHIND: Final = 5_000
 REJOIN: Final = "move its data directory aside, and start it with: corum member run -- ITS-FLAGS"
@@ -63,8 +64,14 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                 ("# Run this command as root, with --user or with --cert and --key.",),
             )  # fmt: skip
         elif answer.status is None:
+            member = member_at(cluster, answer.endpoint)
+            name = f"{cluster.name(member.member_id)} at " if member else ""
+            is_learner = member is not None and member.is_learner
             yield Finding(
-                "critical", "reachability", answer.endpoint, f"does not answer: {answer.error}",
+                "warning" if is_learner else "critical", "reachability", name + answer.endpoint,
+                f"does not answer: {answer.error}",
+                "It is a read replica or a learner, so the quorum does not need it."
+                if is_learner else
                 "The member is down, cannot be reached from here, or refuses this certificate.",
                 ("# If it is down, read the end of its log and start it.",
                  "# If it runs, check --endpoints, --cacert, --cert and --key of this command."),
@@ -117,7 +124,7 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     serving, needed = len(cluster.serving), voters // 2 + 1
     grow = "# On each new machine: corum member run --endpoints=THESE -- ITS-FLAGS"
     repair = (
-        "# Start the missing member, with corum member run if its data is lost. "
+        "# If the missing member has lost its data, it needs corum member run. "
         "If its machine is lost: corum member replace OLD NEW-PEER-URL"
     )
     if not serving:
@@ -147,20 +154,18 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report members that run without contact to the quorum, or to one of its members."""
-    serving = {answer.member_id for answer in cluster.serving}
-    for answer, status in cluster.statuses if serving else ():
-        missing = serving - answer.page.active_peers - {answer.member_id}
-        if not (status.leader if status.is_learner else answer.has_quorum):
+    running = [observed(cluster, answer) for answer, _ in cluster.statuses]
+    for member in running if cluster.serving else ():
+        if member.is_cut_off:
             yield Finding(
-                "warning" if status.is_learner else "critical", "isolation",
-                cluster.name_of(answer), "runs, but does not follow the leader of the others",
+                "warning" if member.is_learner else "critical", "isolation",
+                member.name, "runs, but does not follow the leader of the others",
                 "Its clients get no writes and no linearizable reads.",
                 ("# Look for a finding about its disk.", CHECK_PEERS),
             )  # fmt: skip
-        elif missing and answer.page.active_peers:
+        elif missing := member.unconnected(running):
             yield Finding(
-                "warning", "isolation", cluster.name_of(answer),
-                f"is not connected to {', '.join(sorted(map(cluster.name, missing)))}",
+                "warning", "isolation", member.name, f"is not connected to {', '.join(missing)}",
                 "If the leader fails, the others may be unable to elect a new one.", (CHECK_PEERS,),
             )  # fmt: skip
 

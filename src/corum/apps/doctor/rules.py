@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from corum.apps.doctor import data_rules as data
@@ -10,6 +11,8 @@ from corum.apps.doctor import member_rules as members
 from corum.apps.doctor import space_rules as space
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.observations import all_observed
+from corum.common.verdict import Verdict, verdict_of
 
 ALWAYS: Final = (
     *(members.unreachable, data.all_down, machines.certificates, machines.disks),
@@ -31,4 +34,23 @@ def examine(cluster: Cluster, shell: Shell) -> list[Finding]:
     rules = ALWAYS if found else ALWAYS + FOR_ONE_CLUSTER
     found += [finding for rule in rules for finding in rule(cluster, shell)]
     order = ("critical", "warning", "note")
-    return sorted(found, key=lambda finding: order.index(finding.severity))
+    return _advised_once(sorted(found, key=lambda finding: order.index(finding.severity)))
+
+
+def _advised_once(findings: list[Finding]) -> list[Finding]:
+    """Leave out the steps that an earlier finding has. A sequence with commands stays whole."""
+    given: set[str] = set()
+    shortened: list[Finding] = []
+    for finding in findings:
+        steps = tuple(step for step in finding.next_steps if step not in given)
+        has_commands = any(not step.startswith("#") for step in finding.next_steps)
+        shortened.append(finding if steps and has_commands else replace(finding, next_steps=steps))
+        given.update(steps)
+    return shortened
+
+
+def verdict(cluster: Cluster, findings: list[Finding]) -> Verdict | None:
+    """Return the verdict that the console shows too, unless the members are unknown or hidden."""
+    if not cluster.members or any(finding.topic in ("split", "login") for finding in findings):
+        return None
+    return verdict_of(all_observed(cluster))

@@ -20,6 +20,7 @@ from corum.server.services.monitoring import Monitoring
 from corum.server.services.usage import UsageService
 from corum.server.services.v2 import V2Service
 from corum.server.services.watch import WatchService
+from corum.server.traffic.history import History
 from corum.server.traffic.meter import Meter
 from corum.telemetry.logger import Logger
 
@@ -41,6 +42,7 @@ class Services:
     monitoring: Monitoring
     usage: UsageService
     meter: Meter
+    history: History
     out: Outbox
     streams: Streams
     deadlines: Deadlines

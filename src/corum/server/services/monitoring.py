@@ -89,9 +89,13 @@ class Monitoring:
 
     def refresh(self, versions: Mapping[str | None, int], transport: Mapping[str, int]) -> None:
         """Update the metrics, given the calls by client version and the transport's counters."""
+        self.export()
+        node_metrics.export_network(self._context, versions, transport)
+
+    def export(self) -> None:
+        """Update the metrics that the node counts itself."""
         for export in self._exports:
             export()
-        node_metrics.export_network(self._context, versions, transport)
 
     def raft_status(self) -> dict[str, object]:
         found = self._context.raft.status()

@@ -23,6 +23,7 @@ from corum.server.core.outbox import GRPC_OK, Outbox, size_of
 from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window
 from corum.telemetry.metrics import Grpc
+from corum.telemetry.prometheus import Histogram, exponential
 
 LARGE_BYTES: Final = 128 * 1024
 """Messages of at least this size are always counted, since sampling would miss or overweight
@@ -35,6 +36,9 @@ OPEN_MAX: Final = 400_000
 TOKENS_MAX: Final = 4_096
 V2: Final = "v2 "
 _UNAUTHORIZED: Final = 401
+_LATENCIES: Final = exponential(0.000125, 2, 17)
+_READS: Final = ("/Range", V2 + "GET")
+_WRITES: Final = ("/Put", "/DeleteRange", "/Txn", V2 + "PUT", V2 + "POST", V2 + "DELETE")
 _BLOCKING: Final = ("/Lock", "/Campaign", "/Observe", "/Snapshot", "/Watch")
 """These calls last as long as their clients want, so their duration says nothing about load."""
 
@@ -139,6 +143,10 @@ class Meter:
         self._calls: dict[int, _Call] = {}
         self._streams: dict[int, _Call] = {}
         self._users: dict[str, str] = {}
+        # Estimates from the samples, since the start.
+        self.sent_bytes = 0
+        self.read_seconds = Histogram(_LATENCIES)
+        self.write_seconds = Histogram(_LATENCIES)
         context.out.subscribe(self._answered)
 
     def request(
@@ -231,6 +239,7 @@ class Meter:
         if not weight:
             return
         size = weight * len(message)
+        self.sent_bytes += size
         if stream is None:
             sender.streamed_bytes += size
         self._totals(sender, sender.head if stream is None else message).sent_bytes += size
@@ -255,6 +264,11 @@ class Meter:
             totals.sent_bytes += weight * sent_bytes
             if not call.path.endswith(_BLOCKING):
                 totals.time_ns += weight * took_ns
+            self.sent_bytes += weight * sent_bytes
+            if call.path.endswith(_READS):
+                self.read_seconds.observe_ns(took_ns, weight)
+            elif call.path.endswith(_WRITES):
+                self.write_seconds.observe_ns(took_ns, weight)
 
     def _log(self, request_log: RequestLog, call: _Call, sent_bytes: int, outcome: str) -> None:
         if call.path.endswith(_BLOCKING) or not request_log.allows(self._now_ns):

@@ -3,10 +3,12 @@
 import { fromBase64, toBase64 } from "./bytes.mjs";
 import { CALLS } from "./calls.mjs";
 import { missingPermission } from "./permissions.mjs";
+import { fetchMember } from "./relay.mjs";
 
 /** The base URL of the API. It is relative to the page, because a proxy may add a path. */
 export const ROOT = new URL("..", location.href.split("#")[0]).href;
 const TIMEOUT_MS = 15_000;
+const TXN_OPS_MAX = 128;
 const RETRY_MS = 1_000;
 /** Codes worth a retry: no connection, gRPC timeout or no leader, v2 Raft errors, proxy errors. */
 const TEMPORARY = [undefined, 4, 14, 300, 301, 502, 503, 504];
@@ -52,7 +54,7 @@ export async function fetchFrom(root, path, options) {
   const { signal, timeout = TIMEOUT_MS, ...rest } = options;
   const signals = [signal, timeout ? AbortSignal.timeout(timeout) : null].filter(Boolean);
   try {
-    return await fetch(root + path, {
+    return await (root === ROOT ? fetch : fetchMember)(root + path, {
       ...rest,
       signal: AbortSignal.any(signals),
     });
@@ -142,13 +144,31 @@ export function recordOf(kv) {
   return { ...kv, key: fromBase64(kv.key), value: fromBase64(kv.value), lease: kv.lease ?? "0" };
 }
 
-/** Records of a range: `{kvs, count, revision}`. */
-export async function range({ key, range_end, ...rest }, options) {
+function rangeRequest({ key, range_end, ...rest }) {
   const body = { key: toBase64(key), ...rest };
   if (range_end) body.range_end = toBase64(range_end);
   if (isLocal) body.serializable = true;
-  const { kvs = [], count = 0, header } = await call("kv/range", body, options);
-  return { kvs: kvs.map(recordOf), count: Number(count), revision: header.revision };
+  return body;
+}
+
+const rangeResult = ({ kvs = [], count = 0 }) => ({ kvs: kvs.map(recordOf), count: Number(count) });
+
+/** Records of a range: `{kvs, count, revision}`. */
+export async function range(request, options) {
+  const answer = await call("kv/range", rangeRequest(request), options);
+  return { ...rangeResult(answer), revision: answer.header.revision };
+}
+
+/** `{kvs, count}` for each of many ranges, with few calls. */
+export async function ranges(requests, options) {
+  const found = [];
+  for (let at = 0; at < requests.length; at += TXN_OPS_MAX) {
+    const some = requests.slice(at, at + TXN_OPS_MAX);
+    const success = some.map((request) => ({ request_range: rangeRequest(request) }));
+    const { responses } = await call("kv/txn", { success }, options);
+    found.push(...responses.map((one) => rangeResult(one.response_range)));
+  }
+  return found;
 }
 
 /** The record of a key (now, or at a revision), or null; `revision` is the store's. */

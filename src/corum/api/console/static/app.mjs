@@ -2,6 +2,7 @@
 
 import { requireLogin, logOut, onLogin, currentUser } from "./api.mjs";
 import * as clients from "./clients.mjs";
+import * as coordination from "./coordination.mjs";
 import { button, h, icon, state, notify } from "./dom.mjs";
 import { isUnsaved, mayLeave } from "./drafts.mjs";
 import * as keys from "./keys.mjs";
@@ -28,7 +29,9 @@ const PAGES = {
   v2: ["v2 keys", v2],
   usage: ["Usage", usage],
   clients: ["Clients", clients],
+  coordination: ["Coordination", coordination],
 };
+const SHORTCUTS = [..."1234567890c"]; // of the pages, in their order
 const THEMES = ["auto", "light", "dark"];
 const THEME = "corum-theme"; // the only localStorage key
 
@@ -153,8 +156,8 @@ window.addEventListener("keydown", (event) => {
   } else if (event.key === "/") {
     event.preventDefault();
     place.querySelector("input")?.focus();
-  } else if (/^\d$/.test(event.key)) {
-    location.hash = hrefOf(names.at(event.key - 1));
+  } else if (SHORTCUTS.includes(event.key)) {
+    location.hash = hrefOf(names[SHORTCUTS.indexOf(event.key)]);
   }
 });
 
@@ -165,7 +168,7 @@ document
     ...Object.entries(PAGES).map(([page, [title]], at) =>
       h(
         "a",
-        { href: hrefOf(page), title: `${title} (${(at + 1) % 10})` },
+        { href: hrefOf(page), title: `${title} (${SHORTCUTS[at]})` },
         icon(page),
         h("span", null, title),
       ),

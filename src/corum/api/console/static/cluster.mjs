@@ -1,7 +1,7 @@
-// Reads the members, their status, metrics and alarms.
+// Reads the members, their status, metrics and alarms, and gets the verdict on them.
 
 import { ROOT, call, errorOf, fetchFrom } from "./api.mjs";
-import { sums } from "./numbers.mjs";
+import { hexId, labelsOf, sums } from "./numbers.mjs";
 
 const STATUS_MS = 3_000;
 
@@ -46,6 +46,41 @@ export async function cluster(signal) {
   );
 }
 
+/** Like `cluster`, with each member's `metrics`, their `sums`, and whether it `serves` a
+ * linearizable read. A member that is cut off or stuck may still name a leader. */
+export async function examined(signal) {
+  const examine = async (member) => {
+    if (!member.status) return member;
+    const options = { root: member.root, signal, timeout: STATUS_MS };
+    const read = () => call("cluster/member/list", { linearizable: true }, options);
+    const [text, serves] = await Promise.all([
+      metrics(member.root, signal).catch(() => ""),
+      hasLeader(member.status) && !member.isLearner && read().then(Boolean, () => false),
+    ]);
+    return { ...member, metrics: text, sums: sums(text), serves };
+  };
+  return Promise.all((await cluster(signal)).map(examine));
+}
+
+/** Return {severity, text, step, has_quorum}, by the rules of `corum doctor`. */
+export async function verdictOf(found, signal) {
+  const observed = found.map(({ status, ...member }) => ({
+    member_id: hexId(member.ID),
+    name: member.root ? member.name : member.peerURLs[0], // a new member has no name yet
+    is_learner: Boolean(member.isLearner),
+    answers: Boolean(status),
+    has_leader: Boolean(status && hasLeader(status)),
+    serves: Boolean(member.serves),
+    is_behind: Boolean(member.isBehind),
+    peers: labelsOf(member.metrics ?? "", "etcd_network_active_peers", "Remote"),
+    alarms: (status?.errors ?? []).flatMap((text) => /alarm:(\w+)/.exec(text)?.[1] ?? []),
+  }));
+  const request = { method: "POST", body: JSON.stringify(observed), signal };
+  const answer = await fetchFrom(ROOT, "console/verdict", request);
+  if (!answer.ok) throw await errorOf(answer);
+  return answer.json();
+}
+
 /** True if this member reports that it has no leader. Needs no login. */
 export async function isLeaderless() {
   try {
@@ -64,11 +99,15 @@ export async function metrics(root, signal) {
 
 /** Return the active alarms, or none without a leader, when they cannot be read. */
 export async function alarms(found, signal) {
-  if (!leaderOf(found)) return [];
+  if (!leaderOf(found) || found.some((one) => one.isOwn && isCutOff(one))) return [];
   const options = { signal, timeout: STATUS_MS }; // the leader may just have been lost
   const answer = await call("maintenance/alarm", { action: "GET" }, options);
   return answer.alarms ?? [];
 }
+
+/** True if a member answers, but follows no leader. */
+export const isCutOff = ({ status, serves, isLearner }) =>
+  Boolean(status) && (!hasLeader(status) || (serves === false && !isLearner));
 
 export const leaderOf = (found) => found.find((member) => member.isLeader);
 

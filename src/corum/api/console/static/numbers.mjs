@@ -1,4 +1,4 @@
-// Computes rates and chart lines from /metrics, and formats numbers. Pure.
+// Reads /metrics, draws chart lines and formats numbers. Pure.
 
 /** Prometheus text as {name: sum over all its labels}. */
 export function sums(text) {
@@ -10,25 +10,6 @@ export function sums(text) {
     found[name] = (found[name] ?? 0) + number;
   }
   return found;
-}
-
-/** Return a counter's rate per second between two samples `{at, sums}`, or null after a reset. */
-export function rate(before, now, name) {
-  const grown = (now.sums[name] ?? 0) - (before.sums[name] ?? 0);
-  const seconds = (now.at - before.at) / 1000;
-  return grown < 0 || seconds <= 0 ? null : grown / seconds;
-}
-
-/** Return the summed rates of all `series`, aligned at their last samples; null marks a gap. */
-export function rates(series, name) {
-  const length = Math.max(0, ...series.map((samples) => samples.length - 1));
-  return Array.from({ length }, (_, at) => {
-    const found = series
-      .map((samples) => [samples, samples.length - length + at])
-      .map(([samples, now]) => (now < 1 ? null : rate(samples[now - 1], samples[now], name)))
-      .filter((one) => one !== null);
-    return found.length ? found.reduce((sum, one) => sum + one) : null;
-  });
 }
 
 /** An SVG path through `values` (null: a gap), the highest at the top of `width` x `height`. */
@@ -48,6 +29,12 @@ export function linePath(values, slots, width, height) {
       return point;
     })
     .join("");
+}
+
+/** Return the values that a label has in those samples of a metric that are not 0. */
+export function labelsOf(text, metric, label) {
+  const sample = new RegExp(`^${metric}\\{(?:.*,)?${label}="([^"]*)".*\\} (\\S+)$`, "gm");
+  return [...text.matchAll(sample)].filter((found) => Number(found[2])).map((found) => found[1]);
 }
 
 /** Return the change in size and the time between the first and last point ({at, size}, in ms). */
@@ -94,6 +81,11 @@ export const many = (count, what) => `${whole(count)} ${what}${String(count) ===
 export function perSecond(number) {
   if (number === null) return "–";
   return number >= 100 || number === 0 ? whole(Math.round(number)) : number.toPrecision(2);
+}
+
+export function latency(seconds) {
+  if (seconds === null) return "–";
+  return seconds < 1 ? `${Number((seconds * 1000).toPrecision(2))} ms` : `${seconds.toFixed(1)} s`;
 }
 
 export function duration(seconds) {

@@ -1,12 +1,13 @@
 // The banner above every page while the cluster accepts no writes.
 
 import { call, readLocally } from "./api.mjs";
-import { cluster, hasLeader } from "./cluster.mjs";
+import { examined, hasLeader, verdictOf } from "./cluster.mjs";
 import { pause } from "./dom.mjs";
-import { outageOf } from "./quorum.mjs";
 
 const REFRESH_MS = 2_000;
 const ANSWER_MS = 3_000;
+const ELSEWHERE =
+  "This member cannot reach the leader, so writes fail here. Open the console of another member.";
 const READ_ONLY = "Keys come from this member and may be out of date.";
 
 /** Update the banner, and return true during an outage. Reads are then served locally. */
@@ -23,7 +24,9 @@ export async function checkOutage() {
 async function problemNow() {
   try {
     const own = await call("maintenance/status", {}, { timeout: ANSWER_MS });
-    return hasLeader(own) ? null : outageOf(await cluster());
+    if (hasLeader(own)) return null;
+    const verdict = await verdictOf(await examined());
+    return verdict.has_quorum ? ELSEWHERE : verdict.text;
   } catch {
     return null; // the page itself says that this member does not answer
   }

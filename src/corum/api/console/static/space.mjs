@@ -10,7 +10,7 @@ const HEIGHT = 48;
 const FULL = 0.8; // warning threshold
 const points = []; // {at, size} of the fullest member; kept while other pages are shown
 
-/** Return `{element, draw}`; `draw` takes the members and a getter for their latest metrics. */
+/** Return `{element, draw}`; `draw` takes the members, and their samples by root. */
 export function spaceCard() {
   const bar = h("progress", { max: 1, "aria-label": "Quota usage" });
   const figure = h("p");
@@ -21,12 +21,13 @@ export function spaceCard() {
   const element = card("Space", h("div", { class: "space" }, figure, bar, trend), chart);
   element.classList.add("halves");
   element.hidden = true;
-  const draw = (found, sumsOf) => {
-    const fullest = fullestOf(found, sumsOf);
+  const draw = (found, samples) => {
+    const fullest = fullestOf(found);
     element.hidden = !fullest;
     if (!fullest) return;
-    const { name, size, quota } = fullest;
+    const { name, root, size, quota } = fullest;
     const part = quota > 0 ? size / quota : 0;
+    if (!points.length) recall(samples.get(root) ?? [], quota);
     keep(size);
     bar.hidden = !(quota > 0);
     bar.value = part;
@@ -47,16 +48,23 @@ export function spaceCard() {
   return { element, draw };
 }
 
-function fullestOf(found, sumsOf) {
+function fullestOf(found) {
   const all = found
     .filter((member) => member.status)
     .map((member) => {
-      const sums = sumsOf(member) ?? {};
+      const { name, root, sums } = member;
       const quota = Number(member.status.dbSizeQuota ?? sums.etcd_server_quota_backend_bytes ?? 0);
-      return { name: member.name, size: usedBytes(member.status, sums, quota), quota };
+      return { name, root, size: usedBytes(member.status, sums, quota), quota };
     });
   const part = ({ size, quota }) => (quota > 0 ? size / quota : 0);
   return all.sort((a, b) => part(b) - part(a) || b.size - a.size)[0];
+}
+
+/** Record the sizes from before the page was opened. */
+function recall(samples, quota) {
+  for (const { at, counters } of samples) {
+    if (counters.quota_used) points.push({ at, size: Math.round(counters.quota_used * quota) });
+  }
 }
 
 /** Record a size. When the list is full, drop every other point. */

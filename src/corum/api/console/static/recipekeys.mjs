@@ -1,0 +1,72 @@
+// Recognises locks, elections, services and task queues by their keys. Pure.
+//
+// A record is {name, text, lease, create_revision}, where `name` is the key as it is shown.
+
+import { hexId } from "./numbers.mjs";
+
+const CONTENDER = /^(.*)\/([0-9a-f]{1,16})(?:-\d+)?(?:\.\d+)?$/;
+const QUEUE_KEY = /^(.+?)\/(?:todo\/|until\/\d{16}\/|workers\/[0-9a-f]+\.\d+$|appends$)/;
+
+/** Return the name of the task queue that a key shows to exist, or null. */
+export const queueOf = (name) => QUEUE_KEY.exec(name)?.[1] ?? null;
+
+/** True if the key's name ends with its lease, as the keys of locks and elections do. */
+export function isContender({ name, lease }) {
+  return lease !== "0" && CONTENDER.exec(name)?.[2] === hexId(lease);
+}
+
+/** True if the value of a key, read without it, may matter. Go etcd may omit the lease too. */
+export const isOfInterest = ({ name, lease }) =>
+  lease !== "0" || CONTENDER.exec(name)?.[2].length >= 12;
+
+const byAge = (a, b) => Number(BigInt(a.create_revision) - BigInt(b.create_revision));
+
+function grouped(records, nameOf) {
+  const groups = new Map();
+  for (const record of records) {
+    const name = nameOf(record);
+    if (!groups.has(name)) groups.set(name, []);
+    groups.get(name).push(record);
+  }
+  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1));
+}
+
+/** Return the locks and elections, which have the same keys, as {name, kind, holders, waiters,
+ * blocker}. `others` are all keys that were seen: an older one below a lock's name blocks it. */
+export function contests(records, others) {
+  const folder = (record) => CONTENDER.exec(record.name)[1];
+  const nameOf = (record) => folder(record).replace(/\/(read|write|waiters)$/, "");
+  return grouped(records.filter(isContender), nameOf).map(([name, line]) => {
+    line.sort(byAge);
+    const isIn = (part) => (record) => folder(record) === `${name}/${part}`;
+    if (line.every(isIn("waiters"))) return { name, kind: "barrier", holders: [], waiters: line };
+    const isAhead = (key) =>
+      key.name.startsWith(`${name}/`) && !isOfInterest(key) && byAge(key, line[0]) < 0;
+    const isReader = isIn("read");
+    const blocker = isReader(line[0]) ? undefined : others.find(isAhead);
+    const writer = line.findIndex((record) => !isReader(record));
+    const admitted = blocker ? 0 : writer < 0 ? line.length : writer || 1;
+    const isPlain = line.every((record) => folder(record) === name);
+    const kind = isPlain ? null : `read-write lock, ${isReader(line[0]) ? "reading" : "writing"}`;
+    return { name, kind, holders: line.slice(0, admitted), waiters: line.slice(admitted), blocker };
+  });
+}
+
+/** Return the services as {name, instances}; an instance is {address, metadata, record}. */
+export function services(records) {
+  const instances = records.map(instanceOf).filter(Boolean);
+  const nameOf = ({ address, record: { name } }) =>
+    name.endsWith(`/${address}`)
+      ? name.slice(0, -address.length - 1)
+      : name.slice(0, Math.max(name.lastIndexOf("/"), 0));
+  return grouped(instances, nameOf).map(([name, found]) => ({ name, instances: found }));
+}
+
+function instanceOf(record) {
+  try {
+    const { Addr, Metadata } = JSON.parse(record.text);
+    return typeof Addr === "string" ? { address: Addr, metadata: Metadata, record } : null;
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,51 @@
+"""Turns doctor's facts into the input of the verdict that it shares with the console. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from corum.apps.doctor.facts import Answer, Cluster
+from corum.client.results import Member
+from corum.common.addresses import parse
+from corum.common.plain_text import printable
+from corum.common.verdict import Observed
+
+
+def observed(cluster: Cluster, answer: Answer) -> Observed:
+    """Describe the member that has given this answer, which must have a status."""
+    status = answer.status
+    assert status is not None, "only a member that answers is observed"
+    return Observed(
+        member_id=f"{answer.member_id:x}",
+        name=cluster.name_of(answer),
+        is_learner=status.is_learner,
+        answers=True,
+        has_leader=status.leader != 0,
+        serves=answer.has_quorum,
+        is_behind=answer.metrics.total("corum_replica_behind") > 0,
+        peers=tuple(f"{peer:x}" for peer in answer.page.active_peers),
+        alarms=tuple(re.findall(r"alarm:(\w+)", " ".join(status.errors))),
+    )
+
+
+def all_observed(cluster: Cluster) -> list[Observed]:
+    """Describe each member on the cluster's list, whether it answers or not."""
+    answers = {answer.member_id: answer for answer, _ in cluster.statuses}
+    return [
+        observed(cluster, answers[member.member_id])
+        if member.member_id in answers
+        else Observed(f"{member.member_id:x}", _name(member), member.is_learner)
+        for member in cluster.members
+    ]
+
+
+def _name(member: Member) -> str:
+    return printable(member.name or ",".join(member.peer_urls[:1]))
+
+
+def member_at(cluster: Cluster, endpoint: str) -> Member | None:
+    """Return the member that advertises this endpoint."""
+    for member in cluster.members:
+        if any(parse(url)[1:] == parse(endpoint)[1:] for url in member.client_urls):
+            return member
+    return None

@@ -1,0 +1,128 @@
+"""Judges whether a cluster accepts writes, and how many more failures it tolerates. Pure.
+
+`corum doctor` and the web console each observe the members, and both show this verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal
+
+from corum.common.values import value
+
+Severity = Literal["ok", "warning", "critical"]
+
+
+@value
+class Observed:
+    """What an observer knows about one member."""
+
+    member_id: str  # in hex
+    name: str
+    is_learner: bool = False
+    answers: bool = False
+    has_leader: bool = False
+    serves: bool = False
+    """Whether it has served a linearizable read. Only voting members are asked for one."""
+    is_behind: bool = False
+    """Whether it is a read replica that sends its clients away."""
+    peers: tuple[str, ...] = ()
+    """The ids of the members that it is connected to; empty if that is unknown."""
+    alarms: tuple[str, ...] = ()
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether it runs without following a leader. A voter may name one that it has lost."""
+        return self.answers and not (self.has_leader if self.is_learner else self.serves)
+
+    def unconnected(self, members: Sequence[Observed]) -> list[str]:
+        """Return the names of the serving members that this one has no connection to."""
+        known = {*self.peers, self.member_id}
+        missing = [one.name for one in members if one.serves and one.member_id not in known]
+        return sorted(missing) if self.peers else []
+
+
+@value
+class Verdict:
+    severity: Severity
+    text: str
+    step: str
+    has_quorum: bool = True
+
+
+def verdict_of(members: Sequence[Observed]) -> Verdict:
+    """Judge a cluster by all its members, including those that do not answer."""
+    voters = [one for one in members if not one.is_learner]
+    spare = sum(one.serves for one in voters) - (len(voters) // 2 + 1)
+    if spare < 0:
+        return _without_majority(members, voters)
+    problems, steps = _problems(members)
+    if alarms := sorted({alarm for one in members for alarm in one.alarms}):
+        text = " ".join([f"The alarm {alarms[0]} is active, so writes fail.", *problems])
+        return Verdict("critical", text, '"corum doctor" says how to clear it.')
+    more = "more " if any(not one.serves for one in voters) else ""
+    serving = [one for one in voters if one.serves]
+    if split := next((one for one in serving if one.unconnected(serving)), None):
+        problems.append(
+            f"{split.name} is not connected to {', '.join(split.unconnected(serving))}."
+        )
+        steps.append("Check the network between their peer URLs.")
+        reserve = f"One {more}failure may stop writes."
+    elif spare:
+        reserve = f"The cluster tolerates {spare} {more}failure{'s' if spare > 1 else ''}."
+    else:
+        reserve = f"One {more}failure stops writes."
+    if not problems:
+        step = "" if spare else "Three members would tolerate one."
+        return Verdict("ok", f"All members are running. {reserve}", step)
+    severity = "critical" if more and not spare else "warning"
+    return Verdict(severity, " ".join([*problems, reserve]), " ".join(steps))
+
+
+def _without_majority(members: Sequence[Observed], voters: Sequence[Observed]) -> Verdict:
+    running = sum(one.answers for one in voters)
+    silent = [one for one in voters if not one.answers]
+    is_followed = any(one.is_learner and one.has_leader for one in members) and not running
+    if is_followed or any(one.serves for one in voters):
+        names = _names([one for one in voters if not one.serves])
+        text = f"The cluster has a leader, but {names} cannot be examined from here."
+        return Verdict("warning", text, "Check their client URLs, firewalls and --cors.")
+    if running <= len(voters) // 2:
+        verb = "is" if running == 1 else "are"
+        text = f"{running} of {len(voters)} members {verb} reachable, so the cluster has no quorum."
+        step = f'Start {_names(silent)}. If they are lost for good, see "corum recover".'
+        return Verdict("critical", text, step, has_quorum=False)
+    text, step = "The cluster has no leader, so writes fail.", 'If this lasts, run "corum doctor".'
+    return Verdict("critical", text, step, has_quorum=False)
+
+
+def _problems(members: Sequence[Observed]) -> tuple[list[str], list[str]]:
+    """Return a sentence for each kind of member in trouble, and the steps to take."""
+    kinds = (
+        (
+            [one for one in members if not one.answers],
+            "unreachable",
+            'Start {}. A member that has lost its data needs "corum member run".',
+        ),
+        (
+            [one for one in members if one.is_cut_off],
+            "cut off from the leader",
+            "Check the peer URLs, firewall and disk of {}.",
+        ),
+        (
+            [one for one in members if one.is_behind and not one.is_cut_off],
+            "behind",
+            "Check the disk, CPU and network of {}.",
+        ),
+    )
+    problems: list[str] = []
+    steps: list[str] = []
+    for found, state, step in kinds:
+        if found:
+            problems.append(f"{_names(found)} {'is' if len(found) == 1 else 'are'} {state}.")
+            steps.append(step.format(_names(found)))
+    return problems, steps
+
+
+def _names(members: Sequence[Observed]) -> str:
+    return ", ".join(sorted(one.name for one in members))

@@ -1,0 +1,128 @@
+"""The console shows doctor's verdict, new members, the last hour, and who holds what."""
+
+import json
+from collections.abc import Iterator
+
+import pytest
+from click.testing import CliRunner
+
+import corum
+from corum.cli.doctor import doctor
+from corum.client.requests import put
+from corum.common.versions import BUILD_VERSION
+from corum.recipes import Election, Mutex, ReadWriteLock, Registration, Session, Tasks
+from support.waiting import WAIT_S, beside, keys, until
+
+from .browser import Page
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[corum.LocalCluster]:
+    with corum.LocalCluster(3) as running:
+        yield running
+
+
+@pytest.fixture
+def page(blank: Page) -> Iterator[Page]:
+    yield blank
+    blank.open("about:blank")
+
+
+def doctor_says(cluster: corum.LocalCluster, verdict: str) -> dict[str, object]:
+    def report() -> dict[str, object] | None:
+        words = ("--json", "--endpoints", cluster.members[cluster.leader()].endpoint)
+        found = json.loads(CliRunner().invoke(doctor, words, env={"ETCDCTL_USER": ""}).output)
+        return found if (found["verdict"] or {}).get("text") == verdict else None
+
+    return until(report, complaint=f"doctor never says: {verdict}")
+
+
+def test_the_overview_shows_the_version_and_the_load_from_before_it_was_opened(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
+    with corum.Client(cluster.endpoints) as client:
+        for _ in range(20):
+            client.put("early", "")
+    page.open(f"{cluster.members['m1'].client_url}/console/")
+    page.sees(f"corum {BUILD_VERSION}")
+    for title, peak in (("Puts", r"/peak (?!0$)\d/"), ("Writes and", r"/peak [\d.]+ m?s/")):
+        captions = "[...document.querySelectorAll('figcaption')].map((one) => one.textContent)"
+        page.wait(f"{captions}.some((text) => text.startsWith('{title}') && {peak}.test(text))")
+
+
+def test_doctor_and_the_console_agree_on_a_member_that_is_cut_off(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
+    leader, lonely = cluster.leader(), cluster.followers()[0]
+    verdict = f"{lonely} is cut off from the leader. One more failure stops writes."
+    cluster.partition([lonely])
+    try:
+        page.open(f"{cluster.members[leader].client_url}/console/")
+        page.sees(verdict)
+        doctor_says(cluster, verdict)
+        page.open(f"{cluster.members[lonely].client_url}/console/")
+        page.sees(verdict)
+        page.sees("Open the console of another member")
+    finally:
+        cluster.heal()
+    page.sees("All members are running. The cluster tolerates 1 failure.")
+
+
+def test_a_replica_that_joins_is_shown_without_a_reload_and_is_named_when_it_dies(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
+    page.open(f"{cluster.members['m1'].client_url}/console/")
+    page.sees("All members are running")
+    cluster.add("r1", replica=True)
+    page.sees("read replica")
+    page.sees("All members are running")
+    cluster.kill("r1")
+    verdict = "r1 is unreachable. The cluster tolerates 1 failure."
+    page.sees(verdict)
+    (found,) = [f for f in doctor_says(cluster, verdict)["findings"] if "r1 at " in f["member"]]
+    assert found["severity"] == "warning"
+    cluster.remove("r1")
+
+
+def test_holders_and_waiters_are_shown_beside_a_large_folder(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
+    def cells(name: str) -> list[str]:
+        return page.tab.locator(f'tr[data-id="{name}"] td').all_inner_texts()
+
+    client = corum.Client(cluster.endpoints, timeout_s=WAIT_S)
+    with client, Session(client) as one, Session(client) as other:
+        for batch in range(21):
+            client.txn([], [put(f"data/{batch}-{number}") for number in range(100)])
+        Election(one, "scheduler").campaign("<b>first</b>")
+        beside(Election(other, "scheduler").campaign, "second")
+        for session in (one, other):
+            ReadWriteLock(session, "index").reader.acquire()
+        client.put("orders/17", "data")
+        beside(Mutex(one, "orders").acquire)
+        Registration(one, "services/web", "web-1:80", {"zone": "a"}).register()
+        tasks = Tasks(client, "mail")
+        for task_id in ("bounced", "sending", "queued"):
+            tasks.submit("", task_id)
+        tasks.submit("", "tomorrow", delay_s=86_400)
+        tasks.take(one).fail("no such address", retry=False)
+        tasks.take(other)
+        until(lambda: len(keys(client, "scheduler/") + keys(client, "orders/")) == 4)
+
+        page.open(f"{cluster.members['m1'].client_url}/console/#/coordination")
+        page.sees("data/ is large")
+        first, second = (f"lease {session.lease_id:x}" for session in (one, other))
+        assert cells("scheduler")[1:] == [f"<b>first</b> {first}", f"second {second}"]
+        assert (cells("index")[1].count("lease"), cells("index")[2]) == (2, "–")
+        assert "blocked by a data key orders/17" in " ".join(cells("orders")[1].split())
+        assert cells("services/web")[1:] == ["1", f'web-1:80 {{"zone":"a"}} {first}']
+        assert cells("mail")[1:] == [
+            "1 waiting\n1 delayed\n0 results",
+            f"sending {second}",
+            "queued",
+            "bounced no such address",
+        ]
+        one.close()
+        until(lambda: cells("scheduler")[1:] == [f"second {second}", "–"])
