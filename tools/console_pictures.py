@@ -41,6 +41,7 @@ def generate_load(cluster: corum.LocalCluster, page: Page) -> None:
             for user, rate in SERVICES.items():
                 for number in range(rate):
                     clients[user].put(f"/app/{user}/{second % 40}-{number}", "x" * 4_000)
+                clients[user].get("/app/config/web")
             for number in range(40 if second > LOAD_S / 2 else 0):
                 clients["importer"].put(f"/app/imports/batch-{number}", "x" * 400 * number)
             page.wait_for_timeout(1_000 * (1 - (time.monotonic() - began) % 1))

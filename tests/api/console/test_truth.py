@@ -47,7 +47,7 @@ def test_the_overview_shows_the_version_and_the_load_from_before_it_was_opened(
             client.put("early", "")
     page.open(f"{cluster.members['m1'].client_url}/console/")
     page.sees(f"corum {BUILD_VERSION}")
-    for title, peak in (("Puts", r"/peak (?!0$)\d/"), ("Writes and", r"/peak [\d.]+ m?s/")):
+    for title, peak in (("Puts", r"/peak (?!0$)\d/"), ("Writes", r"/peak [\d.]+ m?s/")):
         captions = "[...document.querySelectorAll('figcaption')].map((one) => one.textContent)"
         page.wait(f"{captions}.some((text) => text.startsWith('{title}') && {peak}.test(text))")
 

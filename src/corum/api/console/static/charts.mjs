@@ -25,7 +25,7 @@ const LOAD = [
 ];
 const LATENCY = [
   ["Reads", slowest("reads"), latency],
-  ["Writes and transactions", slowest("writes"), latency],
+  ["Writes", slowest("writes"), latency],
   ["Log syncs", slowest("syncs"), latency],
 ];
 
@@ -33,10 +33,7 @@ const LATENCY = [
 export function chartCards(signal) {
   const samples = new Map(); // by member's root
   const withoutHistory = new Set();
-  const cards = [
-    chartCard("Latency, 99th percentile", LATENCY),
-    chartCard("Per second", LOAD),
-  ];
+  const cards = [chartCard("Latency, 99th percentile", LATENCY), chartCard("Per second", LOAD)];
 
   async function update({ root, sums }) {
     const kept = samples.get(root) ?? [];

@@ -1,6 +1,6 @@
 // Reads the members, their status, metrics and alarms, and gets the verdict on them.
 
-import { ROOT, call, errorOf, fetchFrom } from "./api.mjs";
+import { ApiError, ROOT, call, errorOf, fetchFrom } from "./api.mjs";
 import { hexId, labelsOf, sums } from "./numbers.mjs";
 
 const STATUS_MS = 3_000;
@@ -77,7 +77,8 @@ export async function verdictOf(found, signal) {
   }));
   const request = { method: "POST", body: JSON.stringify(observed), signal };
   const answer = await fetchFrom(ROOT, "console/verdict", request);
-  if (!answer.ok) throw await errorOf(answer);
+  // Without a code it is retried: a load balancer may have picked a member of an earlier release.
+  if (!answer.ok) throw new ApiError(`No verdict: ${(await errorOf(answer)).message}`);
   return answer.json();
 }
 

@@ -67,10 +67,14 @@ async function search(prefix, signal) {
 async function cardsOf({ keys, skipped, next }, signal) {
   const queues = [...new Set(keys.map((key) => queueOf(key.name)).filter(Boolean))];
   const isOfQueue = (name) => queues.some((queue) => name.startsWith(`${queue}/`));
-  const isQueueData = (name) => /\/(todo|claims|done|workers|waiting|until)\//.test(name) && isOfQueue(name);
+  const isQueueData = (name) =>
+    /\/(todo|claims|done|workers|waiting|until)\//.test(name) && isOfQueue(name);
   const wanted = keys.filter((key) => isOfInterest(key) && !isQueueData(key.name));
   wanted.sort((a, b) => isContender(b) - isContender(a));
-  const read = await ranges(wanted.slice(0, VALUES_MAX).map(({ key }) => ({ key })), { signal });
+  const read = await ranges(
+    wanted.slice(0, VALUES_MAX).map(({ key }) => ({ key })),
+    { signal },
+  );
   const records = read.flatMap(({ kvs }) => kvs.map(named));
   const rows = [];
   for (const name of queues.slice(0, QUEUES_MAX)) rows.push(await queueRow(name, signal));
@@ -98,17 +102,25 @@ const nameLink = (name) =>
   h("a", { href: hrefOf("keys", { prefix: `${name}/` }) }, h("strong", null, name));
 const keyLink = (key, text) => h("a", { href: hrefOf("keys", { key }) }, shortened(text));
 const leaseLink = (lease) =>
-  h("small", null, h("a", { href: hrefOf("leases", { id: hexId(lease) }) }, `lease ${hexId(lease)}`));
+  h(
+    "small",
+    null,
+    h("a", { href: hrefOf("leases", { id: hexId(lease) }) }, `lease ${hexId(lease)}`),
+  );
 
 /** List the first items, one to a line, and say how many of `count` are left out. */
 function some(items, count = items.length) {
   const first = items.slice(0, ITEMS_SHOWN).map((item) => h("div", { class: "item" }, item));
   if (count > first.length) first.push(h("small", null, `and ${whole(count - first.length)} more`));
-  return count ? first : "–";
+  return count ? h("div", null, first) : "–";
 }
 
 function contestsCard(found) {
-  const who = ({ name, text, lease }) => [keyLink(name, text || "(unnamed)"), " ", leaseLink(lease)];
+  const who = ({ name, text, lease }) => [
+    keyLink(name, text || "(unnamed)"),
+    " ",
+    leaseLink(lease),
+  ];
   const rows = found.map(({ name, kind, holders, waiters, blocker }) => ({
     id: name,
     cells: [
@@ -120,7 +132,8 @@ function contestsCard(found) {
     ],
   }));
   const heads = ["Name", "Holder or leader", "Waiting, in order"];
-  const limit = "A semaphore's limit is not stored: its other holders are shown as the first waiters.";
+  const limit =
+    "A semaphore's limit is not stored: its other holders are shown as the first waiters.";
   return card(
     "Locks and elections",
     table(heads, rows, "No lock is held, and no election has a candidate."),
@@ -132,14 +145,18 @@ function servicesCard(found) {
   const line = ({ address, metadata, record }) => [
     keyLink(record.name, address),
     " ",
-    metadata !== null && metadata !== undefined && [h("code", null, shortened(JSON.stringify(metadata))), " "],
+    metadata !== null &&
+      metadata !== undefined && [h("code", null, shortened(JSON.stringify(metadata))), " "],
     leaseLink(record.lease),
   ];
   const rows = found.map(({ name, instances }) => ({
     id: name,
     cells: [nameLink(name), whole(instances.length), some(instances.map(line))],
   }));
-  return card("Services", table(["Name", "Instances", "Addresses"], rows, "No service is registered."));
+  return card(
+    "Services",
+    table(["Name", "Instances", "Addresses"], rows, "No service is registered."),
+  );
 }
 
 const QUEUE_HEADS = ["Name", "Tasks", "Running", "Next", "Failed"];
@@ -149,32 +166,57 @@ async function queueRow(name, signal) {
     const [key, range_end] = rangeOf(parsed(`${name}/${part}/`));
     return { key, range_end, ...more };
   };
-  const counted = ["todo", "delayed", "until", "done"].map((part) => below(part, { count_only: true }));
+  const counted = ["todo", "delayed", "until", "done"].map((part) =>
+    below(part, { count_only: true }),
+  );
   const listed = ["claims", "workers", "waiting"].map((part) => below(part, { limit: ITEMS_READ }));
   const [todo, delayed, until, done, claims, workers, line, errors] = await ranges(
     [...counted, ...listed, below("errors", { limit: ITEMS_SHOWN })],
     { signal },
   );
   const idOf = (record, depth = 1) =>
-    shown(record.key).slice(name.length + 1).split("/").slice(depth).join("/");
+    shown(record.key)
+      .slice(name.length + 1)
+      .split("/")
+      .slice(depth)
+      .join("/");
   // Delayed tasks have claims too, which may fill the page. Only earlier releases have no worker.
-  const holders = new Map(claims.kvs.filter(({ lease }) => lease !== "0").map((kv) => [idOf(kv), kv.lease]));
+  const holders = new Map(
+    claims.kvs.filter(({ lease }) => lease !== "0").map((kv) => [idOf(kv), kv.lease]),
+  );
   const busy = workers.kvs.map(named).filter(({ text }) => text.includes(" "));
   for (const { text, lease } of busy) holders.set(text.slice(text.indexOf(" ") + 1), lease);
   const running = Math.max(0, claims.count - delayed.count);
   const waiting = Math.max(0, todo.count - running - until.count);
-  const place = (record) => [shown(record.key).slice(name.length).split("/")[2], record.create_revision];
+  const place = (record) => [
+    shown(record.key).slice(name.length).split("/")[2],
+    record.create_revision,
+  ];
   const order = (a, b) => place(a)[0] - place(b)[0] || place(a)[1] - place(b)[1];
-  const next = line.kvs.toSorted(order).map((record) => idOf(record, 2)).filter((id) => !holders.has(id));
+  const next = line.kvs
+    .toSorted(order)
+    .map((record) => idOf(record, 2))
+    .filter((id) => !holders.has(id));
   const task = (id) => keyLink(`${name}/todo/${id}`, id);
-  const failure = (record) => [keyLink(shown(record.key), idOf(record)), " ", h("small", null, errorOf(record))];
-  const counts = [`${whole(waiting)} waiting`, `${whole(until.count)} delayed`, many(done.count, "result")];
+  const failure = (record) => [
+    keyLink(shown(record.key), idOf(record)),
+    " ",
+    h("small", null, errorOf(record)),
+  ];
+  const counts = [
+    `${whole(waiting)} waiting`,
+    `${whole(until.count)} delayed`,
+    many(done.count, "result"),
+  ];
   return {
     id: name,
     cells: [
       [nameLink(name), h("small", null, `${many(workers.count, "worker")}, ${busy.length} busy`)],
       some(counts),
-      some([...holders].map(([id, lease]) => [task(id), " ", leaseLink(lease)]), running),
+      some(
+        [...holders].map(([id, lease]) => [task(id), " ", leaseLink(lease)]),
+        running,
+      ),
       some(next.slice(0, waiting).map(task), waiting),
       some(errors.kvs.map(failure), errors.count),
     ],

@@ -120,7 +120,7 @@ function sizeTable(found, draw) {
       id: member.ID,
       cells: status
         ? [
-            [member.name, member.isLeader && badge("leader", "good")],
+            [member.name, " ", member.isLeader && badge("leader", "good")],
             bytes(status.dbSize),
             bytes(status.dbSizeInUse),
             button("Defragment", defragment),

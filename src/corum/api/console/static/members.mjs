@@ -1,7 +1,7 @@
 // The Members page: lists, adds, promotes and removes members.
 
 import { call } from "./api.mjs";
-import { cluster, leaderOf } from "./cluster.mjs";
+import { cluster, isCutOff, leaderOf } from "./cluster.mjs";
 import { ask, button, card, h, renew, repeat, table, notify } from "./dom.mjs";
 import { hexId } from "./numbers.mjs";
 import { roleOf } from "./overview.mjs";
@@ -38,7 +38,7 @@ function tableOf(found, draw) {
       [
         member.isLearner && !member.isReplica && button("Promote…", () => promote(member.ID, draw)),
         !member.isLearner &&
-          member.status &&
+          isRunning(member) &&
           !member.isLeader &&
           button("Make leader…", () => lead(member.ID, draw)),
         button("Peer URLs…", () => move(member.ID, draw), { class: "quiet" }),
@@ -49,13 +49,15 @@ function tableOf(found, draw) {
   return table(heads, rows, "There are no members.");
 }
 
+const isRunning = (member) => Boolean(member.status) && !isCutOff(member);
+
 const lines = (urls = []) => urls.map((url) => h("code", { class: "url" }, url));
 
 /** Fetch a member's current state, and the numbers of voters and healthy voters. */
 async function currentState(id) {
   const found = await cluster();
   const voting = found.filter((member) => !member.isLearner);
-  const healthy = voting.filter((member) => member.status).length;
+  const healthy = voting.filter(isRunning).length;
   const member = found.find((one) => one.ID === id);
   if (id && !member) throw new Error("This member has been removed.");
   return { found, member, voters: voting.length, healthy };
@@ -170,11 +172,11 @@ async function move(ID, draw) {
 
 async function remove(ID, draw) {
   const { member, voters, healthy } = await currentState(ID);
-  const { isLearner, isLeader, status } = member;
+  const { isLearner, isLeader } = member;
   const name = member.root ? member.name : hexId(ID); // an unstarted member has no name
   await ask({
     title: `Remove ${name}?`,
-    text: beforeRemoving({ voters, healthy, isLearner, isLeader, isHealthy: Boolean(status) }),
+    text: beforeRemoving({ voters, healthy, isLearner, isLeader, isHealthy: isRunning(member) }),
     fields: [{ name: "typed", label: `Type ${name} to confirm`, required: true }],
     action: "Remove",
     isDanger: true,

@@ -47,7 +47,7 @@ const verdictNote = ({ text, step, severity }) =>
 function versionOf({ metrics, status }) {
   const [build] = labelsOf(metrics, "corum_build_info", "version");
   const reported = `etcd ${status.version}`;
-  return build ? [`corum ${build}`, h("small", null, ` as ${reported}`)] : reported;
+  return build ? h("span", null, `corum ${build}`, h("small", null, ` as ${reported}`)) : reported;
 }
 
 function aboutCluster(found) {
@@ -100,7 +100,7 @@ function memberTable(found) {
     if (problem) return { id: member.ID, cells: [name, roleOf(member), problem, "", "", "", ""] };
     const { scrub, repairs } = integrityOf(member.metrics, Date.now() / 1e3);
     const behind = lag(member, leader);
-    const others = (status.errors ?? []).filter((text) => !text.includes("alarm:")); // see above
+    const others = (status.errors ?? []).filter((text) => !/alarm:|no leader/.test(text)); // shown elsewhere
     const errors = others.map((text) => badge(text, "bad"));
     return {
       id: member.ID,

@@ -17,7 +17,11 @@ const METRICS = {
 
 /** Return the samples of a /corum/history document that arrived at `now`. */
 export const samplesOf = ({ samples, bounds_seconds: bounds }, now) =>
-  samples.map(({ age_seconds, ...totals }) => ({ at: now - age_seconds * 1000, bounds, ...totals }));
+  samples.map(({ age_seconds, ...totals }) => ({
+    at: now - age_seconds * 1000,
+    bounds,
+    ...totals,
+  }));
 
 /** Return a sample from the sums of /metrics, for a member that keeps no history. */
 export function sampleOf(sums, now) {
@@ -67,8 +71,10 @@ export const quantiles = (series, name, part, times) =>
     const measured = found.filter(([before, after]) => before.latencies && after.latencies);
     if (!measured.length) return null;
     const bounds = measured[0][1].bounds[name];
-    const grown = (at) => (sum, [before, after]) =>
-      sum + Math.max(0, after.latencies[name][at] - before.latencies[name][at]);
+    const grown =
+      (at) =>
+      (sum, [before, after]) =>
+        sum + Math.max(0, after.latencies[name][at] - before.latencies[name][at]);
     const counts = [...bounds, Infinity].map((_, at) => measured.reduce(grown(at), 0));
     return quantile(bounds, counts, part);
   });
