@@ -200,7 +200,7 @@ def test_a_new_key_can_have_a_ttl(page: Page, client: corum.Client, is_phone: bo
 def test_the_overview_shows_the_quota(page: Page) -> None:
     """It also shows the used space and its trend."""
     page.sees("of 2.00 GiB, under 1 % full")
-    page.sees("Measuring growth")
+    page.wait("/Measuring growth|in the last/.test(document.querySelector('.space').innerText)")
 
 
 def test_every_icon_has_a_label(page: Page) -> None:

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Route
 
 import corum
-from corum.api.console import app
+from corum.api.console import app, judging
 from support import servers
 
 from .browser import Page, new_page
@@ -223,6 +223,11 @@ def test_the_console_enables_authentication_and_logs_in(page: Page, client: coru
     page.errors.clear()  # a browser takes each refusal for an error
 
 
+def serve_verdict(route: Route) -> None:
+    answer = judging.answer(route.request.method, route.request.post_data_buffer)
+    route.fulfill(status=answer.status, body=answer.body)
+
+
 def serve_file(route: Route) -> None:
     name = route.request.url.partition("/console/")[2] or "index.html"
     kind = "text/javascript" if name.endswith(".mjs") else None
@@ -240,7 +245,9 @@ def test_the_console_works_with_go_etcd(
         corum.Client(server.endpoint) as client,
     ):
         page.tab.route("**/console/**", serve_file)
+        page.tab.route("**/console/verdict", serve_verdict)
         page.open(f"{server.client_url}/console/")
+        page.sees("All members are running")
         page.sees("leader")
         page.go("#/keys?make=1")
         page.fill("key", "a/b")
@@ -252,7 +259,7 @@ def test_the_console_works_with_go_etcd(
         page.sees("again")
         page.click("Show history")
         page.sees("Deleted at revision 3")
-        for name in PAGES[:-1]:
+        for name in (*PAGES[:-1], "coordination"):
             page.go(f"#/{name}")
             page.wait(f"document.querySelector('.page.{name} .card')")
         assert not page.errors

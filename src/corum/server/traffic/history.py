@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.common.values import NS_PER_S, JsonObject
+from corum.common.versions import BUILD_VERSION
 from corum.server.core.ports import Clock
 from corum.server.traffic.meter import Meter
 from corum.telemetry.metrics import Metrics
@@ -59,6 +60,7 @@ class History:
         now_ns = self._clock.clock_ns()
         samples = [*(self._samples if is_whole else ()), self._sample(now_ns)]
         return {
+            "version": BUILD_VERSION,
             "bounds_seconds": {name: list(one.bounds) for name, one in self._latencies.items()},
             "samples": [
                 {

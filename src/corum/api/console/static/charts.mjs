@@ -29,19 +29,22 @@ const LATENCY = [
   ["Log syncs", slowest("syncs"), latency],
 ];
 
-/** Return `{elements, samples, draw}`. `draw` takes the members as `examined` returns them. */
+/** Return `{elements, samples, builds, draw}`. `draw` takes the members as `examined` returns them. */
 export function chartCards(signal) {
   const samples = new Map(); // by member's root
+  const builds = new Map(); // likewise; a member may serve no /metrics to clients
   const withoutHistory = new Set();
   const cards = [chartCard("Latency, 99th percentile", LATENCY), chartCard("Per second", LOAD)];
 
   async function update({ root, sums }) {
     const kept = samples.get(root) ?? [];
     const isWhole = !kept.length || performance.now() - kept.at(-1).at > GAP_MS;
-    if (!withoutHistory.has(root)) {
+    const isGo = "etcd_server_version" in sums && !("corum_build_info" in sums);
+    if (!isGo && !withoutHistory.has(root)) {
       try {
         const options = { root, signal, timeout: ANSWER_MS };
         const answer = await report(isWhole ? "history" : "history?now", options);
+        builds.set(root, answer.version);
         const found = samplesOf(answer, performance.now());
         const earlier = kept.filter(({ at }) => at < found[0].at);
         return samples.set(root, withSample([...earlier, ...found.slice(0, -1)], found.at(-1)));
@@ -58,7 +61,7 @@ export function chartCards(signal) {
     const times = timesOf([...samples.values()], performance.now());
     for (const one of cards) one.draw(samples, times);
   }
-  return { elements: cards.map((one) => one.element), samples, draw };
+  return { elements: cards.map((one) => one.element), samples, builds, draw };
 }
 
 function chartCard(title, rows) {

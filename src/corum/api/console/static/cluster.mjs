@@ -1,6 +1,6 @@
 // Reads the members, their status, metrics and alarms, and gets the verdict on them.
 
-import { ApiError, ROOT, call, errorOf, fetchFrom } from "./api.mjs";
+import { ROOT, call, errorOf, fetchFrom } from "./api.mjs";
 import { hexId, labelsOf, sums } from "./numbers.mjs";
 
 const STATUS_MS = 3_000;
@@ -77,9 +77,10 @@ export async function verdictOf(found, signal) {
   }));
   const request = { method: "POST", body: JSON.stringify(observed), signal };
   const answer = await fetchFrom(ROOT, "console/verdict", request);
-  // Without a code it is retried: a load balancer may have picked a member of an earlier release.
-  if (!answer.ok) throw new ApiError(`No verdict: ${(await errorOf(answer)).message}`);
-  return answer.json();
+  if (answer.ok) return answer.json();
+  // A load balancer may have picked a member of an earlier release.
+  const text = `The verdict is unavailable: ${(await errorOf(answer)).message}.`;
+  return { severity: "warning", text, step: 'Run "corum doctor".' };
 }
 
 /** True if this member reports that it has no leader. Needs no login. */

@@ -29,6 +29,7 @@ export function show(place, query, signal) {
       verdict.replaceChildren(); // it may no longer be true
       throw error;
     }
+    for (const member of found) member.build = charts.builds.get(member.root);
     renew(list, memberTable(found));
     about.replaceChildren(aboutCluster(found));
     await charts.draw(found);
@@ -44,8 +45,8 @@ const verdictNote = ({ text, step, severity }) =>
   h("p", { class: `note ${KINDS[severity]}` }, h("strong", null, text), " ", step);
 
 /** Return a member's version of corum, if it is not Go's etcd, and the version that it reports. */
-function versionOf({ metrics, status }) {
-  const [build] = labelsOf(metrics, "corum_build_info", "version");
+function versionOf({ metrics, status, build: known }) {
+  const [build = known] = labelsOf(metrics, "corum_build_info", "version");
   const reported = `etcd ${status.version}`;
   return build ? h("span", null, `corum ${build}`, h("small", null, ` as ${reported}`)) : reported;
 }
