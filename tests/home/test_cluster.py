@@ -90,6 +90,24 @@ def test_a_removed_program_stays_out_when_its_name_returns(
     assert "exists" in refused("access", "add", "joe", "--admin", *machines.at("m1"))
 
 
+def test_a_login_by_certificate_writes_on_while_users_change(machines: Machines) -> None:
+    """A write that a change of users overtakes is refused, and has no token to renew."""
+
+    def change_users() -> None:
+        with machines.client("m2") as admin:
+            for _ in range(15):
+                admin.auth.add_role("passing")
+                admin.auth.delete_role("passing")
+
+    with machines.client("m1") as client:
+        changing, count = beside(change_users), 0
+        while not changing.done():
+            client.put("overtaken", timeout_s=WAIT_S)
+            count += 1
+        changing.result()
+        assert client.get("overtaken").version == count
+
+
 def test_a_replicas_certificates_read_no_key_and_move_no_other_member(machines: Machines) -> None:
     home = machines.home("r1")
     assert not list(home.path.glob("tls/*-ca.key"))

@@ -19,7 +19,7 @@ _NEVER_SENT = (
     "there is no address available",
     "there is no connection available",
 )
-_STALE_TOKEN = "etcdserver: revision of auth store is old"
+STALE_LOGIN = "etcdserver: revision of auth store is old"
 _INVALID_TOKEN = "etcdserver: invalid auth token"
 _NO_USER = "etcdserver: user name is empty"
 _DENIED = "etcdserver: permission denied"
@@ -56,7 +56,7 @@ def decide(
 
 def is_token_error(text: str) -> bool:
     """Whether the server refused the token itself, as opposed to its user."""
-    return text.endswith((_INVALID_TOKEN, _STALE_TOKEN, _NO_USER))  # watch errors have a prefix
+    return text.endswith((_INVALID_TOKEN, STALE_LOGIN, _NO_USER))  # watch errors have a prefix
 
 
 def may_need_token(text: str) -> bool:

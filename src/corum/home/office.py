@@ -135,7 +135,8 @@ class Office(Keys):
         """Give each machine and invitation its user and rights, and delete those that ended."""
         auth = self.client.auth
         # Users are made after their roster, so one that a later roster lacks has ended.
-        names = {*auth.users(), *auth.roles()}
+        users = auth.users()
+        names = {*users, *auth.roles()}
         roster = self.roster()
         wanted = {one.user: one.is_keeper for one in roster.machines}
         wanted |= {one.user: False for one in roster.invited}
@@ -145,13 +146,13 @@ class Office(Keys):
                 self.client.delete(applied_key(user))
                 self.delete_user(user)
         for user, is_keeper in wanted.items():
-            role, granted = "root" if is_keeper else user, []
-            with suppress(errors.USER_NOT_FOUND):
-                granted = auth.roles_of(user)
-            if role not in granted:
-                if not is_keeper:
-                    self._add_mailbox_role(user)
-                self.add_user(user, role)
+            role = "root" if is_keeper else user
+            # Another machine may be deleting it, because of a later roster.
+            with suppress(errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND):
+                if user not in users or role not in auth.roles_of(user):
+                    if not is_keeper:
+                        self._add_mailbox_role(user)
+                    self.add_user(user, role)
 
     def _add_mailbox_role(self, user: str) -> None:
         auth = self.client.auth

@@ -429,6 +429,8 @@ class Session:
     def _decide(self, error: RpcError, *, repeatable: bool, renewable: bool) -> int:
         if error.text == retry.LEARNER and (self.reaches_voters or len(self.endpoints) > 1):
             return retry.ELSEWHERE  # a learner refuses a call before executing any of it
+        if error.text == retry.STALE_LOGIN and self.options.user is None and not self._token:
+            return retry.ELSEWHERE  # a change of users overtook a login by certificate
         return retry.decide(
             error.code,
             error.text,
