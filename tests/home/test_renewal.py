@@ -119,4 +119,4 @@ def test_certificates_renew_for_three_years_under_load_and_after_long_downtimes(
         variables |= machines.home("brief").variables("env")
         words = [Path(sys.executable).with_name("etcdctl"), "get", "k"]
         done = subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
-        assert "expired" in done.stderr
+        assert "CertificateExpired" in done.stderr
