@@ -10,8 +10,9 @@ from corum import errors
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
 from corum.peer import endpoints
-from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
+from corum.server.cluster.leader_connections import CONNECTIONS_USUAL
 from corum.server.core.operations import LEASE_GRANT
+from corum.server.leases import renewals
 from corum.server.leases.lifetimes import REVOKES_PER_CHECK
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.sessions import INDEX, Client, Operation
@@ -247,3 +248,66 @@ def test_a_long_link_does_not_limit_the_rate_of_queries_to_the_leader(
     for _ in range(count):
         client.ask("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))(ttls.append)
     scene.until(lambda: len(stream.answers) == len(ttls) == count, "they queue up", within_s=4)
+
+
+@pytest.mark.parametrize("one_way_ms", [20, 150])
+def test_a_busy_stream_stops_repeating_renewals_after_one_has_held_it_up(one_way_ms: int) -> None:
+    scene = with_leases(1, 2)
+    scene.grant(2, 60)
+    for machine in scene.cluster.machines:  # the revocation cannot be committed
+        machine.log_hangs_until_ns = scene.world.now_ns + 4 * NS_PER_S
+    delay_links(scene, one_way_ms)
+    scene.wait(3)
+    stream, sent = Stream(scene.followers[0]), 1
+    stream.renew([1])
+    for _ in range(200):
+        stream.renew([2])
+        sent += 1
+        scene.wait(0.02)
+    assert not stream.ends
+    assert (sent - len(stream.answers)) * 20 <= 4 * one_way_ms + 200
+
+
+def test_repeated_renewals_do_not_wait_behind_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Or the later ones would have to be repeated, too."""
+    monkeypatch.setattr(endpoints, "BATCH_PATH", "/unknown")
+    scene = with_leases(400, 60)
+    delay_links(scene, 10)
+    follower, leases = scene.followers[0], scene.leader.node.leases
+    sent = follower.node.leases._renewals._sent
+    monkeypatch.setattr(follower.node.leases._renewals, "_may_send", lambda: len(sent) < 4)
+    renew, until_ns = leases._renew, scene.world.now_ns + NS_PER_S
+
+    def first_is_late(lease: LeaseId, arrived_ns: int) -> int:
+        is_late = lease == 1 and scene.world.now_ns < until_ns
+        return renewals.UNDECIDED if is_late else renew(lease, arrived_ns)
+
+    monkeypatch.setattr(leases, "_renew", first_is_late)
+    stream = Stream(follower)
+    stream.renew(range(1, 401))
+    scene.until(lambda: len(stream.answers) == 400 or bool(stream.ends), "answers are missing")
+    assert not stream.ends
+    assert leases.renewed_total < 700
+
+
+def ttl_queries(scene: ClusterScene, count: int) -> list[Operation]:
+    client = Client(scene.world, scene.followers[0].network, "client", [])
+    answers: list[Operation] = []
+    for _ in range(count):
+        client.ask("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))(answers.append)
+    return answers
+
+
+def test_a_leader_that_is_too_busy_to_answer_gets_no_further_connections() -> None:
+    scene = with_leases(1, 60)
+    delay_links(scene, 5)
+    leader = scene.leader
+    answers = ttl_queries(scene, 400)
+    leader.pause(900 * NS_PER_MS)
+    assert most_requests(scene, answers, 400) <= CONNECTIONS_USUAL + 4
+
+
+def test_connections_to_the_leader_leave_most_descriptors_free() -> None:
+    scene = with_leases(1, 60, descriptors_max=1_200)
+    delay_links(scene, 150)
+    assert CONNECTIONS_USUAL + 10 < most_requests(scene, ttl_queries(scene, 600), 600) < 160

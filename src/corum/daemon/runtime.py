@@ -38,7 +38,7 @@ from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError, FirstList
 from corum.membership.members import Members
-from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
+from corum.server.cluster.leader_connections import CONNECTIONS_USUAL
 from corum.server.core.callers import METADATA_KEYS
 from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import Logger
@@ -191,6 +191,7 @@ class Runtime(Host[_transport.Transport]):
             save_scrub_place=partial(notes.save_scrub_place, self._data) if self._data else tuple,
             client_urls=urls,
             recovers_space=recovers,
+            descriptors_max=settings.connections_max,
         )
 
     def _check_log(self) -> Iterator[int]:

@@ -4,6 +4,7 @@
   `cluster_version` proposes names and versions, `cluster_info` applies them, and `v2_members`
   copies the list into the v2 store. `read_replica` decides whether this replica serves.
 - The leader: `leadership` announces a new one, `handover` transfers the role, and `disk_health`
-  starts a transfer when a disk is bad. `leader_queries` asks the leader, `first_election` shortens
-  a start, and `heartbeats` keeps the role during a long write.
+  starts a transfer when a disk is bad. `leader_queries` asks the leader, within the limit of
+  `leader_connections`. `first_election` shortens a start, and `heartbeats` keeps the role during a
+  long write.
 """

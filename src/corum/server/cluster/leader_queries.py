@@ -3,13 +3,13 @@
 TTL queries and promotions go to the leader's peer port, because only it can answer them. If there
 is no leader or no answer, the query is retried at the next tick. `renewals` has its own queue.
 
-At most `WAITING_MAX` queries are pending. `connections_allowed` limits those under way.
+At most `WAITING_MAX` queries are pending. `leader_connections` limits those under way.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -17,30 +17,18 @@ from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
 from corum.pb.codec.known_fields import encoded
+from corum.server.cluster.leader_connections import LeaderConnections
 from corum.server.core.peering import Network
+from corum.server.core.ports import NodeConfig
 from corum.server.core.state import NodeState
 
 WAITING_MAX: Final = 100_000
-CONNECTIONS_USUAL: Final = 128
-CONNECTIONS_MAX: Final = 8_192
-SLOW_NS: Final = 50 * NS_PER_MS
 POST_TIMEOUT_MS: Final = 5_000
 PROTOBUF: Final = ("Content-Type", "application/protobuf")
 LEASES: Final = "/leases"
 """Queries below this path are idempotent."""
 FORBIDDEN: Final = 403
 NOT_FOUND: Final = 404
-
-
-def connections_allowed(sent_ns: Iterable[int], now_ns: int) -> int:
-    """Return how many requests may be under way, given when the unanswered ones were sent.
-
-    Each needs a connection of its own, and a few serve any burst if the leader answers quickly.
-    Each slow request makes room for two more, so that neither a long link nor requests that wait at
-    the leader hold up the others. Go etcd has no limit.
-    """
-    slow = len([at_ns for at_ns in sent_ns if at_ns + SLOW_NS <= now_ns])
-    return min(CONNECTIONS_USUAL + 2 * slow, CONNECTIONS_MAX)
 
 
 class Question:
@@ -73,17 +61,17 @@ class LeaderQueries:
     If this member becomes leader, a query's `local` callback runs instead.
     """
 
-    def __init__(self, state: NodeState, network: Network, timeout_ns: int) -> None:
+    def __init__(self, state: NodeState, network: Network, config: NodeConfig) -> None:
         self._state = state
         self._network = network
-        self._timeout_ns = timeout_ns
+        self._timeout_ns = config.timeout_ns
         self._queued: deque[Question] = deque()
         self._again: list[Question] = []
         self._count = 0
         self._sent: dict[Question, int] = {}
         """Queries in flight, with the term in which each was sent."""
         self._term = 0
-        self._connections = CONNECTIONS_USUAL
+        self._connections = LeaderConnections(state, network, config.descriptors_max)
 
     def ask(self, question: Question) -> None:
         """Send a query. Raises TOO_MANY_REQUESTS."""
@@ -104,11 +92,11 @@ class LeaderQueries:
                     self._again.append(question)
         self._queued.extendleft(reversed(self._again))
         self._again = []
-        self._connections = connections_allowed([each.sent_ns for each in self._sent], now_ns)
+        self._connections.tick([each.sent_ns for each in self._sent], has_queue=bool(self._queued))
         self._send_queued()
 
     def _send_queued(self) -> None:
-        while self._queued and len(self._sent) < self._connections:
+        while self._queued and len(self._sent) < self._connections.allowed:
             self._send(self._queued.popleft())
 
     def _send(self, question: Question) -> None:

@@ -24,7 +24,7 @@ class ClusterManagement:
             context.members,
             context.ports,
         )
-        self.leader_queries = LeaderQueries(state, ports, config.timeout_ns)
+        self.leader_queries = LeaderQueries(state, ports, config)
         self.handover = Handover(config.election_ns, state, context.raft, members, ports)
         self.v2_members = V2Members(v2, members, ports.unix_time_ns)
         self.info = ClusterInfo(context, self.v2_members)

@@ -98,6 +98,8 @@ class NodeConfig:
     """Whether a call without a token runs as the user named by its client certificate's CN."""
 
     thresholds: Thresholds = DEFAULT
+    descriptors_max: int = 0
+    """How many file descriptors connections may use; 0: no limit."""
     finish_ms: int = 500
     """Time that a stopping member gives to locks, elections and v2 waits."""
     wal_path: str = ""

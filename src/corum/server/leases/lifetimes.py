@@ -80,9 +80,7 @@ class Leases:
         self._reads = reads
         self._proposals = proposals
         self._leader = leader
-        self._renewals = Renewals(
-            context.state, context.ports, context.config.timeout_ns, self.renew_all
-        )
+        self._renewals = Renewals(context.state, context.ports, context.config, self.renew_all)
         self._clock = LeaseClock(context.config.tick_ns)
         self._next_check_ns = 0
         self._is_busy = False
@@ -108,6 +106,10 @@ class Leases:
     def renew(self, lease: LeaseId, asker: Asker, call: int) -> None:
         """Renew a lease through any member, and report to `asker`. Raises TOO_MANY_REQUESTS."""
         self._renewals.add(lease, asker, call)
+
+    def hurry(self, leases: Sequence[LeaseId]) -> None:
+        """Let renewals that were just asked for overtake all others."""
+        self._renewals.hurry(leases)
 
     def renew_all(self, leases: Sequence[LeaseId], done: OnTtls) -> None:
         """Renew leases once a read index has confirmed that this member leads."""

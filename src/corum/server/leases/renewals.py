@@ -16,15 +16,10 @@ from typing import Final, Protocol, TypeAlias
 from corum import errors
 from corum.common.values import NS_PER_MS, LeaseId
 from corum.pb import rpc
-from corum.server.cluster.leader_queries import (
-    CONNECTIONS_USUAL,
-    LEASES,
-    NOT_FOUND,
-    POST_TIMEOUT_MS,
-    PROTOBUF,
-    connections_allowed,
-)
+from corum.server.cluster.leader_connections import LeaderConnections
+from corum.server.cluster.leader_queries import LEASES, NOT_FOUND, POST_TIMEOUT_MS, PROTOBUF
 from corum.server.core.peering import Network
+from corum.server.core.ports import NodeConfig
 from corum.server.core.state import NodeState
 
 BATCH_PATH: Final = "/leases/batch"
@@ -63,19 +58,19 @@ class Renewals:
         self,
         state: NodeState,
         network: Network,
-        timeout_ns: int,
+        config: NodeConfig,
         renew_here: Callable[[Sequence[LeaseId], OnTtls], None],
     ) -> None:
         self._state = state
         self._network = network
-        self._timeout_ns = timeout_ns
+        self._timeout_ns = config.timeout_ns
         self._renew_here = renew_here
         self._count = 0
         self._queued: OrderedDict[LeaseId, Waiters] = OrderedDict()
         self._sent: dict[int, Batch] = {}
         self._sent_alone: dict[LeaseId, int] = {}
         """When each lease was sent that has a request of its own under way."""
-        self._connections = CONNECTIONS_USUAL
+        self._connections = LeaderConnections(state, network, config.descriptors_max)
         self._undecided: Batch = []
         self._number = 0
         self._leader = (0, 0)
@@ -92,6 +87,11 @@ class Renewals:
         self._count += 1
         deadline_ns = self._state.now_ns + self._timeout_ns
         self._queued.setdefault(lease, []).append((asker, call, deadline_ns))
+
+    def hurry(self, leases: Sequence[LeaseId]) -> None:
+        """Move queued leases to the front, in this order."""
+        for lease in reversed(leases):
+            self._queued.move_to_end(lease, last=False)
 
     def step(self) -> None:
         """Send what is queued, without waiting for a former leader that may be silent."""
@@ -120,7 +120,7 @@ class Renewals:
         if self._state.is_leader or not self._sent:
             return True
         gathers = self._takes_batches and not self._has_ticked and len(self._queued) < BATCH_MAX
-        return not gathers and len(self._sent) < self._connections
+        return not gathers and len(self._sent) < self._connections.allowed
 
     def _send(self, number: int) -> None:
         leases = [lease for lease, _ in self._sent[number]]
@@ -174,7 +174,7 @@ class Renewals:
     def tick(self, now_ns: int) -> None:
         """Repeat the undecided renewals, and fail those that are overdue."""
         self._has_ticked = True
-        self._connections = connections_allowed(self._sent_alone.values(), now_ns)
+        self._connections.tick(self._sent_alone.values(), has_queue=bool(self._queued))
         self._requeue(self._undecided)
         self._undecided = []
         if now_ns < self._sweep_ns:

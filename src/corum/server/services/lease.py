@@ -121,7 +121,8 @@ class LeaseService:
         while waiting:
             first = waiting[0]
             if first.is_outdated(self.state.now_ns):
-                self._repeat_outdated(call, waiting)
+                self._repeat_all(call, waiting)
+                return
             if first.ttl_s == UNDECIDED:
                 return
             waiting.popleft()
@@ -133,14 +134,21 @@ class LeaseService:
             self._ended.discard(call)
             self._out.finish(call)
 
-    def _repeat_outdated(self, call: int, waiting: deque[Renewal]) -> None:
+    def _repeat_all(self, call: int, waiting: deque[Renewal]) -> None:
+        """Start a stream's renewals again, so that their results arrive in order.
+
+        Any that were left out would become outdated while they wait for the repeated ones.
+        """
+        leases = [renewal.lease for renewal in waiting]
+        waiting.clear()
+        waiting.extend([Renewal(self, lease) for lease in leases])
         try:
             for renewal in waiting:
-                if renewal.is_outdated(self.state.now_ns):
-                    renewal.ttl_s = UNDECIDED
-                    self._leases.renew(renewal.lease, renewal, call)
+                self._leases.renew(renewal.lease, renewal, call)
         except errors.TOO_MANY_REQUESTS as error:
             self.fail_renewals(call, error)
+        else:
+            self._leases.hurry(leases)
 
     def fail_renewals(self, call: int, error: BaseException) -> None:
         self.closed(call)
