@@ -193,15 +193,34 @@ def test_the_guard_also_holds_sync_requests(lone: Lone) -> None:
     assert not lone.node.v2.store.has_ttl_keys
 
 
-def test_a_learner_that_is_not_reached_only_delays_the_first_requests(lone: Lone) -> None:
+def with_learner(remembered: frozenset[int], saved: list[frozenset[int]]) -> Lone:
+    lone = Lone(v2_learners=remembered, save_v2_learners=saved.append)
     add(lone)
     lone.node.members.by_id[OTHER].is_learner = True
+    return lone
+
+
+def test_a_silent_learner_that_took_v2_before_a_restart_only_delays_the_first_requests() -> None:
+    saved: list[frozenset[int]] = []
+    runs(with_learner(frozenset(), saved), "3.7.0", corum=True)
+    lone = with_learner(saved[-1], saved)
     publishes(lone)
     waiting = Client(lone)
     assert not waiting.told
     lone.turn(HOLD_MS)
     assert carried_out(waiting)
-    assert carried_out(Client(lone))
     runs(lone, "3.7.3")
     with pytest.raises(errors.EtcdError, match="runs etcd"):
+        Client(lone)
+    assert saved == [{OTHER}, set()]
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_any_other_silent_learner_is_protected(has_started: bool) -> None:
+    """It may be Go etcd 3.6 or newer, which would crash at each start."""
+    lone = with_learner(frozenset(), [])
+    if has_started:
+        publishes(lone)
+    lone.turn(HOLD_MS)
+    with pytest.raises(errors.EtcdError, match="not reached yet"):
         Client(lone)

@@ -51,7 +51,19 @@ def save_scrub_place(data: DataDir, place: ScrubPlace) -> None:
     _SCRUB.write(data, f"{place[0]}:{place[1].hex()}")
 
 
+def v2_learners(data: DataDir) -> frozenset[int]:
+    """Return the learners known to take v2 requests. Knowing none is safe, so errors give none."""
+    with suppress(OSError, ValueError):
+        return frozenset(int(member, 16) for member in _V2_LEARNERS.read(data).split())
+    return frozenset()
+
+
+def save_v2_learners(data: DataDir, learners: frozenset[int]) -> None:
+    _V2_LEARNERS.write(data, " ".join(f"{member:x}" for member in sorted(learners)))
+
+
 _SCRUB: Final = Note("scrub")
+_V2_LEARNERS: Final = Note("v2-learners")
 LOST: Final = Note("data-lost")
 """The member has lost acknowledged entries, and must never vote again under its id. Only other
 members can detect that, because an old copy of a data directory looks intact."""

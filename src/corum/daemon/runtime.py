@@ -189,6 +189,8 @@ class Runtime(Host[_transport.Transport]):
             leave_segment=self._leave_segment,
             scrub_place=notes.scrub_place(self._data) if self._data else SCRUB_START,
             save_scrub_place=partial(notes.save_scrub_place, self._data) if self._data else tuple,
+            v2_learners=notes.v2_learners(self._data) if self._data else frozenset(),
+            save_v2_learners=partial(notes.save_v2_learners, self._data) if self._data else tuple,
             client_urls=urls,
             recovers_space=recovers,
             descriptors_max=settings.connections_max,

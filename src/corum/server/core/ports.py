@@ -63,6 +63,10 @@ class NodeConfig:
     """Where the first scrub continues."""
     save_scrub_place: Callable[[ScrubPlace], object] = tuple
     """Keeps a place for the next start. A worker calls it."""
+    v2_learners: frozenset[int] = frozenset()
+    """The learners that took v2 requests when this member last reached them."""
+    save_v2_learners: Callable[[frozenset[int]], object] = tuple
+    """Keeps them for the next start. A worker calls it."""
     strict_reconfig: bool = True
     promotes_itself: bool = False
     """A learner asks to be promoted once it has caught up."""

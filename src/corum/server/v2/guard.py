@@ -6,14 +6,15 @@ for `HOLD_NS` after startup or after it was added, and are refused from then on.
 
 An unknown version is ignored in two cases: a v2 request was applied after the member last published
 its address, or the member has never started and the log already holds v2 requests. A further
-request can do no new harm in either case. A learner's unknown version is also ignored after the
-wait: a dead read replica must not stop the voters, and a learner that crashes costs no quorum.
+request can do no new harm in either case. A dead read replica must not stop the voters either, so
+they remember across restarts which learners took v2 requests, and ignore those after the wait.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from corum import errors
@@ -57,6 +58,10 @@ class Guard:
         self._unknown: dict[int, int] = {}
         """For each member whose version is unknown, when the wait for it began (ns)."""
         self._held: deque[tuple[Request, Any, Answer, int]] = deque()
+        self._v2_learners = self._saved = context.config.v2_learners
+        self._save_learners = context.config.save_v2_learners
+        self._jobs = context.ports.jobs
+        self._is_saving = False
         self._v2_at = 0  # index of the last entry with a v2 request
         self._looked_at = 0  # index of the last examined entry
 
@@ -80,11 +85,26 @@ class Guard:
             return
         self._runs[member] = found
         self._unknown.pop(member, None)
+        learners = self._v2_learners - self._members.removed - {member}
+        takes_v2 = self._members.by_id[MemberId(member)].is_learner and not too_new
+        self._v2_learners = learners | {member} if takes_v2 else learners
+        self._save()
         if too_new:
             text = "a member is too new for v2 requests: all will be refused"
             fields = {"member-id": f"{member:x}", "server-version": version}
             self._logger("warn", text, **fields)
         self._update_open()
+
+    def _save(self) -> None:
+        """Save the learners, one write at a time so that the last one wins."""
+
+        def saved(_: object) -> None:
+            self._is_saving = False
+            self._save()
+
+        if self._v2_learners != self._saved and not self._is_saving:
+            self._saved, self._is_saving = self._v2_learners, True
+            self._jobs.start(partial(self._save_learners, self._saved), saved)
 
     def knows(self, member: int) -> bool:
         """Whether the member's version is known."""
@@ -131,7 +151,9 @@ class Guard:
         for member, since_ns in self._unknown.items():
             is_awaited = self._state.now_ns - since_ns < HOLD_NS
             listed = self._members.by_id.get(MemberId(member))
-            if listed is None or (listed.is_learner and not is_awaited):
+            if listed is None:
+                continue
+            if listed.is_learner and member in self._v2_learners and not is_awaited:
                 continue
             if not self._harmless(member):
                 why = f"member {member:x} was not reached yet, it may be newer than etcd 3.5"
