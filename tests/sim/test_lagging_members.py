@@ -9,7 +9,10 @@ import pytest
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.pb.codec.requests import Put
 from corum.raft import Entry, Message, MessageType
+from corum.server.admission import DISK_FULL, NEVER_SENT
+from corum.server.core.callers import http_meta
 from corum.server.core.proposals import APPLY_GAP_MAX
 from corum.server.drive import BACKLOG_MAX
 from corum.sim.environment.calls import META
@@ -17,6 +20,7 @@ from corum.sim.environment.machines import Machine, url_of
 
 from .cluster_scenes import ClusterScene
 from .test_locks import LOCK, Call
+from .test_read_replicas import watch
 
 PUT = rpc.PutRequest(key=b"k")
 GRANT = rpc.AuthRoleGrantPermissionRequest(
@@ -85,6 +89,67 @@ def test_a_permission_that_was_just_granted_holds_for_a_lock() -> None:
     assert lock.messages
 
 
+def test_the_end_of_authentication_holds_at_a_follower() -> None:
+    scene, slow = with_users()
+    slow.network.meta = META
+    assert scene.ask(slow, "KV/Put", PUT, within_s=1).text == errors.USER_EMPTY.text
+    slow.sync_ns = NS_PER_S
+    do(scene, "Auth/AuthDisable", rpc.AuthDisableRequest())
+    assert scene.ask(slow, "KV/Put", PUT).succeeded
+
+
+@pytest.mark.parametrize(
+    ("alarm", "error"), [(rpc.NOSPACE, errors.NO_SPACE), (rpc.CORRUPT, errors.CORRUPT)]
+)
+def test_the_end_of_an_alarm_holds_at_a_follower(alarm: Any, error: errors.EtcdError) -> None:
+    scene, slow = with_users()
+    do(scene, "Auth/RoleGrantPermission", GRANT)
+    do(scene, "Maintenance/Alarm", rpc.AlarmRequest(action="ACTIVATE", memberID=1, alarm=alarm))
+    scene.wait(0.5)
+    assert scene.ask(slow, "KV/Put", PUT, within_s=1).text == error.text
+    slow.sync_ns = NS_PER_S
+    do(scene, "Maintenance/Alarm", rpc.AlarmRequest(action="DEACTIVATE", memberID=1, alarm=alarm))
+    assert scene.ask(slow, "KV/Put", PUT).succeeded
+
+
+def test_a_key_that_was_just_attached_lets_its_writers_renew_the_lease_at_a_follower() -> None:
+    """A lease without keys is its owner's alone."""
+    scene, slow = with_users()
+    do(scene, "Auth/RoleGrantPermission", GRANT)
+    scene.grant(1, 60)
+    scene.wait(0.5)
+    renewal = "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=1)
+    assert scene.ask(slow, *renewal, within_s=1).text == errors.AUTH_PERMISSION_DENIED.text
+    slow.sync_ns = NS_PER_S
+    scene.put(b"k", b"", lease=1)
+    assert scene.ask(slow, *renewal).response.TTL == 60
+
+
+@pytest.mark.parametrize("log", [True, False])
+def test_a_member_with_a_full_disk_sends_its_clients_to_the_others(log: bool) -> None:
+    scene = ClusterScene()
+    full, ends = scene.followers[0], list[int]()
+    watch(scene, full, ends)
+    full.disk.fill(log=log)
+    scene.puts([scene.leader], every_ms=20, for_ms=600)
+    scene.until(lambda: bool(ends), "the watch is left without events", within_s=2)
+    assert ends == [errors.UNAVAILABLE]
+    for meta, name, request, text in (
+        (META, "KV/Put", PUT, NEVER_SENT),
+        (META, "KV/Txn", rpc.TxnRequest(success=[{"request_put": PUT}]), NEVER_SENT),
+        (META, "KV/Range", rpc.RangeRequest(key=b"k"), DISK_FULL),
+        (http_meta("", None), "KV/Put", PUT, DISK_FULL),
+    ):
+        full.network.meta = meta
+        refused = scene.ask(full, name, request, within_s=1)
+        assert (refused.code, refused.text) == (errors.UNAVAILABLE, text)
+    full.network.meta = META
+    assert scene.ask(full, "KV/Range", rpc.RangeRequest(key=b"k", serializable=True)).succeeded
+    full.disk.free()
+    scene.until(lambda: full.node.state.leader != 0, "it does not return")
+    scene.put(b"k", b"v", at=full)
+
+
 def test_a_deposed_leader_takes_a_token_of_its_successor() -> None:
     scene, _ = with_users()
     old = scene.leader
@@ -145,7 +210,7 @@ def test_entries_that_wait_for_a_hanging_log_do_not_count_as_overload() -> None:
     state, admission = follower.node.state, follower.node.admission
     assert state.committed - state.applied_index > APPLY_GAP_MAX
     admission.begin_turn()
-    assert admission.authorize_put(b"", META, (b"k", b""), 1) == b""
+    assert admission.authorize_put(b"", META, Put(b"k", b"", 0, False, False, False)) == b""
 
 
 def test_a_follower_whose_log_hangs_stops_taking_entries() -> None:

@@ -301,10 +301,12 @@ def ttl_queries(scene: ClusterScene, count: int) -> list[Operation]:
 def test_a_leader_that_is_too_busy_to_answer_gets_no_further_connections() -> None:
     scene = with_leases(1, 60)
     delay_links(scene, 5)
-    leader = scene.leader
-    answers = ttl_queries(scene, 400)
-    leader.pause(900 * NS_PER_MS)
-    assert most_requests(scene, answers, 400) <= CONNECTIONS_USUAL + 4
+    exchanges = scene.cluster.fabric.exchanges
+    usual, answers = len(exchanges), ttl_queries(scene, 400)
+    scene.leader.pause(800 * NS_PER_MS)
+    scene.wait(0.7)
+    assert (len(exchanges) - usual) // 2 <= CONNECTIONS_USUAL + 4
+    scene.until(lambda: len(answers) == 400, "answers are missing")
 
 
 def test_connections_to_the_leader_leave_most_descriptors_free() -> None:

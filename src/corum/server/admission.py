@@ -37,10 +37,14 @@ from corum.server.core.space import PUT_COST, Alarms, Space
 from corum.server.policies import KV, LEASE, Policy
 from corum.server.readiness import NotReady, Readiness
 
+KEEP_ALIVE: Final = LEASE + "LeaseKeepAlive"
 LIGHT_BYTES: Final = 4_096
 """Messages below this size are cheap to decode, whatever they contain."""
 NEVER_SENT: Final = "there is no connection available"
 """With the code Unavailable, this text makes etcd's and corum's clients repeat even a write."""
+DISK_FULL: Final = "etcdserver: the disk of this member is full; use another member"
+DENIALS: Final = (errors.AUTH_PERMISSION_DENIED, errors.USER_EMPTY, errors.USER_NOT_FOUND)
+"""The errors that an entry can lift: a new permission or user, or the end of authentication."""
 
 
 @value
@@ -87,7 +91,7 @@ class Admission:
 
         For a stream, `message` is empty.
         """
-        if not self._serves_all or self._state.is_behind:
+        if not self._serves_all or self._state.is_behind or not self._state.leader:
             self._check_member(policy, message, meta)
         self.admit_message(policy, message, meta)
 
@@ -101,33 +105,36 @@ class Admission:
         if is_limited and not _learner_serves(policy, message):
             raise errors.NOT_SUPPORTED_FOR_LEARNER()
         self.check_open(meta)
-        if self.turns_away(meta) and not _lagging_replica_serves(policy, message):
-            self._check_lagging_replica(policy)
+        if self.turns_away(meta) and not _lagging_member_serves(policy, message):
+            self._turn_away(policy)
         if not self.readiness.is_ready(policy.is_local):
-            if policy.writes and (self._state.log_full or self._state.backend_full):
-                raise errors.NO_SPACE()
+            if policy.writes:
+                self._check_disk()
             raise NotReady(policy.is_local)
 
     def turns_away(self, meta: Meta) -> bool:
-        """Whether this is a lagging read replica, and the caller is to use another member.
+        """Whether the caller is to leave a lagging read replica, or a member with a full disk.
 
         HTTP clients agree on no error that sends them elsewhere; some move only after a timeout.
         Their calls therefore wait, as at a lagging follower.
         """
-        return self._state.is_behind and not is_http(meta)
+        return (self._state.is_behind or self._state.is_silent) and not is_http(meta)
 
-    def _check_lagging_replica(self, policy: Policy) -> None:
+    def _turn_away(self, policy: Policy) -> None:
         """Refuse a call in the way that makes gRPC clients repeat it at another member."""
-        if policy.method == LEASE + "LeaseKeepAlive" and self._state.leader:
+        if policy.method == KEEP_ALIVE and self._state.leader:
             return  # the leader renews leases, so lag must not cost any
         if not policy.is_local or policy.is_repeatable:
-            text = REPLICA_BEHIND if policy.is_repeatable else NEVER_SENT
-            raise errors.EtcdError(errors.UNAVAILABLE, text)
+            raise self._unavailable(is_repeatable=policy.is_repeatable)
+
+    def _unavailable(self, *, is_repeatable: bool) -> errors.EtcdError:
+        cause = DISK_FULL if self._state.is_silent else REPLICA_BEHIND
+        return errors.EtcdError(errors.UNAVAILABLE, cause if is_repeatable else NEVER_SENT)
 
     def admit_current_txn(self, meta: Meta) -> None:
         """Check a transaction that writes or reads linearizably, which `admit` cannot see."""
         if self.turns_away(meta):
-            raise errors.EtcdError(errors.UNAVAILABLE, NEVER_SENT)
+            raise self._unavailable(is_repeatable=False)
 
     def check_user(self, policy: Policy, meta: Meta) -> None:
         """Refuse unauthenticated clients before a long request is decoded for them."""
@@ -152,17 +159,17 @@ class Admission:
             self._check_writable(meta, despite_corruption=policy.despite_corruption)
         try:
             user = policy.permission(self._auth.authorizer, meta, request)
-        except errors.AUTH_PERMISSION_DENIED:
-            if policy.writes:
-                raise self._denial() from None
+        except DENIALS as error:
+            if policy.writes or policy.method == KEEP_ALIVE:
+                raise self._denial(error) from None
             raise
         if policy.cost_bytes:
             self._space.admit(policy.cost_bytes)
         return user
 
-    def _denial(self) -> errors.EtcdError:
+    def _denial(self, error: errors.EtcdError) -> errors.EtcdError:
         """Return the error for a write that this member's state does not permit."""
-        return errors.AUTH_PERMISSION_DENIED() if self._state.votes_alone else UnconfirmedDenial()
+        return error if self._state.votes_alone else UnconfirmedDenial(error)
 
     def wait(
         self, reason: Postponed, again: Again, size_bytes: int = 0, meta: Meta | None = None
@@ -175,7 +182,7 @@ class Admission:
             self.readiness.wait(reason.is_local, size_bytes, again)
         elif meta is not None and self.turns_away(meta):
             # the token's entry is far away, and a lease cannot wait
-            again(errors.EtcdError(errors.UNAVAILABLE, REPLICA_BEHIND))
+            again(self._unavailable(is_repeatable=True))
         elif isinstance(reason, UnconfirmedDenial):
             self._auth.catch_up(again)
         else:
@@ -204,16 +211,22 @@ class Admission:
     def _check_writable(self, meta: Meta | None, *, despite_corruption: bool = False) -> None:
         """Check that this member can propose a request.
 
-        Raises CORRUPT, NO_SPACE, TOO_MANY_REQUESTS and the errors of `check_open`.
+        Raises CORRUPT, TOO_MANY_REQUESTS and the errors of `check_open` and `_check_disk`.
         """
         self.check_open(meta)
         state = self._state
         if self._alarms.corrupt and not despite_corruption:
-            raise errors.CORRUPT()
-        if state.log_full or state.backend_full:
-            raise errors.NO_SPACE()
+            raise self._denial(errors.CORRUPT())
+        self._check_disk()
         if state.apply_gap > APPLY_GAP_MAX:
             raise errors.TOO_MANY_REQUESTS()
+
+    def _check_disk(self) -> None:
+        """Refuse a write if the disk is full. Clients leave a member only after Unavailable."""
+        if self._state.is_silent:
+            raise errors.EtcdError(errors.UNAVAILABLE, DISK_FULL)
+        if self._state.log_full or self._state.backend_full:
+            raise errors.NO_SPACE()
 
     # ---- requests for keys. Writes return the caller's fields for their log entry.
 
@@ -237,16 +250,16 @@ class Admission:
         self._check_before_permissions(PUT, message, meta, grows=True)
         try:
             return authorizer.put(meta, put)
-        except errors.AUTH_PERMISSION_DENIED:
-            raise self._denial() from None
+        except DENIALS as error:
+            raise self._denial(error) from None
 
     def authorize_delete(self, message: bytes, meta: Meta, request: Delete) -> bytes:
         self._check_writable(meta)
         self._check_before_permissions(DELETE_RANGE, message, meta, grows=False)
         try:
             return self._auth.authorizer.delete(meta, request)
-        except errors.AUTH_PERMISSION_DENIED:
-            raise self._denial() from None
+        except DENIALS as error:
+            raise self._denial(error) from None
 
     def authorize_txn(self, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> bytes:
         self.admit_current_txn(meta)
@@ -256,8 +269,8 @@ class Admission:
         self._check_before_permissions(TXN, message, meta, grows=cost_bytes > 0)
         try:
             return self._auth.authorizer.txn(meta, plan)
-        except errors.AUTH_PERMISSION_DENIED:
-            raise self._denial() from None
+        except DENIALS as error:
+            raise self._denial(error) from None
 
     def authorize_step(self, operation: int, meta: Meta, request: Any, cost_bytes: int) -> bytes:
         """Check a transaction, deletion or lease grant on behalf of a lock or an election.
@@ -288,14 +301,14 @@ class Admission:
             if is_large:
                 self._proposals.check_entry(operation, message)
             if is_full:
-                raise errors.NO_SPACE()
+                raise self._denial(errors.NO_SPACE())
 
 
 def _learner_serves(policy: Policy, message: bytes) -> bool:
     return _is_serializable(message) if policy.method == KV + "Range" else policy.learner_serves
 
 
-def _lagging_replica_serves(policy: Policy, message: bytes) -> bool:
+def _lagging_member_serves(policy: Policy, message: bytes) -> bool:
     if policy.method == KV + "RangeStream":
         return _is_serializable(message)
     return policy.method == KV + "Txn" or _learner_serves(policy, message)

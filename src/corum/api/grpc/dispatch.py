@@ -52,6 +52,8 @@ class _Stream:
         self.service = service
         self.is_admitted = False
         self.is_postponed = False
+        self.was_denied = False
+        """Whether the first message of the backlog is being repeated after a denial."""
         self.is_half_closed = False
         self.backlog: list[bytes] = []
         """Messages that arrived while the stream was postponed."""
@@ -113,10 +115,10 @@ class Calls:
             self._admission.admit(policy, message, meta)
             self._handlers[method](call, message, meta)
         except Postponed as reason:
-            is_denied = isinstance(reason, UnconfirmedDenial)
-            if is_denied and was_denied:
-                self._fail(method, call, errors.AUTH_PERMISSION_DENIED())
+            if isinstance(reason, UnconfirmedDenial) and was_denied:
+                self._fail(method, call, reason.error)
                 return
+            is_denied = isinstance(reason, UnconfirmedDenial)
             retry = partial(self._unary, call, method, message, meta, is_denied)
             self._postpone(reason, method, call, meta, retry, len(message))
         except Exception as error:
@@ -201,12 +203,17 @@ class Calls:
             self._hold(call, stream, message)
             return
         policy = self._policies[stream.method]
+        was_denied, stream.was_denied = stream.was_denied, False
         try:
             if self.audit is not None:
                 self.audit.note(call, policy.method, message, stream.meta)
             self._admission.admit_message(policy, message, stream.meta)
             self._handlers[stream.method](call, message, stream.meta)
         except Postponed as reason:
+            if isinstance(reason, UnconfirmedDenial) and was_denied:
+                self._fail(stream.method, call, reason.error)
+                return
+            stream.was_denied = isinstance(reason, UnconfirmedDenial)
             self._postpone_stream(reason, call, stream)
             if call in self._open:
                 self._hold(call, stream, message)

@@ -41,7 +41,7 @@ class Leadership:
         self.slowness = slowness
         self._followers = followers
         self._logger = context.ports.logger
-        self._clock = context.ports
+        self._ports = context.ports
         self.changes_total = 0
         """The number of leader changes that this member has seen."""
         self.since_unix_ns = self.started_unix_ns = context.ports.unix_time_ns()
@@ -52,7 +52,7 @@ class Leadership:
         state = self._state
         if soft.leader and soft.leader != state.leader:
             self.changes_total += 1
-            self.since_unix_ns = self._clock.unix_time_ns()
+            self.since_unix_ns = self._ports.unix_time_ns()
             state.leader_since_ns = state.now_ns
         self.slowness.leader_changed(state.leader, soft.leader, state.now_ns)
         state.follow(soft)
@@ -64,15 +64,15 @@ class Leadership:
         """Update the reported leader after the disk has filled up or has free space again.
 
         A member with a full disk stops sending Raft messages, and tells clients that it has no
-        leader.
+        leader. It sends them to other members, as a lagging read replica does.
         """
         state = self._state
-        silent = state.log_full or state.backend_full
         known = self._raft.raft.soft_state()
-        if silent and not state.votes_alone:
+        if state.is_silent:
             known = SoftState(0, Role.FOLLOWER)
         if (known.leader, known.role) != (state.leader, state.role):
             self.changed(known)
+        self._ports.replica_lags(state.is_silent or state.is_behind)
 
     def roles_changed(self, changes: list[RoleChange]) -> None:
         """Log each role change."""

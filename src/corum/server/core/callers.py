@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from corum.errors import AUTH_PERMISSION_DENIED, EtcdError
+from corum.errors import EtcdError
 
 METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-version")
 """The headers that the transport passes on; they come first in `meta`, and are None if absent."""
@@ -44,13 +44,14 @@ class Postponed(EtcdError):
 
 
 class UnconfirmedDenial(Postponed):
-    """This member's state denies a write, but it may lack a permission that was just granted.
+    """This member's state denies a write, but may lack a new permission or the end of an alarm.
 
     etcd decides when it applies the entry. Here the call is repeated once, after a read index.
     """
 
-    def __init__(self) -> None:
-        super().__init__(AUTH_PERMISSION_DENIED.code, AUTH_PERMISSION_DENIED.text)
+    def __init__(self, error: EtcdError) -> None:
+        super().__init__(error.code, error.text)
+        self.error = error
 
 
 Again: TypeAlias = Callable[[EtcdError | None], None]

@@ -291,7 +291,7 @@ class Ports(Clock, Protocol):
         ...
 
     def replica_lags(self, lags: bool) -> None:
-        """Send a read replica's clients to other members, or stop doing so."""
+        """Send gRPC clients to other members, or stop doing so; see `Admission.turns_away`."""
         ...
 
     def hold_new_clients(self, is_held: bool) -> None:

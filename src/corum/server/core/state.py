@@ -97,6 +97,11 @@ class NodeState:
         return all(voter == self._raft.raft.id for voter in self.conf_state.voters)
 
     @property
+    def is_silent(self) -> bool:
+        """Whether the disk is full, and the cluster has to go on without this member."""
+        return (self.log_full or self.backend_full) and not self.votes_alone
+
+    @property
     def backend_position(self) -> tuple[int, int]:
         """Index and term of the last entry in the backend; ahead of the applied index during a
         replay."""

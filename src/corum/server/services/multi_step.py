@@ -15,10 +15,10 @@ from typing import Any, Final, TypeAlias
 from corum import errors
 from corum.pb import kv, rpc
 from corum.pb.codec.requests import delete_of, plan_of, range_options
-from corum.server.admission import Admission
+from corum.server.admission import DENIALS, Admission
 from corum.server.auth.open_readers import Observer, OpenReaders
 from corum.server.core import operations as op
-from corum.server.core.callers import HAS_LEADER, Meta
+from corum.server.core.callers import HAS_LEADER, Meta, UnconfirmedDenial
 from corum.server.core.context import NodeContext
 from corum.server.core.key_waiters import Change, KeyWaiter
 from corum.server.core.linearizable import Reads
@@ -251,7 +251,7 @@ class MultiStepCall(Stream):
         context, data = self.context, message.SerializeToString()
         try:
             user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
-        except errors.AUTH_PERMISSION_DENIED:  # see `UnconfirmedDenial`
+        except (*DENIALS, UnconfirmedDenial):  # local state may be old
             yield lambda call: context.reads.confirm(lambda: call.resume(None), call.resume)
             user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
 
