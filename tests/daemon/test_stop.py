@@ -13,6 +13,7 @@ import pytest
 
 import corum
 from corum.common.values import NS_PER_S
+from corum.errors import STOPPED
 from corum.pb import lockpb, rpc
 from corum.server.core.ports import NodeConfig
 from support.waiting import until
@@ -117,3 +118,13 @@ def test_endless_http_calls_do_not_delay_shutdown(monkeypatch: pytest.MonkeyPatc
         began = time.monotonic()
         member.stop()
         assert time.monotonic() - began < 30
+
+
+def test_a_health_watch_does_not_delay_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
+    """gRPC clients with health checks keep one open on each connection."""
+    monkeypatch.setattr(NodeConfig, "timeout_ns", 600 * NS_PER_S)
+    with corum.Member() as member, grpc.insecure_channel(member.endpoint) as channel:
+        watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"", timeout=60)
+        next(watch)
+        member.stop()
+        assert (watch.code(), watch.details()) == (grpc.StatusCode.UNAVAILABLE, STOPPED.text)

@@ -79,7 +79,8 @@ def message_handlers(services: Services) -> dict[str, OnMessage]:
 
 def _methods(services: Services) -> dict[str, dict[str, Callable[[Rpc], None]]]:
     lease, auth, cluster = services.lease, services.auth, services.cluster
-    maintenance, election, health = services.maintenance, services.election, Health(services.out)
+    maintenance, election = services.maintenance, services.election
+    health = Health(services.out, services.streams)
     return {
         policies.KV: {"Compact": services.kv.compact},
         policies.WATCH: {"Watch": services.watch.message},

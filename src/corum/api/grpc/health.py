@@ -9,6 +9,7 @@ from corum.api.grpc import reflection
 from corum.pb import health
 from corum.server.core.callers import Meta
 from corum.server.core.outbox import Outbox
+from corum.server.core.streams import Stream, Streams
 from corum.server.services.calls import Rpc
 
 SERVING: Final = bytes((8, health.HealthCheckResponse.SERVING))
@@ -16,11 +17,28 @@ SERVING: Final = bytes((8, health.HealthCheckResponse.SERVING))
 SERVICE_UNKNOWN: Final = bytes((8, health.HealthCheckResponse.SERVICE_UNKNOWN))
 
 
+class _Watch(Stream):
+    """Ends a health watch at shutdown, which would otherwise wait for it."""
+
+    def __init__(self, call: int, out: Outbox, streams: Streams) -> None:
+        self._call = call
+        self._out = out
+        self._streams = streams
+
+    def gone(self) -> None:
+        del self._streams.owners[self._call]
+
+    def stopped(self) -> None:
+        self.gone()
+        self._out.error(self._call, errors.STOPPED())
+
+
 class Health:
     """`grpc.health.v1.Health`. As in etcd, only the whole server ("") has a status."""
 
-    def __init__(self, out: Outbox) -> None:
+    def __init__(self, out: Outbox, streams: Streams) -> None:
         self._out = out
+        self._streams = streams
 
     def check(self, call: Rpc) -> None:
         """Answer SERVING for the whole server, or NotFound for any named service."""
@@ -30,6 +48,7 @@ class Health:
 
     def watch(self, call: Rpc) -> None:
         """Send the current status and keep the stream open, even for an unknown service."""
+        self._streams.owners[call.id] = _Watch(call.id, self._out, self._streams)
         self._out.messages.append((call.id, SERVICE_UNKNOWN if call.request.service else SERVING))
 
     def list(self, call: Rpc) -> None:
