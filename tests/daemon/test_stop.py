@@ -15,7 +15,6 @@ import corum
 from corum.common.values import NS_PER_S
 from corum.errors import STOPPED
 from corum.pb import lockpb, rpc
-from corum.server.core.ports import NodeConfig
 from support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -107,9 +106,8 @@ def test_a_download_is_finished_after_the_waiting_calls_have_ended(path: str) ->
         stopping.join()
 
 
-def test_endless_http_calls_do_not_delay_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(NodeConfig, "timeout_ns", 600 * NS_PER_S)
-    with corum.Member() as member, ExitStack() as stack:
+def test_endless_http_calls_do_not_delay_shutdown() -> None:
+    with corum.Member(timeout_ns=600 * NS_PER_S) as member, ExitStack() as stack:
         for target, body in (
             ("/v2/keys/k?wait=true", None),
             ("/v3/watch", b'{"create_request": {"key": "aw=="}}'),
@@ -120,10 +118,10 @@ def test_endless_http_calls_do_not_delay_shutdown(monkeypatch: pytest.MonkeyPatc
         assert time.monotonic() - began < 30
 
 
-def test_a_health_watch_does_not_delay_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_health_watch_does_not_delay_shutdown() -> None:
     """gRPC clients with health checks keep one open on each connection."""
-    monkeypatch.setattr(NodeConfig, "timeout_ns", 600 * NS_PER_S)
-    with corum.Member() as member, grpc.insecure_channel(member.endpoint) as channel:
+    member = corum.Member(timeout_ns=600 * NS_PER_S)
+    with member, grpc.insecure_channel(member.endpoint) as channel:
         watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"", timeout=60)
         next(watch)
         member.stop()
