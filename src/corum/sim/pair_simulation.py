@@ -40,9 +40,14 @@ class PairSimulation:
         """`pair` overrides the seed's choice."""
         self.pair = pair or PAIRS[seed % len(PAIRS)]
         self.world = World(seed, on_trace)
-        # Small limits send snapshots to members that are merely slow, whose calls then time out.
-        has_faults = self.pair.endswith("+faults")
-        config = random_config(self.world, PLAIN) if has_faults else NodeConfig()
+        config, self._duration_ns = NodeConfig(), DURATION_NS
+        if self.pair.endswith("+faults"):
+            # Not otherwise: with small limits, a slow member gets snapshots, which fail its calls.
+            config = random_config(self.world, PLAIN)
+        elif self.pair.endswith("+busy_leader"):
+            # A long election timeout allows long pauses.
+            config = NodeConfig(election_ticks=30, election_ms=3_000, timeout_ns=11 * NS_PER_S)
+            self._duration_ns *= 2
         self.cluster = Cluster(self.world, config, members, segment_bytes=65_536)
         self.service = Service(self.cluster)
 
@@ -69,7 +74,7 @@ class PairSimulation:
         # The slow disk is never idle.
         for process in (*writers(service, sync_ns // 2), *PROGRAMS[program](service)):
             spawn(process)
-        world.run_for(DURATION_NS)
+        world.run_for(self._duration_ns)
 
     def _add_replica(self) -> Process:
         name = self.cluster.next_name(REPLICA)

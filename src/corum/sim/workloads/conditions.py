@@ -39,15 +39,20 @@ def _calm(cluster: Cluster, service: Service) -> Process:
 
 
 def _lag(machine: Machine, service: Service) -> Process:
-    """Repeatedly cut a member off or hang its log, and let it catch up."""
+    """Repeatedly delay or cut a member's links or hang its log, and let it catch up."""
     world, fabric = machine.world, machine.fabric
+    distance_ns = fabric.distances_ns.get(machine.name, 0)
     service.excused.append(machine)
     while True:
         yield service.sleep(world.between(1, 3) * NS_PER_S)
         if machine.node.state.is_leader:
             continue  # a leader with a slow disk has handed over to it
         away_ns = world.between(2, 7) * NS_PER_S
-        if world.chance(0.6):
+        kind = world.rng.choice(("delayed", "delayed", "cut", "hanging"))
+        if kind == "delayed":
+            world.trace(f"{machine}: its links are congested")
+            fabric.distances_ns[machine.name] = away_ns
+        elif kind == "cut":
             world.trace(f"{machine}: is cut off")
             others = sorted({host.name for host in fabric.hosts.values()} - {machine.name})
             fabric.cut_links([(machine.name, each) for each in others])
@@ -56,6 +61,7 @@ def _lag(machine: Machine, service: Service) -> Process:
             world.trace(f"{machine}: its log hangs")
             machine.log_hangs_until_ns = world.now_ns + away_ns
         yield service.sleep(away_ns)
+        fabric.distances_ns[machine.name] = distance_ns
         fabric.heal()
 
 
@@ -69,28 +75,28 @@ def _lagging_replica(cluster: Cluster, service: Service) -> Process:
 
 
 def _dead_replica(cluster: Cluster, service: Service) -> Process:
-    """Take a replica down for good. A follower then restarts, so it has never heard from it."""
+    """Cut the power of all machines. The voters come back, and the replica does not."""
     replica = cluster.replicas[0]
+    voters = [each for each in cluster.machines if each is not replica]
     replica.stay_away(3_600 * NS_PER_S)
-    replica.crash(power=cluster.world.chance(0.5))
-    follower = next(each for each in cluster.up if each is not cluster.leader)
-    service.excused += (replica, follower)
-    follower.crash(power=False)
-    while not (follower.is_up and follower.node.state.published):
+    service.excused += cluster.machines
+    for machine in cluster.machines:
+        machine.crash(power=True)
+    while not all(each.is_up and each.node.state.published for each in voters):
         yield service.sleep(NS_PER_S)
     yield service.sleep(NS_PER_S)
-    service.excused.remove(follower)
+    service.excused[:] = [replica]
 
 
 def _busy_leader(cluster: Cluster, service: Service) -> Process:
     """Let the leader run only in short spells, as a CPU limit does."""
     leader, world = cluster.leader, cluster.world
     assert leader is not None
-    pause_ns = world.between(200, 500) * NS_PER_MS
+    pause_ns = int(world.rng.uniform(0.3, 0.5) * cluster.config.election_ns)
     service.patience_ns += STEPS_PER_WRITE // 2 * pause_ns
     while True:
         leader.pause(pause_ns)
-        yield service.sleep(pause_ns + world.between(20, 80) * NS_PER_MS)
+        yield service.sleep(pause_ns + world.between(20, 50) * NS_PER_MS)
 
 
 def _faults(cluster: Cluster, service: Service) -> Process:

@@ -23,7 +23,6 @@ NAMES: Final = (b"a", b"b")
 EXPIRY_CHECK_NS: Final = 500 * NS_PER_MS
 HTTP_TIMEOUT_NS: Final = 2_500 * NS_PER_MS
 HTTP_ATTEMPTS: Final = 3
-HELD_TTL_S: Final = 10
 
 
 def _every(service: Service, period_ns: int, start: Callable[[], Process]) -> Process:
@@ -118,7 +117,7 @@ def _renewals(service: Service) -> list[Process]:
 
 def _abandon(service: Service, machine: Machine) -> Process:
     """A lease that nobody renews must end soon after its TTL, unless the leader changes."""
-    leader, ttl_s = service.cluster.leader, 2
+    leader, ttl_s = service.cluster.leader, 5
     if leader is None or not service.owes(leader):
         return
     term = leader.node.state.term
@@ -137,7 +136,7 @@ def _renew(service: Service, machine: Machine) -> Process:
     world, leases = service.world, list[int]()
     while len(leases) < 3:
         yield service.sleep(100 * NS_PER_MS)
-        if lease := (yield from _grant(service, machine, HELD_TTL_S)):
+        if lease := (yield from _grant(service, machine, 2 * service.patience_ns // NS_PER_S + 2)):
             leases.append(lease)
     is_owed = True
     while True:
