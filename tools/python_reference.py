@@ -28,7 +28,7 @@ _CONDITIONS = ("version", "create_revision", "mod_revision", "value", "lease")
 _OPERATIONS = ("get", "put", "delete", "txn")
 _RESULTS = (
     *("KeyValue", "RangeResult", "PutResult", "DeleteResult", "TxnResult", "Event", "Header"),
-    *("TimeToLive", "Member", "Status"),
+    *("Contender", "TimeToLive", "Member", "Status"),
 )
 
 

@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from io import BytesIO
 from pathlib import Path
-from typing import Any, Literal, NewType, TypedDict
+from typing import Annotated, Any, Literal, NewType, TypedDict
 from uuid import UUID
 
 import pydantic
@@ -179,6 +179,7 @@ NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)
         (Refunded(1, 50), Paid | Refunded),
         (Refunded(1), Paid | Refunded),
         (Paid(1), Refunded | Paid),
+        (Refunded(1, 50), Annotated[Paid | Refunded, "an event"]),
         ([Refunded(1, 50)], list[Paid] | list[Refunded]),
         (Booking(at=NOON), Paid | Booking),
         (
@@ -255,8 +256,9 @@ def test_a_typo_leaves_the_last_good_setting_in_effect(client: Client) -> None:
 
 
 def test_a_setting_may_be_one_of_several_words_or_types(client: Client) -> None:
-    publish(client, "c/", {"size": "small"})
+    publish(client, "c/", {"size": "small", "price": "19.90"})
     with Config(client, "c/") as config:
+        assert str(config.get_as("price", Decimal, None)) == "19.90"
         assert config.get_as("size", Size, None) is Size.SMALL
         assert config.get_as("size", Literal["small", "large"], None) == "small"
         assert config.get_as("size", int | float, 5) == 5

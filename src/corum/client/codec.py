@@ -14,10 +14,12 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
+from decimal import Decimal
 from enum import Enum, EnumType
 from pathlib import PurePath
 from types import UnionType
 from typing import (
+    Annotated,
     Any,
     Literal,
     TypeVar,
@@ -87,6 +89,8 @@ def from_text(data: bytes, kind: type[T]) -> T:
 def _parsed(text: str, kind: Any) -> Any:
     if kind in (str, int, float):
         return kind(text)
+    if kind is Decimal:  # as JSON, it would be rounded to a float
+        return _converted(text.strip(), kind)
     if kind is bool:
         return parse_bool(text.strip())
     if kind is timedelta:
@@ -102,6 +106,8 @@ def _converted(found: Any, kind: Any) -> Any:
         return _converted(found, kind.__value__)
     origin, inner = get_origin(kind) or kind, get_args(kind)
     actual: Any = found.__class__
+    if origin is Annotated:
+        return _converted(found, inner[0])
     if origin in (Any, object) or (origin is Literal and found in inner):
         return found
     if origin in (Union, UnionType):
@@ -144,7 +150,10 @@ def _closest(found: Any, union: Any) -> Any:
     stored = set(_leaves(found))
 
     def distance(candidate: Any) -> tuple[int, int]:
-        kept = set(_leaves(_plain(candidate)))
+        try:
+            kept = set(_leaves(_plain(candidate)))
+        except TypeError:  # the class computes a field that is no JSON
+            kept = stored
         return len(stored - kept), len(kept - stored)
 
     best, second = sorted(fitting, key=distance)[:2]

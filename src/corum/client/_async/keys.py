@@ -1,18 +1,15 @@
-"""The client's calls for keys, transactions, watches and leases. `client` adds the others."""
+"""The client's calls for keys, transactions and watches. `client` adds the others."""
 
 from __future__ import annotations
 
 from contextlib import asynccontextmanager
-from math import ceil
 from operator import index
-from time import monotonic_ns
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, Unpack, overload
 
 from corum.client import methods, requests, results
 from corum.client._async import expiry
 from corum.client._async.downloads import PAGE_KEYS, pages
-from corum.client._async.leases import AsyncLease
-from corum.client._async.runtime import enterable
+from corum.client._async.lease_calls import AsyncLeaseCalls
 from corum.client._async.watch import AsyncWatch
 from corum.client.errors import (
     ClientError,
@@ -21,7 +18,7 @@ from corum.client.errors import (
     PermissionDenied,
     Unavailable,
 )
-from corum.client.options import DEFAULT, seconds
+from corum.client.options import DEFAULT
 from corum.client.watch_state import WatchState
 from corum.common.values import Seconds
 from corum.errors import TOO_MANY_OPS
@@ -32,14 +29,12 @@ if TYPE_CHECKING:
 
     from typing_extensions import TypeForm
 
-    from corum.client._async.session import Session
     from corum.client.requests import Bytes, Condition, Operation, RangeOptions
     from corum.client.results import (
         DeleteResult,
         KeyValue,
         PutResult,
         RangeResult,
-        TimeToLive,
         TxnResult,
     )
 
@@ -49,16 +44,8 @@ RESTARTS_MAX = 3  # of a read in several parts whose revision gets compacted
 KEEP = -1  # as a lease: the one that the key has
 
 
-class AsyncKeys:
+class AsyncKeys(AsyncLeaseCalls):
     """The part of `AsyncClient` that locks are built on."""
-
-    def __init__(self, session: Session) -> None:
-        self.session = session
-
-    @property
-    def timeout_s(self) -> float | None:
-        """The default timeout of a call."""
-        return self.session.options.timeout_s
 
     # Keys ------------------------------------------------------------------------------------
 
@@ -393,59 +380,3 @@ class AsyncKeys:
             progress_notify=progress,
         )  # no `fragment`: Go etcd takes quadratic time to fragment large responses
         return AsyncWatch(self.session, WatchState(request, self.session.options.namespace))
-
-    # Leases ----------------------------------------------------------------------------------
-
-    @enterable
-    async def lease(
-        self, ttl_s: Seconds, *, lease_id: int = 0, timeout_s: Seconds | None = DEFAULT
-    ) -> AsyncLease:
-        """Grant a lease. As a context manager, the lease is kept alive until the block ends.
-
-        The TTL is rounded up to whole seconds.
-        """
-        request = rpc.LeaseGrantRequest(TTL=ceil(seconds(ttl_s)), ID=lease_id)
-        sent_ns = monotonic_ns()
-        response = await self.session.call(methods.LEASE_GRANT, request, timeout_s=timeout_s)
-        lease = AsyncLease(self.session, response.ID, response.TTL, sent_ns)
-        if lease.clock.wait_ns(monotonic_ns()) == 0:  # a slow call has used up much of the TTL
-            try:
-                await lease.renew(timeout_s)
-            except ClientError:
-                pass  # the grant has succeeded, and `lost` tells whether the lease has ended
-        return lease
-
-    async def renew(self, lease_id: SupportsIndex, *, timeout_s: Seconds | None = DEFAULT) -> int:
-        """Renew a lease once, whichever client granted it. Returns the remaining seconds. Raises
-        NotFound if the lease is gone."""
-        return await AsyncLease(self.session, index(lease_id), 0).renew(timeout_s)
-
-    @enterable
-    async def keep_alive(
-        self, lease_id: SupportsIndex, *, timeout_s: Seconds | None = DEFAULT
-    ) -> AsyncLease:
-        """Take over a lease that was granted elsewhere: renew it in the background from now on.
-
-        Raises NotFound when it is gone.
-        """
-        lease = AsyncLease(self.session, index(lease_id), 0)
-        await lease.renew(timeout_s)
-        lease.keep_alive()
-        return lease
-
-    async def revoke(self, lease_id: SupportsIndex, *, timeout_s: Seconds | None = DEFAULT) -> None:
-        request = rpc.LeaseRevokeRequest(ID=index(lease_id))
-        await self.session.call(methods.LEASE_REVOKE, request, timeout_s=timeout_s)
-
-    async def time_to_live(
-        self, lease_id: SupportsIndex, *, keys: bool = False, timeout_s: Seconds | None = DEFAULT
-    ) -> TimeToLive:
-        request = rpc.LeaseTimeToLiveRequest(ID=index(lease_id), keys=keys)
-        found = await self.session.call(methods.LEASE_TIME_TO_LIVE, request, timeout_s=timeout_s)
-        return results.TimeToLive(found.ID, found.TTL, found.grantedTTL, tuple(found.keys))
-
-    async def leases(self, *, timeout_s: Seconds | None = DEFAULT) -> list[int]:
-        """Return the ids of all leases, sorted by expiry time."""
-        request = rpc.LeaseLeasesRequest()
-        response = await self.session.call(methods.LEASE_LEASES, request, timeout_s=timeout_s)
-        return [lease.ID for lease in response.leases]
