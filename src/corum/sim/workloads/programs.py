@@ -19,7 +19,8 @@ from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import INDEX, Later, Operation, Process, Steps, spawn
 
-NAMES: Final = (b"a", b"b")
+NAMES: Final = (b"a", b"a", b"b", b"b")
+"""What the contenders at each member want. With two for a lock, one of them mostly waits."""
 EXPIRY_CHECK_NS: Final = 500 * NS_PER_MS
 HTTP_TIMEOUT_NS: Final = 2_500 * NS_PER_MS
 HTTP_ATTEMPTS: Final = 3
