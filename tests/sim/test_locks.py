@@ -25,7 +25,9 @@ class Call:
         self.messages: list[bytes] = []
         self.ends: list[str] = []
         request = bytes_field(1, b"n") + int_field(2, lease)
-        at.network.unary(INDEX[path], request, self.messages.append, self._ended)
+        self.cancel = at.network.unary(
+            INDEX[path], request, self.messages.append, self._ended
+        ).cancel
         scene.wait(0.3)
 
     def _ended(self, code: int, text: str) -> None:
@@ -120,3 +122,37 @@ def test_an_observer_at_a_lagging_member_is_not_told_of_a_successor_that_has_gon
     scene.wait(8)
     keys = [electionpb.LeaderResponse.FromString(each).kv.key for each in observer.messages]
     assert keys == [b"n/1", b"n/3"]
+
+
+def holders(*calls: Call) -> int:
+    return sum(bool(call.messages) for call in calls)
+
+
+@both
+def test_a_waiter_that_gives_up_at_a_lagging_member_keeps_what_it_wins_elsewhere(path: str) -> None:
+    """It gives up while the member confirms its turn. Its key must go then, and not later."""
+    scene, slow = with_leases()
+    Call(scene, scene.leader, path, 1)
+    first = Call(scene, slow, path, 2)
+    apply_late(slow)
+    revoke(scene, 1)
+    scene.wait(0.3)
+    scene.put(b"other", b"")
+    scene.until(lambda: slow.node.stores.kv.get(b"n/1") is None, "the holder stays")
+    first.cancel()
+    scene.wait(0.1)
+    again, other = Call(scene, scene.leader, path, 2), Call(scene, scene.leader, path, 3)
+    scene.wait(8)
+    assert holders(again, other) == 1
+
+
+@both
+def test_a_caller_that_gives_up_before_its_key_exists_keeps_what_it_wins_elsewhere(
+    path: str,
+) -> None:
+    scene, slow = with_leases()
+    apply_late(slow)
+    Call(scene, slow, path, 2).cancel()
+    again, other = Call(scene, scene.leader, path, 2), Call(scene, scene.leader, path, 3)
+    scene.wait(8)
+    assert holders(again, other) == 1

@@ -111,7 +111,7 @@ def test_a_cancelled_waiter_does_not_unblock_the_next(talk: Talk) -> None:
 def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> None:
     """The waiter gets a deadline error and leaves no key and no pending call."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
-    late = talk.call(LOCK + "Lock", timeout_s=0.2, name=b"n", lease=grant(talk, 2))
+    late = talk.call(LOCK + "Lock", timeout_s=2, name=b"n", lease=grant(talk, 2))
     assert late.code == "DEADLINE_EXCEEDED"
     wait_for_keys(talk, [b"n/1"])
     assert member._runtime.node.context.streams.owners == {}

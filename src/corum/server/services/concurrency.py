@@ -6,6 +6,10 @@ Each waiter waits for the next older key to vanish, so that one release wakes on
 A waiter reads older keys from this member's applied state, which contains its own key and therefore
 all older ones. But that state may be old, so the own key is then checked by a linearizable read.
 
+A client that gives up may call again with the same lease, and so win with the same key. A late
+deletion would then give the lock two holders. So, as in etcd, the key is deleted at once when its
+client leaves, and stays if the client left before the key existed.
+
 All errors have the code Unknown, as in etcd.
 """
 
@@ -101,6 +105,8 @@ class LockService(_Recipes):
         context = self.context
         lease = request.lease or (yield from call.grant())
         key, created, _ = yield from self._enter(call, request.name, lease, b"")
+        if request.lease:
+            call.check_present()
         try:
             if not (yield from self._take_turn(call, request.name, key, created)):
                 raise errors.EtcdError(errors.UNKNOWN, "mutex: session is expired")
@@ -129,6 +135,8 @@ class ElectionService(_Recipes):
     def _campaign(self, call: MultiStepCall, request: Any) -> Recipe:
         lease = request.lease or (yield from call.grant())
         key, created, answer = yield from self._enter(call, request.name, lease, request.value)
+        if request.lease:
+            call.check_present()
         try:
             if not answer.succeeded and (
                 answer.responses[0].response_range.kvs[0].value != request.value

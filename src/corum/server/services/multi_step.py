@@ -69,6 +69,7 @@ class MultiStepCall(Stream):
         self.streams = streams
         self._gone = self._notified = self._full = False
         self._waiter: KeyWaiter | None = None
+        self._read: _Read | None = None
         self._unsent: deque[bytes] = deque()
 
     def start(self, recipe: Recipe) -> None:
@@ -133,8 +134,12 @@ class MultiStepCall(Stream):
         if self._waiter is not None:
             self.context.applier.listeners.drop(self._waiter)
             self._waiter = None
-            self._notified = True
-            self.resume(errors.CLIENT_CANCELED())
+        elif self._read is not None and self._read.call is not None:
+            self._read.call = None
+        else:
+            return
+        self._notified = True
+        self.resume(errors.CLIENT_CANCELED())
 
     def leaderless(self) -> None:
         """End the call with NO_LEADER if it is a stream whose client requires a leader."""
@@ -202,7 +207,7 @@ class MultiStepCall(Stream):
 
     def first(self, folder: bytes) -> Generator[Step, Any, Any]:
         """Return the folder's oldest key by a linearizable read, or None."""
-        yield _read_of(folder)
+        yield self._new_read(folder)
         return self.oldest(folder)
 
     def catch_up(self, folder: bytes) -> Generator[Step, Any, None]:
@@ -212,8 +217,12 @@ class MultiStepCall(Stream):
         """
         while True:
             with suppress(errors.TIMEOUT):
-                yield _read_of(folder)
+                yield self._new_read(folder)
                 return
+
+    def _new_read(self, folder: bytes) -> Step:
+        self._read = _Read(folder)
+        return self._read
 
     def oldest(self, folder: bytes) -> Any:
         """Return the folder's oldest key from local state, or None."""
@@ -274,14 +283,25 @@ class MultiStepCall(Stream):
         return kv.KeyValue.FromString(found[0]) if found else None
 
 
-def _read_of(folder: bytes) -> Step:
-    """Return a step that resumes when a linearizable read of the folder may be served."""
+class _Read:
+    """A step that resumes when a linearizable read of a folder may be served."""
 
-    def read(call: MultiStepCall) -> None:
-        asked = rpc.RangeRequest(key=folder, range_end=end_of(folder))
-        call.context.reads.add(lambda *_: call.resume(None), call, asked, call.meta)
+    def __init__(self, folder: bytes) -> None:
+        self._request = rpc.RangeRequest(key=folder, range_end=end_of(folder))
+        self.call: MultiStepCall | None = None
+        """The call to resume; None once its client has left."""
 
-    return read
+    def __call__(self, call: MultiStepCall) -> None:
+        call.context.reads.add(lambda *_: self._end(None), self, self._request, call.meta)
+        self.call = call
+
+    def fail(self, error: errors.EtcdError) -> None:
+        self._end(error)
+
+    def _end(self, result: object) -> None:
+        call, self.call = self.call, None
+        if call is not None:
+            call.resume(result)
 
 
 def end_of(folder: bytes) -> bytes:
