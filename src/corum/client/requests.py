@@ -19,6 +19,8 @@ from corum.client.prefixes import NO_END as NO_END  # noqa: PLC0414 (public)
 from corum.client.prefixes import prefix_end as prefix_end  # noqa: PLC0414 (public)
 from corum.pb import rpc
 from corum.pb.codec.client import encode_get, encode_put
+from corum.pb.wire import int_field as int_field  # noqa: PLC0414 (public)
+from corum.pb.wire import varint as varint  # noqa: PLC0414 (public)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar, cast, ove
 from corum._transport import Records
 from corum.common.values import value
 from corum.pb.codec.client import EVENTS, KEY_VALUES, key_value_head
+from corum.pb.wire import varint as varint  # noqa: PLC0414 (public)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
