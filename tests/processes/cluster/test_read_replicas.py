@@ -134,3 +134,19 @@ def test_a_replica_that_would_ignore_itself_does_not_start(tmp_path: Path) -> No
         cluster.add("r1", replica=True)
         with pytest.raises(ClusterError, match="give --max-learners the other members' value"):
             cluster.add("r2", replica=True, flags=["--max-learners=1"])
+
+
+def test_a_restarted_voter_takes_v2_writes_while_its_replica_is_down(
+    cluster: Cluster, our_program: Program
+) -> None:
+    voter = cluster.add(our_program, "a")
+    cluster.start(["a"])
+    run = Program("corum", (str(Path(sys.executable).with_name("corum")), "member", "run", "--"))
+    replica = cluster.add(run, "r", "--read-replica")
+    cluster.spawn("r")
+    replica.wait_ready(timeout_s=90)
+    until((voter.data_dir / "member" / "v2-learners").exists)
+    replica.stop()
+    voter.stop()
+    voter.start()
+    assert voter.http("PUT", "/v2/keys/k?value=v", timeout_s=60)[0] == 201
