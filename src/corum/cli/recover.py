@@ -139,11 +139,11 @@ def _at_home(
     with progress_bar() as progress:
         voter = new_voter(home, place, backups, options["key_file"], progress)
     asking = stack.enter_context(voter.for_survey()) if voter else home
-    machine = stack.enter_context(closing(machine_of(asking, backups)))
+    machine = stack.enter_context(machine_of(asking, backups))
     if agreed := _ask(machine, options, home):
         if voter:
             voter.set_up()
-            machine = stack.enter_context(closing(machine_of(home, backups)))
+            machine = stack.enter_context(machine_of(home, backups))
             machine.survey()
         _act(machine, *agreed, home)
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import NamedTemporaryFile, TemporaryDirectory
+from typing import Final
 
 from corum import config
 from corum.apps.progress import Progress
+from corum.auth.store import ROOT
+from corum.client.options import Tls
 from corum.daemon.recovery.backups import Backups
 from corum.daemon.recovery.machine import Machine
 from corum.home import contents, layout, steps
@@ -18,14 +21,26 @@ from corum.home.layout import Home, Refused, lines_of
 from corum.home.machine import ThisMachine
 from corum.home.roster import KEY, Place
 
+ROOT_LOGIN_S: Final = 86_400
 
-def machine_of(home: Home, backups: Backups | None) -> Machine:
+
+@contextmanager
+def machine_of(home: Home, backups: Backups | None) -> Generator[Machine]:
     """Renew certificates that have expired meanwhile, too. Raises Refused, ConfigError, OSError."""
     settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
     contents.install(home, roster, time.time())
-    place = contents.own_machine(home, roster).place
-    settings["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, place)
-    return Machine(config.parse([], settings), home.connection(), (), backups)
+    own, login = contents.own_machine(home, roster), home.connection()
+    settings["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, own.place)
+    with NamedTemporaryFile("w", suffix=".crt") as file:
+        # A survivor without a quorum cannot learn the user of a new machine, but it knows root.
+        if login.tls and (secrets := contents.own_secrets(home, roster)):
+            authority = secrets.authority(roster.trust[contents.SIGNERS["login"]].current)
+            file.write(authority.issue(ROOT, own.keys["login"], time.time() + ROOT_LOGIN_S))
+            file.flush()
+            tls = Tls(ca_file=login.tls.ca_file, cert_file=file.name, key_file=login.tls.key_file)
+            login = login.replace(tls=tls)
+        with closing(Machine(config.parse([], settings), login, (), backups)) as machine:
+            yield machine
 
 
 class NewVoter:

@@ -112,7 +112,7 @@ def test_a_running_survivor_that_is_newer_than_the_backup_becomes_the_cluster(
     assert ["m1", "(here)", "running", f"{old_id:x}", str(newest)] in [row[:5] for row in rows]
     assert ["backup", "saved", f"{old_id:x}", str(saved)] in [row[:4] for row in rows]
     assert "with the data of m1" in said
-    assert "m2 and m3 are a quorum" in said
+    assert "has a quorum in m2 and m3" in said
     assert read(cluster, m1) == "newest"  # nobody has started it again
     assert cluster_id(cluster, m1) != old_id
     assert set_aside(m1)
@@ -165,6 +165,7 @@ def test_the_old_majority_stops_and_returns_after_a_recovery_from_a_newer_backup
         assert cluster_id(cluster, member) == cluster_id(cluster, m1)
 
 
+@pytest.mark.long
 def test_a_surviving_replica_gives_its_data_to_an_empty_machine_and_stays_a_replica(
     cluster: Production,
 ) -> None:
@@ -228,6 +229,7 @@ def test_of_two_recoveries_that_did_not_see_each_other_only_one_starts(cluster: 
 
 
 @pytest.mark.compat
+@pytest.mark.long
 def test_a_cluster_of_go_etcd_is_recovered_from_its_survivor(tmp_path: Path) -> None:
     theirs = go_newest()
     if theirs is None:

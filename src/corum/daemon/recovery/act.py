@@ -36,7 +36,7 @@ def carry_out(site: Site, seen: Survey, plan: Plan) -> Successor:
         successor, _ = site.build(plan.fallback, plan)
     now = site.survey()
     require_no_quorum(now)
-    if changed := _progress(now) - _progress(seen):
+    if changed := _progress(now, plan) - _progress(seen, plan):
         names = ", ".join(sorted({name for name, *_ in changed}))
         raise Refused(f"the table is out of date ({names}). Nothing was changed: run this again")
     stopped: list[str] = []
@@ -51,11 +51,16 @@ def carry_out(site: Site, seen: Survey, plan: Plan) -> Successor:
     return successor
 
 
-def _progress(survey: Survey) -> set[tuple[str, int, int, int]]:
-    """Return what must not change between the question and the act."""
+def _progress(survey: Survey, plan: Plan) -> set[tuple[str, int, int, int]]:
+    """Return what must not change between the question and the act.
+
+    An agent may still be saving what the source has.
+    """
+    source = plan.source
     return {
         (one.name, one.cluster, one.reach, one.successor.cluster if one.successor else 0)
         for one in survey.copies
+        if one.state != "backup" or one.cluster != source.cluster or one.reach > source.revision
     }
 
 

@@ -15,6 +15,7 @@ from corum import _transport, v2store
 from corum.backend import schema
 from corum.backend.lmdb_read import LmdbFile, is_lmdb
 from corum.backend.saved import open_saved
+from corum.common.values import MIB
 from corum.config import Config
 from corum.daemon.from_flags import settings_of
 from corum.daemon.recovery.choice import Plan
@@ -99,7 +100,12 @@ def apply_log(found: Stored, scratch: DataDir, config: Config) -> Path:
     ]
     state = HardState(max(log.replay.hard_state.term, found.standing.term), 0, found.standing.index)
     Wal.create(
-        scratch.wal, log.replay.metadata, hard_state=state, entries=entries, snapshot=start
+        scratch.wal,
+        log.replay.metadata,
+        hard_state=state,
+        entries=entries,
+        snapshot=start,
+        segment_bytes=MIB,
     ).close()
     _run_alone(scratch, config)
     return scratch.backend

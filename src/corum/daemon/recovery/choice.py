@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from corum.apps.backup.points import BUMP, REVISIONS_PER_S
+from corum.apps.backup.points import BUMP, QUIET_NS, REVISIONS_PER_S
 from corum.apps.backup.times import format_time
-from corum.common.values import NS_PER_S, value
+from corum.common.values import NS_PER_S, MemberId, value
 from corum.daemon.recovery.survey import Refused, Survey, name_of
 from corum.daemon.standing import Standing
+from corum.membership.members import Member
 
 
 @value
@@ -43,7 +44,7 @@ def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
     return Plan(
         source,
         tuple(_losses(survey, source)),
-        tuple(_warnings(survey)),
+        tuple(_warnings(survey, now_ns)),
         tuple(dict.fromkeys(cluster for ids in lists for cluster in ids if cluster)),
         BUMP + max(_revision_by(one, now_ns) for one in copies),
         backup if is_close and not wanted else None,
@@ -201,6 +202,8 @@ def _losses(survey: Survey, source: Standing) -> Iterator[str]:
             yield f"revisions {source.revision + 1} to {one.reach}, which {one.name} has{doubt}"
         elif source.state == "backup" and one.state != "backup" and one.time_ns > source.time_ns:
             yield f"anything that {one.name} got after the backup's end"
+    if source.fault:
+        yield f"whatever is damaged or missing in {source.name}: {source.fault}"
     if source is not survey.local and source.state != "backup":
         yield from (f"{part} of {source.name}" for part in [_beyond_snapshot(source)] if part)
     if source.state == "backup":
@@ -210,15 +213,17 @@ def _losses(survey: Survey, source: Standing) -> Iterator[str]:
         yield f"any write after revision {source.revision}{since} that never reached {source.name}"
 
 
-def _warnings(survey: Survey) -> Iterator[str]:
+def _warnings(survey: Survey, now_ns: int) -> Iterator[str]:
     if survey.store_error:
         yield f"The backup may be newer, but cannot be read: {survey.store_error}"
     elif not survey.backups:
         yield "No backup was compared. If there is one, give --store."
+    elif any(now_ns - one.time_ns < QUIET_NS for one in survey.backups):
+        yield "The cluster was saved a few seconds ago, so it may still run out of reach."
     if survey.silent:
         yield (
             f"No answer from {_names([name_of(one) for one in survey.silent])}. If such a machine "
-            "still has its disk, it may have newer data: start it instead, or run this there."
+            "still has its disk, it may have newer data or have been recovered: start it instead."
         )
     foreign = [one.name for one in survey.others.values() if one.state == "foreign"]
     if foreign:
@@ -226,17 +231,30 @@ def _warnings(survey: Survey) -> Iterator[str]:
             f"Stop {_names(foreign)} first: Go etcd and earlier releases of corum do not notice "
             "a recovery."
         )
-    voters = [name_of(one) for one in survey.silent if not one.is_learner] + foreign
-    answered = sum(not one.is_learner for one in survey.machines) - len(foreign)
-    if len(voters) > answered:
+    if voters := _quorum_out_of_reach(survey):
         yield (
-            f"{_names(voters)} are a quorum of the old cluster. If they run where they cannot "
-            "reach this machine, they take writes, which are lost when they reach it."
+            f"The old cluster has a quorum in {_names(voters)}. If that runs where it cannot reach "
+            "this machine, it takes writes, which the new cluster will not have."
         )
     noted = (one.successor for one in survey.machines if one.successor)
     makers = {name_of(one.members[0]) for one in noted if one.members}
     for name in sorted(makers & set(map(name_of, survey.silent))):
         yield f"A recovery was begun on {name}. If it was finished, start {name} instead."
+
+
+def _quorum_out_of_reach(survey: Survey) -> list[str]:
+    """Return the voters that a recovery cannot stop, if they are a majority."""
+    reached = [one for one in survey.machines if one.state != "foreign"]
+    names, ids = {one.name for one in reached}, {one.member for one in reached}
+    lists = [one.members for one in survey.machines if len(one.members) > 1]
+    # Without a member's data, the voters are those of the flags.
+    answered = (Member(MemberId(one.member), [], name=one.name) for one in survey.machines)
+    for members in lists or [(*survey.silent, *answered)]:
+        voters = [one for one in members if not one.is_learner]
+        left = [one for one in voters if one.name not in names and one.id not in ids - {0}]
+        if len(left) > len(voters) // 2:
+            return [name_of(one) for one in left]
+    return []
 
 
 def _names(names: Sequence[str]) -> str:

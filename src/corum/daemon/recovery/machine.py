@@ -29,6 +29,7 @@ from corum.daemon.recovery.survey import Refused, Survey, silent_among
 from corum.daemon.rejoin import stored
 from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.staging import Staging
+from corum.daemon.salvage import salvage
 from corum.daemon.standing import Standing
 from corum.datadir.restore import Refused as BadSnapshot
 from corum.datadir.restore import check_snapshot
@@ -80,11 +81,9 @@ class Machine:
     # ---- the survey
 
     def survey(self) -> Survey:
-        try:
-            backups, store_error = self._backups.standings() if self._backups else (), ""
-        except (BackupError, OSError) as error:
-            backups, store_error = (), str(error)
         files = stored.read(self.data, self._config.name).standing
+        if locks := list(self.data.snap.glob("*-lock")):  # reading a database creates one
+            _give_to_owner(self.data.path, *locks)
         files = replace(files, successor=successor_file.read(self.data))
         answers, listed = self._ask_all(files)
         led = [url for url, one in answers.items() if one.has_leader or one.state == "foreign"]
@@ -101,6 +100,10 @@ class Machine:
         others = {url: answers[url] for url in by_name.values()}
         known = [one for one in known if self._own_url not in one.peer_urls]
         silent = silent_among(known, [local, *others.values()])
+        try:
+            backups, store_error = self._backups.standings() if self._backups else (), ""
+        except (BackupError, OSError) as error:
+            backups, store_error = (), str(error)
         self._last = Survey(local, others, silent, backups, live, store_error)
         return self._last
 
@@ -198,6 +201,8 @@ class Machine:
         self.progress(f"Reading the data of {source.name}", 0, 0)
         if source == self._last.local:
             found = stored.read(self.data, source.name)
+            if found.is_damaged:
+                return self._salvage(snapshot), building.v2_store(found)
             return building.apply_log(found, scratch, self._config), building.v2_store(found)
         try:
             self._asking.download(source, snapshot)
@@ -208,6 +213,16 @@ class Machine:
                 "root with --cert and --key, or run `corum recover` on that machine"
             ) from None
         return snapshot, None
+
+    def _salvage(self, snapshot: Path) -> Path:
+        saved = salvage(self.data, snapshot, allows_stale=True, progress=self.progress)
+        self.notes = saved.warnings
+        if saved.lost_keys or saved.unnamed:
+            self.notes.append(
+                f"{len(saved.lost_keys)} keys{' or more' * bool(saved.unnamed)} were damaged. "
+                "`etcdutl salvage` lists them, given a data directory with the old files"
+            )
+        return snapshot
 
     def stop(self, member: Standing, successor: Successor) -> bool:
         """Stop a running member for good. Return False if it refuses or does not answer."""
@@ -227,8 +242,11 @@ class Machine:
     def install(self) -> None:
         """Put the committed data in place, or wait while `corum member run` does."""
         local, staging = self._last.local, self._staging
-        if local.state == "running" and local.returns:
+        if local.returns:
             _wait(lambda: not staging.is_ready())
+        if staging.is_ready():
+            with as_owner_of(self.data.path):
+                self.data.create()  # an interruption may have left no folder to lock
         if not _wait(lambda: not staging.is_ready() or self._try_lock()):
             raise Refused(
                 f"the new data is ready, but a process uses {self.data.path}: stop this machine's "
@@ -236,7 +254,6 @@ class Machine:
             )
         if staging.is_ready():
             with as_owner_of(self.data.path):
-                self.data.create()
                 staging.install(LocalData(self.data, _ignore))
 
 

@@ -75,13 +75,19 @@ class Returning:
         if not cluster and not noted:
             return
         urls = self._urls(noted)
-        answers = self._others.ask(urls) if urls else {}
-        running = {url: one for url, one in answers.items() if isinstance(one, Running)}
+        answers = self._others.ask(urls).items() if urls else ()
+        running = {url: one for url, one in answers if isinstance(one, Running)}
         if found := _successor_among(running, cluster, noted):
             self._give_way(found)
             return
-        if cluster and running and all(one.cluster != cluster for one in running.values()):
-            self._require_no_second(running)
+        others = {url: one for url, one in running.items() if one.cluster != cluster}
+        # Once a voter runs, its cluster has passed this check, and its members must get to start.
+        if (
+            cluster
+            and others
+            and not any(_votes(url, running[url]) for url in running.keys() - others)
+        ):
+            self._require_no_second(others)
         if noted is None:
             return
         if not cluster or cluster in noted.replaces:
@@ -141,6 +147,10 @@ class Returning:
                 _require_no_rival(other.name, other.cluster, other.replaces, own.replaces)
         if not has_listened:
             raise Blocked("listening for another recovery of the same cluster")
+
+
+def _votes(url: str, answer: Running) -> bool:
+    return any(url in member.peer_urls and not member.is_learner for member in answer.members)
 
 
 def _successor_among(

@@ -14,7 +14,9 @@ from corum.backend.saved import Saved, open_saved, value_in
 from corum.common.values import value
 from corum.daemon import notes
 from corum.daemon.received_databases import index_in, whole_of
+from corum.daemon.rejoin.local_data import ALWAYS_CHECKED_BYTES
 from corum.daemon.standing import IS_CORRUPT, Standing, changed_ns, count_writes, has_v2_keys
+from corum.datadir.database import check_rows
 from corum.datadir.stopped import Log, applied_term, consistent_index, current_v2_store, read_log
 from corum.membership.lineage import parse_ids
 from corum.membership.members import Member
@@ -37,6 +39,8 @@ class Stored:
     """The last entry in the database."""
     log: Log | None = None
     """None unless it continues the database."""
+    is_damaged: bool = False
+    """Whether rows of the database may be unreadable."""
 
 
 def read(data: DataDir, name: str) -> Stored:
@@ -64,9 +68,20 @@ def read(data: DataDir, name: str) -> Stored:
         else:
             standing = _with_log(standing, log, applied)
     except UNREADABLE as error:
-        return Stored(replace(standing, fault=str(error)))
-    fault = next(filter(None, faults), standing.fault)
-    return Stored(replace(standing, fault=fault), database, applied, log)
+        return Stored(replace(standing, fault=str(error)), is_damaged=True)
+    damage = _damage(data, database) if database else ""
+    fault = next(filter(None, (damage, *faults)), standing.fault)
+    return Stored(replace(standing, fault=fault), database, applied, log, bool(damage))
+
+
+def _damage(data: DataDir, database: Path) -> str:
+    """Read all rows if a start would, and return the first error."""
+    try:
+        if notes.DAMAGED.read(data) or database.stat().st_size <= ALWAYS_CHECKED_BYTES:
+            check_rows(database)
+    except UNREADABLE as error:
+        return str(error)
+    return ""
 
 
 def _newest_database(data: DataDir, log: Log | None) -> Path | None:

@@ -1,0 +1,88 @@
+"""`corum recover` on machines with homes. The manual's examples cover voters and the backup."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from corum.apps.backup.frames import read_key
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import open_store
+from support.backups import wait_saved
+from support.homes import Machines, ok, refused
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.timeout(10 * WAIT_S)]
+
+
+def cluster_id(machines: Machines, name: str) -> int:
+    with machines.client(name) as client:
+        return client.status().header.cluster_id
+
+
+def test_a_replica_outlives_the_voters_and_the_old_majority_returns_to_it(tmp_path: Path) -> None:
+    with Machines(tmp_path) as machines:
+        machines.found("m1", "--backup", tmp_path / "store")
+        machines.add("r1", "--replica")
+        ok(
+            "access",
+            "add",
+            "app",
+            "--prefix",
+            "/app/",
+            "--output",
+            tmp_path / "app",
+            *machines.at("m1"),
+        )
+        machines.settle("m1", "r1")
+        with machines.program(tmp_path / "app", through="r1") as app:
+            app.put("/app/key", "value")
+        old_id = cluster_id(machines, "m1")
+        assert "has a quorum" in refused("recover", "--yes", *machines.at("m1"))
+        machines.kill("m1", "r1")
+
+        assert "--key-file" in refused("recover", "--yes", *machines.at("r1"))
+        ok("recover", "--yes", *machines.at("r1"), "--key-file", tmp_path / "m1/backup.key")
+        machines.start("r1")
+        machines.settle("r1")
+        machines.start("m1")
+        until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))
+        machines.settle("m1")
+        assert cluster_id(machines, "m1") == cluster_id(machines, "r1") != old_id
+        with machines.program(tmp_path / "app", through="m1") as app:
+            assert app.get("/app/key").value == b"value"
+
+
+def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_path: Path) -> None:
+    with Machines(tmp_path) as machines:
+        store = tmp_path / "store"
+        machines.found("m1", "--backup", store)
+        machines.add("m2")
+        machines.settle("m1", "m2")
+        key = shutil.copy(tmp_path / "m1/backup.key", tmp_path)
+        until(lambda: any(store.glob("log/*/*")))
+        with machines.client("m1") as client:
+            wait_saved(Log(open_store(str(store)), read_key(Path(key))), client)
+        machines.kill("m2")
+        shutil.rmtree(tmp_path / "m2")
+
+        words = (
+            "recover",
+            *machines.at("m3"),
+            *machines.place("m3"),
+            "--store",
+            store,
+            "--key-file",
+            key,
+        )
+        assert "with the data of m1" in ok(*words, "--dry-run")
+        assert not (tmp_path / "m3").exists()
+        ok(*words, "--yes")
+        machines.start("m3")
+        until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))
+        machines.settle("m3", "m1")
+        machines.add("m2", by="m3")
+        machines.settle("m2")
+        assert len({cluster_id(machines, name) for name in ("m1", "m2", "m3")}) == 1

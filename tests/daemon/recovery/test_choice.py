@@ -1,0 +1,98 @@
+"""Which copy `corum recover` proposes, what it says is lost, and when it refuses."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from corum.apps.backup.points import BUMP
+from corum.daemon.recovery.choice import choose
+from corum.daemon.recovery.survey import Refused, Survey
+from corum.daemon.standing import Standing
+from corum.membership.members import Member
+
+NOW_NS = 1_800_000_000 * 10**9
+MEMBERS = tuple(Member(n, [f"http://m{n}"], name=f"m{n}") for n in range(1, 6))
+EMPTY = Standing("m1", "stopped")
+
+
+def member(number: int, revision: int, **more: Any) -> Standing:
+    found = Standing(f"m{number}", "running", 0xA, number, revision, members=MEMBERS)
+    return replace(found, **{"term": 5, "index": revision + 10 + more.get("unapplied", 0)} | more)
+
+
+def backup(revision: int, **more: Any) -> Standing:
+    found = Standing("backup", "backup", 0xA, revision=revision, term=5, index=revision + 10)
+    return replace(found, **{"time_ns": NOW_NS - 60 * 10**9} | more)
+
+
+def survey(local: Standing, *copies: Standing, **more: Any) -> Survey:
+    others = {one.name: one for one in copies if one.state != "backup"}
+    backups = tuple(one for one in copies if one.state == "backup")
+    return Survey(local, others, backups=backups, **more)
+
+
+@pytest.mark.parametrize(
+    ("copies", "best"),
+    [
+        ([member(1, 50), backup(50)], "m1"),
+        ([member(1, 50), backup(51)], "backup"),
+        ([member(1, 50, unapplied=2), backup(51)], "m1"),
+        ([member(1, 50, unapplied=9, term=4), backup(51)], "backup"),
+        ([member(1, 50, unapplied=9), member(2, 50, term=6)], "m2"),
+        ([member(1, 50), member(2, 50)], "m1"),
+        ([member(1, 60, fault="a checksum"), backup(50)], "backup"),
+        ([member(1, 1, cluster=0xD), backup(50)], "backup"),
+        ([member(1, 3, term=9), backup(50)], "backup"),
+        ([member(1, 90), backup(50, cluster=0xB, replaces=(0xA,))], "backup"),
+        ([EMPTY, backup(1), backup(50, name="backup-1")], "backup-1"),
+    ],
+)
+def test_the_copy_with_most_acknowledged_writes_is_proposed(copies: Any, best: str) -> None:
+    plan = choose(survey(*copies), "", NOW_NS)
+    assert plan.source.name == best
+    assert plan.revision >= BUMP + max(one.reach for one in copies)
+    assert {one.cluster for one in copies} - {0} <= set(plan.replaces)
+
+
+@pytest.mark.parametrize(
+    ("copies", "reason"),
+    [
+        ([member(1, 50), member(2, 50, has_leader=True)], "m2 .* has a quorum"),
+        ([member(1, 50), member(2, 50), member(3, 50)], "has a quorum"),
+        ([member(1, 50, state="stopped"), member(2, 50), member(3, 50)], "start m1"),
+        ([member(1, 50), member(2, 50, unapplied=1)], "on that machine"),
+        ([EMPTY, member(2, 50, has_v2_keys=True)], "on that machine"),
+        ([member(1, 50), backup(40, cluster=0xB)], "different histories"),
+        ([member(1, 50, term=2), backup(40)], "different histories"),
+        ([EMPTY, backup(3), backup(50, name="backup-1")], "different histories"),
+        ([EMPTY, member(2, 0, state="foreign")], "does not tell its revision"),
+        ([member(1, 1)], "empty or damaged"),
+        ([EMPTY], "no copy"),
+    ],
+)
+def test_it_refuses_rather_than_guess(copies: Any, reason: str) -> None:
+    with pytest.raises(Refused, match=reason):
+        choose(survey(*copies), "", NOW_NS)
+
+
+def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
+    seen = survey(member(1, 50), member(2, 70, fault="a checksum"), backup(40))
+    first, second, _ = choose(seen, "backup", NOW_NS).losses
+    assert first == "revisions 41 to 50, which m1 has"
+    assert second == "revisions 41 to 70, which m2 has (damaged: a checksum)"
+    with pytest.raises(Refused, match="m1, m2, backup"):
+        choose(seen, "m3", NOW_NS)
+
+
+def test_a_later_recovery_from_the_same_copy_starts_above_the_earlier_one() -> None:
+    seen = survey(EMPTY, backup(50))
+    assert choose(seen, "", NOW_NS + 10**9).revision > choose(seen, "", NOW_NS).revision + 50_000
+
+
+def test_an_unreadable_store_is_a_warning_beside_a_survivor_and_an_error_without_one() -> None:
+    assert "wrong key" in choose(survey(member(1, 5), store_error="wrong key"), "", 0).warnings[0]
+    with pytest.raises(Refused, match="wrong key"):
+        choose(survey(EMPTY, store_error="wrong key"), "", 0)

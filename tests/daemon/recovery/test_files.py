@@ -1,0 +1,137 @@
+"""`corum recover` on the real files of a stopped member, which no other member answers."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import shutil
+import urllib.request
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+
+import corum
+from corum.common import system
+from corum.daemon import successor_file
+from corum.daemon.rejoin import stored
+from corum.datadir.stopped import read_log
+from corum.membership.lineage import Replaced
+from corum.pb import raft_internal, rpc
+from corum.raft import Entry, EntryType
+from corum.wal import DataDir, Wal
+from support.backups import command
+from support.servers import free_port
+
+pytestmark = pytest.mark.slow
+PEER_URL = f"http://127.0.0.1:{free_port()}"
+
+
+class Killed(BaseException):
+    pass
+
+
+@pytest.fixture(scope="module")
+def survivor(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A member with a v2 key, a lease, and in its log a write that it has not seen committed."""
+    data = DataDir(tmp_path_factory.mktemp("survivor") / "m1")
+    member = corum.Member(data.path, name="m1", peer_url=PEER_URL)
+    with member, corum.Client(member.endpoint) as client:
+        client.put("applied", "1" * 20_000)
+        client.put("leased", "1", lease=client.lease(600))
+        url = f"http://{member.endpoint}/v2/keys/old"
+        urllib.request.urlopen(urllib.request.Request(url, b"value=kept", method="PUT")).close()
+    log = read_log(data).replay
+    put = raft_internal.InternalRaftRequest(put=rpc.PutRequest(key=b"logged", value=b"1"))
+    last = log.entries[-1]
+    tail = Entry(last.term, last.index + 1, EntryType.NORMAL, put.SerializeToString())
+    shutil.rmtree(data.wal)
+    entries = [*log.entries, tail]
+    Wal.create(
+        data.wal, log.metadata, hard_state=log.hard_state, entries=entries, segment_bytes=1 << 16
+    ).close()
+    return data.path
+
+
+def recover(data: DataDir, *words: str, status: int = 0, stdin: str = "y\n") -> str:
+    flags = ["--name=m1", f"--data-dir={data.path}", f"--initial-advertise-peer-urls={PEER_URL}"]
+    flags += [f"--initial-cluster=m1={PEER_URL}"]
+    flags += [f"--wal-dir={data.wal}"] * (not data.wal.is_relative_to(data.path))
+    return command("recover", *words, "--", *flags, status=status, stdin=stdin).output
+
+
+def test_the_end_of_the_log_and_v2_keys_and_leases_are_kept(survivor: Path, tmp_path: Path) -> None:
+    data = DataDir(Path(shutil.copytree(survivor, tmp_path / "m1")))
+    assert "start m1" in recover(data, status=1)
+    assert "nothing was changed" in recover(data, "--from=m1", status=1, stdin="")
+    assert "3 +1 logged" in recover(data, "--from=m1")
+    member = corum.Member(data.path, name="m1", peer_url=PEER_URL)
+    with member, corum.Client(member.endpoint) as client:
+        assert client.get("logged").value == b"1"
+        assert client.get("leased").lease
+        assert client.put("new", "1").header.revision > 10**9
+        with urllib.request.urlopen(f"http://{member.endpoint}/v2/keys/old") as answer:
+            assert b"kept" in answer.read()
+        assert [one.name for one in client.members()] == ["m1"]
+
+
+def test_a_damaged_database_is_taken_only_when_named(survivor: Path, tmp_path: Path) -> None:
+    data = DataDir(Path(shutil.copytree(survivor, tmp_path / "m1")))
+    data.bbolt.unlink()
+    data.backend.write_bytes(data.backend.read_bytes().replace(b"1" * 100, b"2" * 100))
+    assert "empty or damaged" in recover(data, status=1)
+    assert "whatever is damaged" in recover(data, "--from=m1")
+    member = corum.Member(data.path, name="m1", peer_url=PEER_URL)
+    with member, corum.Client(member.endpoint) as client:
+        assert client.get("leased")
+        assert (found := client.get("applied")) is None or b"2" not in found.value
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_wal_dir", [False, True])
+def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finishes(
+    survivor: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_wal_dir: bool
+) -> None:
+    old = stored.read(DataDir(survivor), "m1").standing
+    for step in itertools.count(1):
+        folder, syncs = tmp_path / "machine", itertools.count(1)
+        data = DataDir(Path(shutil.copytree(survivor, folder / "m1")))
+        if has_wal_dir:
+            data = DataDir(data.path, data.wal.rename(folder / "wal"))
+
+        def sync(fd: int, step: int = step, syncs: Any = syncs) -> None:
+            # The scratch copy is thrown away, however far it got.
+            is_scratch = "scratch" in os.readlink(f"/proc/self/fd/{fd}")
+            if not is_scratch and next(syncs) == step:
+                raise Killed
+
+        monkeypatch.setattr(system, "sync", sync)
+        with suppress(Killed):
+            recover(data, "--from=m1")
+            break
+        found, noted = stored.read(data, "m1").standing, successor_file.read(data)
+        with suppress(Replaced):
+            successor_file.check_start(data)
+            assert not found.fault
+            assert found.reach >= old.reach
+            assert (found.cluster == old.cluster) == (noted is None)
+        if noted:
+            successor_file.write(data, noted)
+        recover(data, "--from=m1")
+        new = stored.read(data, "m1").standing
+        assert (new.fault, old.cluster in new.replaces, new.has_v2_keys) == ("", True, True)
+        assert any(data.path.glob("member.replaced-*/snap/db.lmdb"))
+        shutil.rmtree(folder)
+    assert step > 12
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_leaves_files_that_the_services_user_owns(survivor: Path) -> None:
+    with TemporaryDirectory() as folder:
+        data = DataDir(Path(shutil.copytree(survivor, Path(folder) / "m1")))
+        for path in (Path(folder), *Path(folder).rglob("*")):
+            os.chown(path, 4321, 4321)
+        recover(data, "--from=m1")
+        assert {path.stat().st_uid for path in data.path.rglob("*")} == {4321}

@@ -1,0 +1,449 @@
+"""Simulated machines with homes, on which `init`, `join`, `member run` and `recover` run.
+
+The commands' decisions and the members are the real code. This module takes the place of their
+files and sockets. Each change of a file or of the cluster is an effect, before which the command
+can be killed.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, cast
+
+from corum import config
+from corum.backend import schema
+from corum.backend.bbolt import commit
+from corum.backend.memory_backend import MemoryBackend
+from corum.client import results
+from corum.daemon import standing
+from corum.daemon.host import Host as Daemon
+from corum.daemon.joining import Running
+from corum.daemon.peer_port import local_member
+from corum.daemon.recovery.choice import Plan
+from corum.daemon.recovery.survey import Survey
+from corum.daemon.rejoin.admin import Blocked, View
+from corum.daemon.rejoin.beacon import Waiting
+from corum.daemon.rejoin.founding import Founding
+from corum.daemon.rejoin.local_data import Examined
+from corum.daemon.rejoin.returning import Recovered, Returning
+from corum.daemon.rejoin.start import Start
+from corum.daemon.standing import Standing
+from corum.datadir.restore import TERM, _bump, v2_members
+from corum.home import layout
+from corum.home.layout import Home
+from corum.membership import bootstrap
+from corum.membership.bootstrap import AlreadyBootstrapped, FirstList
+from corum.membership.lineage import Replaced, Successor, format_ids
+from corum.membership.members import Member
+from corum.mvcc.rebuild import rebuild_index
+from corum.mvcc.revision import main_of
+from corum.pb import rpc
+from corum.pb.codec.log import WalSnapshot, encode_metadata, encode_wal_snapshot
+from corum.raft import ConfState, HardState, LogLost, Snapshot
+from corum.server.core.ports import NodeConfig
+from corum.sim.checkers.raft import Invariants
+from corum.sim.environment import log
+from corum.sim.environment.databases import MemoryFiles
+from corum.sim.environment.disk import Disk, Segment
+from corum.sim.environment.machines import Machine, url_of
+from corum.sim.environment.wire import Fabric
+from corum.sim.environment.world import World
+from corum.sim.workloads.sessions import Client, Operation
+from corum.wal import records
+
+SECOND_NS = 1_000_000_000
+SEGMENT_BYTES = 16_384
+NEW_FOR_EACH_CLUSTER = (schema.MEMBERS, schema.MEMBERS_REMOVED, schema.ALARM)
+Rows = dict[str, list[tuple[bytes, bytes]]]
+
+
+class Killed(BaseException):
+    pass
+
+
+@dataclass
+class Data:
+    """The folder `member`."""
+
+    first: FirstList
+    disk: Disk
+    has_lost_entries: bool = False
+    standing: Standing | None = None
+    """Cached while no member runs on the data."""
+
+    def copy(self, world: World) -> Data:
+        return replace(self, disk=copy.deepcopy(self.disk, {id(self.disk._world): world}))
+
+
+class Process(Machine):
+    """A member that only its host starts, on the host's data."""
+
+    def __init__(self, fabric: Fabric, world: World, name: str, data: Data) -> None:
+        settings = NodeConfig(name=name, client_urls=(f"http://{name}:2379",), promotes_itself=True)
+        super().__init__(
+            world, settings, fabric, Invariants(), data.first, segment_bytes=SEGMENT_BYTES
+        )
+        self.data, self.disk, self.databases.files = data, data.disk, MemoryFiles(data.disk)
+        self.joins, self.has_sync_spikes, self.learners_max = True, False, 5
+        data.standing = None
+        self.start()
+
+    def _restart(self, incarnation: int) -> None: ...
+
+    def _check_turn(self) -> None:
+        """Skip Raft's invariants, which hold neither across clusters nor with old disks."""
+
+    def _advance(self, events: Any) -> None:
+        try:
+            super()._advance(events)
+        except (LogLost, AlreadyBootstrapped):
+            self.data.has_lost_entries = True
+            self.crash(power=False)
+
+    def fatal(self, message: str, error: BaseException) -> None:
+        fatal = Daemon.fatal if isinstance(error, Replaced) else Machine.fatal
+        fatal(self, message, error)
+
+    def rows(self) -> Rows:
+        return {name: self.backend.range(name) for name in schema.ETCD_BUCKETS}
+
+
+def alone(name: str, data: Data, *, applies_all: bool = False) -> Process:
+    """Run a copy of a member in a world of its own, to read what its files hold."""
+    world = World(0)
+    process = Process(Fabric(world), world, name, data.copy(world))
+    if applies_all and process.is_up:
+        raft_log = process.node.raft.raft.log
+        raft_log.commit_to(raft_log.last_index)
+        world.run_for(SECOND_NS // 2)
+    return process
+
+
+def written(world: World, first: FirstList, rows: Rows, revision: int, replaces: Any) -> Data:
+    """Return the data of a lone founder, as `datadir.restore.write_member` makes it."""
+    disk, voters = Disk(world), ConfState(voters=(first.local,))
+    backend = MemoryBackend(disk.backend)
+    for name, pairs in rows.items():
+        for key, row in pairs if name not in NEW_FOR_EACH_CLUSTER else ():
+            backend.put(name, key, row)
+    backend.put(schema.MEMBERS, b"%x" % first.local, first.members[0].to_json())
+    backend.put(schema.META, schema.REPLACES, format_ids(replaces).encode())
+    if revision:
+        last = backend.bucket(schema.KEY).last()
+        _bump(backend, revision - (main_of(last[0]) if last else 0))
+    commit(backend, 1, TERM)
+    rebuild_index(backend)
+    disk.save(Snapshot(1, TERM, voters, v2_members(first)))
+    content = [
+        (records.METADATA, encode_metadata(first.local, first.cluster)),
+        (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot())),
+        *records.batch(HardState(TERM, first.local, 1), bootstrap.first_entries(first)[1]),
+        (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot(1, TERM, voters))),
+    ]
+    image = records.encode_crc(0) + records.encode(content, 0)[0]
+    disk.segments.append(Segment(log._FIRST, image))
+    return Data(first, disk)
+
+
+class Site:
+    """All machines, and the backup."""
+
+    def __init__(self, world: World, names: Sequence[str]) -> None:
+        self.world, self.fabric = world, Fabric(world)
+        self.hosts = {url_of(name): Host(self, name, names) for name in names}
+        self.backup: tuple[Standing, Rows] | None = None
+
+    def call(self, process: Process, name: str, request: Any) -> Operation | None:
+        """Return the call if it has succeeded within two seconds."""
+        done: list[Operation] = []
+        Client(self.world, process.network, "client", []).ask(name, request)(done.append)
+        self.world.run_until(lambda: bool(done), 2 * SECOND_NS)
+        return done[0] if done and done[0].succeeded else None
+
+
+class Host(Home):
+    """One machine, in all the roles that the commands give to files and to the network."""
+
+    given = callers = ()
+
+    def __init__(self, site: Site, name: str, names: Sequence[str]) -> None:
+        super().__init__(Path("/var/lib/etcd"))
+        self.site, self.world, self.name, self.url = site, site.world, name, url_of(name)
+        listed = ",".join(f"{one}={url_of(one)}" for one in names)
+        flags = [f"--name={name}", f"--initial-advertise-peer-urls={self.url}", "--max-learners=5"]
+        flags += [f"--initial-cluster={listed}", "--initial-cluster-state=existing"]
+        self.config = config.parse(flags, {})
+        self.process = name
+        """For the beacon."""
+        self.files: dict[str, bytes] = {}
+        self.data: Data | None = None
+        self.staged: Data | None = None
+        self.noted: Successor | None = None
+        self.is_staged_ready = self.is_on = self.has_damaged_files = False
+        self.member: Process | None = None
+        self.effects_left = -1
+        self.blocked = ""
+        self._start: Start | None = None
+        self._waits = 0
+
+    def __repr__(self) -> str:
+        return self.name
+
+    def effect(self) -> None:
+        self.effects_left -= 1
+        if self.effects_left == -1:
+            raise Killed
+
+    @property
+    def runs(self) -> bool:
+        return self.member is not None and self.member.is_up
+
+    def power_off(self) -> None:
+        self._reap()
+        if self.member:
+            self.member.crash(power=True)
+        self.is_on, self.member, self._start, self._waits = False, None, None, 0
+
+    def _reap(self) -> None:
+        """Do what `daemon.process` does when a member has stopped."""
+        if self.member and not self.member.is_up:
+            if isinstance(self.member.failure, Replaced):
+                self.noted = self.member.failure.successor
+            self.member = None
+
+    def _log(self, level: str, message: str, /, **fields: object) -> None:
+        self.world.trace(f"{self.name}: {message}")
+
+    # ---- `corum member run`, as `rejoin.waiting` arranges it
+
+    def step(self) -> None:
+        self._reap()
+        if not self.is_on or self.runs or not self.has(layout.SETTINGS):
+            return
+        self.files.pop(layout.FOUNDING, None)
+        me = cast(Any, self)
+        returning, self._waits = Returning(self.config, me, me, self._log), self._waits + 1
+        try:
+            if self._start is None:
+                returning.attempt(has_listened=self._waits > 2)
+                start = Start(self.config, me, me, Founding(self.config, me, self._log), self._log)
+                self._start = None if start.is_ready() else start
+            if self._start is not None:
+                returning.take_recovered_data()
+                self._start.attempt(me)
+        except Blocked as error:
+            self.blocked = str(error)
+        except (Recovered, Killed):
+            self._start, self._waits = None, 0
+        else:
+            assert self.data is not None
+            assert not self.noted or self.data.first.cluster not in self.noted.replaces
+            self.noted, self._start, self._waits, self.blocked = None, None, 0, ""
+            self.member = Process(self.site.fabric, self.world, self.name, self.data)
+
+    # ---- the home, for `init` and `join`
+
+    def has(self, name: str) -> bool:
+        return self.data is not None if name == layout.DATA else name in self.files
+
+    def read(self, name: str) -> bytes | None:
+        return self.files.get(name)
+
+    def write(self, name: str, content: bytes) -> None:
+        if self.files.get(name) != content:
+            self.effect()
+            self.files[name] = content
+
+    def remove(self, what: Any, member: results.Member | None = None) -> None:
+        """Remove a file of the home or, for `Start`, a member of the cluster."""
+        self.effect()
+        if member is None:
+            self.files.pop(what, None)
+        else:
+            self._at_leader("Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=member.member_id))
+
+    def now_s(self) -> float:
+        return self.world.unix_ns / SECOND_NS
+
+    def claim(self, place: object) -> None: ...
+
+    def create_data(self, first: FirstList, user: str) -> None:
+        self.effect()
+        self.data = written(self.world, self._founder(), {}, 0, ())
+
+    def _founder(self) -> FirstList:
+        token = str(self.world.rng.random())
+        return bootstrap.static({self.name: [self.url]}, token, self.name, [self.url])
+
+    def start_service(self) -> None:
+        self.effect()
+        self.is_on = True
+
+    # ---- the data directory
+
+    def _stopped(self) -> Standing:
+        if self.data is None:
+            return Standing(self.name, "stopped")
+        if self.data.standing is None:
+            self.data.standing = self._read()
+        return self.data.standing
+
+    def _read(self) -> Standing:
+        process = alone(self.name, self.data)
+        if not process.is_up:
+            return Standing(self.name, "stopped", self.data.first.cluster, fault="removed")
+        found = standing.of_node(process.node, returns=False)
+        fault = "lost entries" * self.data.has_lost_entries
+        return replace(found, state="stopped", has_leader=False, fault=fault)
+
+    def standing(self) -> Standing:
+        self._reap()
+        if self.member:
+            return standing.of_node(self.member.node, returns=True)
+        state = "waiting" if self.is_on else "stopped"
+        return replace(self._stopped(), state=state, successor=self.noted)
+
+    def examine(self) -> Examined:
+        if self.data is None:
+            return Examined("empty")
+        found, first = self._stopped(), self.data.first
+        if found.fault:
+            return Examined("damaged", found.fault, first.local, first.cluster)
+        return Examined("good", "", first.local, first.cluster, is_blank=not found.index)
+
+    def cluster_id(self) -> int:
+        return self.data.first.cluster if self.data else 0
+
+    def known_members(self) -> list[Member]:
+        return list(self._stopped().members or (self.noted.members if self.noted else ()))
+
+    def successor(self) -> Successor | None:
+        return self.noted
+
+    def note(self, successor: Successor | None) -> None:
+        self.effect()
+        self.noted = successor
+
+    def set_aside(self, why: str = "replaced") -> str:
+        self.effect()
+        self.has_damaged_files |= why == "damaged"
+        had, self.data = self.data, None
+        return "aside" if had else ""
+
+    def was_damaged(self) -> bool:
+        return self.has_damaged_files or self.noted is not None
+
+    def has_recovered_data(self) -> bool:
+        return self.is_staged_ready
+
+    def install(self) -> str:
+        if self.staged:
+            self.set_aside()
+            self.effect()
+            self.data, self.staged = self.staged, None
+        self.effect()
+        self.is_staged_ready, self._start, self._waits = False, None, 0
+        return "aside"
+
+    def create(self, first: FirstList) -> None:
+        assert not first.members, "a home has founded a cluster"
+        self.effect()
+        self.data = Data(first, Disk(self.world))
+
+    def agreement(self, name: str) -> None: ...
+
+    def count_rejoin(self, cause: str) -> None: ...
+
+    def rejoins_too_often(self) -> bool:
+        return False
+
+    # ---- the network
+
+    def _reached(self, urls: Sequence[str]) -> dict[str, Host]:
+        hosts, cut = self.site.hosts, self.site.fabric.cut
+        found = {url: hosts[url] for url in urls if (self.name, hosts[url].name) not in cut}
+        return {url: one for url, one in found.items() if one.is_on and one.has(layout.SETTINGS)}
+
+    def ask(self, urls: Sequence[str]) -> dict[str, Running | Waiting]:
+        return {url: one._answer() for url, one in self._reached(urls).items()}
+
+    def _answer(self) -> Running | Waiting:
+        if not self.runs:
+            return Waiting("joining", "0", self.process)
+        node = self.member.node
+        return Running(node.members.cluster, list(node.members), standing.replaced_by(node))
+
+    def standings(self, urls: Sequence[str]) -> dict[str, Standing]:
+        return {url: one.standing() for url, one in self._reached(urls).items()}
+
+    def connect_error(self, url: str) -> str:
+        return "" if self._reached([url]) else "connection refused"
+
+    def check_version(self, urls: Sequence[str]) -> None: ...
+
+    def is_connected(self, view: View, member: results.Member) -> bool:
+        return False
+
+    def _at_leader(self, name: str, request: Any) -> Any:
+        for one in self._reached(list(self.site.hosts)).values():
+            leads = one.runs and one.member.node.state.is_leader
+            if leads and (done := self.site.call(one.member, name, request)):
+                return done.response
+        raise Blocked("no quorum can be reached")
+
+    def view(self, endpoints: Sequence[str]) -> View:
+        listed = self._at_leader("Cluster/MemberList", rpc.MemberListRequest(linearizable=True))
+        members = [
+            results.Member(one.ID, one.name, (*one.peerURLs,), (*one.clientURLs,), one.isLearner)
+            for one in listed.members
+        ]
+        return View(listed.header.cluster_id, members, {}, {}, cast(Any, None))
+
+    def add_learner(self, view: View, urls: Sequence[str]) -> results.Member:
+        self.effect()
+        request = rpc.MemberAddRequest(peerURLs=urls, isLearner=True)
+        return results.Member(
+            self._at_leader("Cluster/MemberAdd", request).member.ID, "", (), (), True
+        )
+
+    # ---- `corum recover`
+
+    def survey(self) -> Survey:
+        urls = [url for url in self.site.hosts if url != self.url]
+        others = self.standings(urls)
+        silent = [self.site.hosts[url] for url in urls if url not in others]
+        members = tuple(Member(0, [one.url], name=one.name) for one in silent)
+        backups = (self.site.backup[0],) if self.site.backup else ()
+        return Survey(self.standing(), others, members, backups)
+
+    def build(self, source: Standing, plan: Plan) -> tuple[Successor, int]:
+        self.effect()
+        if source.state == "backup":
+            rows, revision = self.site.backup[1], source.revision
+        else:
+            host = self.site.hosts[url_of(source.name)]
+            process = alone(self.name, self.data, applies_all=True) if host is self else host.member
+            rows, revision = process.rows(), process.node.stores.kv.revision
+        first = self._founder()
+        self.staged = written(self.world, first, rows, plan.revision, plan.replaces)
+        return Successor(first.cluster, plan.replaces, first.members), revision
+
+    def stop(self, member: Standing, successor: Successor) -> bool:
+        self.effect()
+        host = self.site.hosts[url_of(member.name)]
+        self.world.run_for(self.world.between(0, SECOND_NS))
+        if not host.runs:
+            return False
+        if not local_member(host.member.node).requests.give_way(successor, member.index):
+            return False
+        self.world.run_until(lambda: not host.runs, SECOND_NS)
+        host._reap()
+        return True
+
+    def commit(self, successor: Successor) -> None:
+        self.note(successor)
+        self.effect()
+        self.is_staged_ready = True
