@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+import json
+from base64 import b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import corum
+from corum import errors
+from corum.backend import BackendCorrupt
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.client import requests
 from corum.client.errors import ClientError
 from corum.daemon import notes
+from corum.server.core.outbox import Outbox
+from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.wal import DataDir
 from support.waiting import until
 
@@ -19,8 +28,8 @@ VALUE = "a value that the disk alters;" * 300
 
 
 @contextmanager
-def started(data: DataDir) -> Iterator[corum.Client]:
-    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+def started(data: DataDir, **options: int) -> Iterator[corum.Client]:
+    with corum.Member(data.path, **options) as member, corum.Client(member.endpoint) as client:
         yield client
 
 
@@ -90,3 +99,73 @@ def test_a_compaction_waits_and_the_next_start_drops_the_compacted_damage(data: 
         assert client.get("intact", revision=revision).value == b"value"
         client.defragment()
     assert not notes.DAMAGED.read(data)
+
+
+def test_a_defragmentation_drops_the_compacted_damage(data: DataDir) -> None:
+    with started(data) as client:
+        for key in ("deleted", "again"):
+            client.put(key, "value")
+            client.delete(key)
+        client.put("again", "back")
+        revision = client.put("damaged", "new").header.revision
+        client.put("intact", "newer")
+        with pytest.raises(ClientError, match="frees no space"):
+            client.compact(revision, physical=True)
+        client.defragment()
+        pairs = client.range("", prefix=True, revision=revision)
+        assert [pair.value for pair in pairs] == [b"back", b"new", b"value"]
+        client.compact(client.put("deleted", "back").header.revision, physical=True)
+        hashed = client.hash_kv()
+    with started(data) as client:
+        pairs = client.range("", prefix=True)
+        assert [pair.value for pair in pairs] == [b"back", b"new", b"back", b"newer"]
+        assert client.hash_kv() == hashed
+
+
+def test_a_defragmentation_keeps_damage_that_is_still_needed(data: DataDir) -> None:
+    with started(data) as client:
+        with pytest.raises(ClientError, match="frees no space"):
+            client.compact(3, physical=True)
+        for call in ("defragment", "get"):
+            with pytest.raises(ClientError, match="damaged on this member"):
+                CALLS[call](client)
+
+
+def test_compacted_damage_does_not_fill_the_quota(data: DataDir) -> None:
+    quota_bytes = 2 << 20
+    with started(data, quota_bytes=quota_bytes) as client:
+        for _ in range(17):
+            revision = client.put("damaged", "x" * 100_000).header.revision
+        with pytest.raises(ClientError, match="frees no space"):
+            client.compact(revision, physical=True)
+        until(lambda: client.status().db_size < quota_bytes // 4)
+        assert client.get("intact").value == b"value"
+
+
+def test_a_lock_call_that_meets_the_damage_leaves_the_queue(data: DataDir) -> None:
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        client.put("lock/holder", VALUE.upper())
+        client.put("intact", "a start reads the newest revision")
+    data.backend.write_bytes(data.backend.read_bytes().replace(b"DISK ALTERS", b"DISK aLTERS", 1))
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        with closing(HTTPConnection(member.endpoint)) as link:
+            link.request("POST", "/v3/lock/lock", json.dumps({"name": b64encode(b"lock").decode()}))
+            answer = link.getresponse().read()
+        client.delete("lock/holder")
+        assert not list(client.range("lock/", prefix=True))
+        assert b"damaged on this member" in answer
+
+
+def test_a_snapshot_fails_with_a_status_that_clients_do_not_retry(data: DataDir) -> None:
+    """Go's client would ask the same member for ever after Unavailable."""
+    out = Outbox()
+    out.damage_code = errors.UNAVAILABLE
+
+    def start(run: Callable[[], object], done: Callable[[object], None]) -> None:
+        with pytest.raises(BackendCorrupt) as failure:
+            run()
+        done(failure.value)
+
+    with closing(LmdbBackend(data.backend)) as backend:
+        SnapshotStream(1, backend.view(), "", out, SimpleNamespace(start=start), bool).start()
+    assert out.failures == [(1, errors.DATA_LOSS, errors.DAMAGED_TEXT)]

@@ -94,9 +94,8 @@ def checked(data: DataDir, expected: Keys) -> Salvaged:
     output = data.path.with_name("snapshot")
     found = salvage(data, output)
     keys = keys_in(output)
-    is_unverified = any("checksums" in warning for warning in found.warnings)
     for key, value in keys.items():  # without its checksum, a zeroed part of a value passes
-        assert value == expected[key] or (is_unverified and bytes(512) in value)
+        assert value == expected[key] or (key in found.unchecked_keys and bytes(512) in value)
     assert len(keys) == found.keys
     for key in expected.keys() - keys.keys():
         assert key in found.lost_keys or any(gap.holds(key) for gap in found.unnamed)
@@ -145,6 +144,7 @@ def test_damage_to_the_checksums_alone_loses_nothing(original: Original, data: D
         found = checked(data, original.keys)
         assert keys_in(data.path.with_name("snapshot")) == original.keys
         assert "checksums" in found.warnings[0]
+        assert found.unchecked_keys == [b"large", b"switch"]
 
 
 def test_damaged_checksums_stay_known_although_the_member_has_written_since(
@@ -221,3 +221,21 @@ def test_the_command_names_lost_keys_and_its_snapshot_restores(
         assert keys == {key: value for key, value in original.keys.items() if key != b"large"}
         with pytest.raises(Exception, match="compacted"):
             client.get("large", revision=client.get("last").mod_revision)
+
+
+@pytest.mark.parametrize("deleted", [0, 3])
+def test_a_watcher_that_has_seen_every_write_must_read_all_keys_again(
+    tmp_path: Path, deleted: int
+) -> None:
+    data, names = DataDir(tmp_path / "data"), [f"key{number}" for number in range(4)]
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        for name in names:
+            seen = client.put(name, "to be lost;" * 500).header.revision
+    earlier = data.backend.read_bytes()
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        for name in names[:deleted]:
+            seen = client.delete(name).header.revision
+    data.backend.write_bytes(earlier)
+    flip(data.backend, b"to be lost")
+    # The history is compacted at that revision, from which a watch may still start.
+    assert salvage(data, tmp_path / "snapshot").revision > seen + 1

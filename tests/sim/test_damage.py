@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from corum.backend import BackendCorrupt
+from corum.common.values import NS_PER_S
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.damage import NEVER_NS, MemberRun, damage_and_repair
 
@@ -105,3 +106,24 @@ def test_members_that_find_damage_at_once_keep_the_quorum(
     scene.wait(20)
     assert len(scene.cluster.up) == members - leaving
     scene.put(b"key", b"value")
+
+
+def test_a_damaged_member_does_not_count_on_one_that_has_yet_to_catch_up() -> None:
+    scene = ClusterScene()
+    damaged, late = scene.followers
+    late.log_hangs_until_ns = scene.world.now_ns + 15 * NS_PER_S
+    for number in range(3):
+        scene.put(b"key%d" % number, b"value")
+    find_damage(damaged)
+    scene.wait(10)
+    assert damaged.is_up
+    scene.put(b"key", b"value")
+    scene.until(lambda: not damaged.is_up, "it does not leave")
+
+
+def test_a_damaged_member_leaves_under_steady_writes() -> None:
+    scene = ClusterScene()
+    damaged = scene.followers[0]
+    scene.puts([scene.leader], every_ms=10, for_ms=5_000)
+    find_damage(damaged)
+    scene.until(lambda: not damaged.is_up, "it does not leave", 4)

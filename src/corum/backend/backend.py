@@ -24,6 +24,8 @@ Frame = tuple[bytes, bytes, bytes]
 """The bytes before all values of a message, before each value's length (a varint), and after all
 values."""
 Gather = Callable[[], bytes | Pieces | None]
+WriteCopy = Callable[[Path], None]
+"""Writes the last commit to a new database at the path. Raises BackendError, OSError."""
 ScrubPlace = tuple[str, bytes]
 """The table and the key at which a scrub continues."""
 SCRUB_START: Final[ScrubPlace] = ("", b"")
@@ -246,8 +248,11 @@ class Backend(Protocol):
         """Views not yet closed (`etcd_mvcc_db_open_read_transactions`)."""
         ...
 
-    def defragment(self) -> DefragmentJob | None:
-        """Start rewriting the file. Returns None while a batch is in flight; retry later."""
+    def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
+        """Start rewriting the file. Returns None while a batch is in flight; retry later.
+
+        `write_copy` takes the place of the backend's own copying.
+        """
         ...
 
     def defragmented(self, job: DefragmentJob) -> None:

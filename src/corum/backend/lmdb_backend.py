@@ -31,6 +31,7 @@ from corum.backend.backend import (
     Gather,
     ScrubPlace,
     View,
+    WriteCopy,
 )
 from corum.backend.layered import LayeredBackend
 from corum.backend.layers import (
@@ -110,9 +111,10 @@ class _Batch:
 
 
 class _DefragmentJob:
-    __slots__ = ("_checksums", "_env", "_old", "copied", "copy", "is_old_unused", "readers")
-
-    def __init__(self, env: Environment, checksums: Checksums, copy: Path) -> None:
+    def __init__(
+        self, env: Environment, checksums: Checksums, copy: Path, write_copy: WriteCopy | None
+    ) -> None:
+        self._write_copy = write_copy
         self._env = env
         self._checksums = checksums
         self._old: int | None = None
@@ -125,17 +127,10 @@ class _DefragmentJob:
 
     def run(self) -> BackendError | None:
         try:
-            digests = self._checksums.check_all(self._checksums.trees)
             self._old = os.open(self._env.path(), os.O_RDWR | os.O_CLOEXEC)
             self.copy.unlink(missing_ok=True)
-            fd = os.open(self.copy, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-            try:
-                os.fchmod(fd, S_IMODE(os.fstat(self._old).st_mode))
-                paced_files.write_synced(fd, lambda pipe: self._env.copyfd(pipe, compact=True))
-            finally:
-                os.close(fd)
-            check_mappable(self.copy)
-            finish_copy(self.copy, digests)
+            (self._write_copy or self._compact)(self.copy)
+            self.copy.chmod(S_IMODE(os.fstat(self._old).st_mode))
         except BackendError as error:
             return error
         except lmdb.Error as error:
@@ -144,6 +139,16 @@ class _DefragmentJob:
             return BackendError(f"{self.copy}: {error}")
         self.copied = True
         return None
+
+    def _compact(self, copy: Path) -> None:
+        digests = self._checksums.check_all(self._checksums.trees)
+        fd = os.open(copy, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        try:
+            paced_files.write_synced(fd, lambda pipe: self._env.copyfd(pipe, compact=True))
+        finally:
+            os.close(fd)
+        check_mappable(copy)
+        finish_copy(copy, digests)
 
     def free(self) -> None:
         if self._old is not None:
@@ -282,10 +287,10 @@ class LmdbBackend(LayeredBackend):
         pages = 2 + sum(table.pages() for table in self._committed.tables.values())  # 2 meta pages
         return min(pages * self.checksums.pages.page_bytes, self.size)
 
-    def defragment(self) -> DefragmentJob | None:
+    def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
         if self._is_busy:
             return None
-        self._defragmenting = _DefragmentJob(self.env, self.checksums, self._copy)
+        self._defragmenting = _DefragmentJob(self.env, self.checksums, self._copy, write_copy)
         return self._defragmenting
 
     def defragmented(self, job: DefragmentJob) -> None:

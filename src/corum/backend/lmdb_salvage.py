@@ -66,10 +66,13 @@ class DamagedFile:
         """Raises BackendCorrupt if no commit is left, BackendError for a later format."""
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         self.size = os.fstat(self._fd).st_size
-        self._trees: dict[str, bytes] = {}
+        self.trees: dict[str, bytes] = {}
+        """The record of each table, as of the commit that is read."""
         self._sums: dict[int, bytes] = {}
         self.unverified: set[int] = set()
         """The pages that were read although their checksums are lost."""
+        self.unverified_values: set[bytes] = set()
+        """The keys of the rows whose values fill such pages, which have no structure to check."""
         self.has_altered_sums = False
         """Whether a page matched its checksum but for one byte, so that only that is damaged."""
         try:
@@ -104,28 +107,29 @@ class DamagedFile:
         _, catalog, _, commit = META.unpack(meta)
         self._sums = {}
         listed = [one for one in self._tree(catalog) if not isinstance(one, Gap)]
-        self._trees = {name.removesuffix(b"\0").decode("latin-1"): row for name, row in listed}
+        self.trees = {name.removesuffix(b"\0").decode("latin-1"): row for name, row in listed}
         sums = dict(one for one in self.rows(SUMS) if not isinstance(one, Gap))
         state = State.of(path, sums.pop(STATE_KEY, b""))
         if state is not None:
-            is_same = state.trees.items() <= self._trees.items()
+            is_same = state.trees.items() <= self.trees.items()
             if state.commit == commit or is_same or not state.is_final:
-                self._trees = state.trees  # the catalog has no checksum
+                self.trees = state.trees  # the catalog has no checksum
             else:
                 sums = {}  # an earlier release has written since
         self._sums = {int.from_bytes(key, "big"): row for key, row in sums.items()}
         self.unverified.clear()
+        self.unverified_values.clear()
         return not any(isinstance(one, Gap) for one in self.rows(schema.META))
 
     # ---- trees
 
     def rows(self, name: str) -> Iterator[Row | Gap]:
         """Yield the rows of a table and the gaps between them, in key order."""
-        return self._tree(self._trees.get(name, b""))
+        return self._tree(self.trees.get(name, b""))
 
     def entries(self, name: str) -> int:
         """Return the number of rows that the table had, or -1 if that is lost."""
-        record = self._trees.get(name, b"")
+        record = self.trees.get(name, b"")
         return _TREE.unpack(record)[1] if len(record) == _TREE.size else -1
 
     def stray_rows(self) -> Iterator[Row]:
@@ -191,7 +195,10 @@ class DamagedFile:
         if node.inline is not None:
             return node.inline
         head = self._head_bytes
-        return self._block(node.page, _OVERFLOW, head + node.size_bytes, is_strict)[head:]
+        block = self._block(node.page, _OVERFLOW, head + node.size_bytes, is_strict)
+        if node.page in self.unverified:
+            self.unverified_values.add(node.key)
+        return block[head:]
 
     def _block(self, number: int, kind: int, size_bytes: int, is_strict: bool) -> bytes:
         block = self._read(number * self._page_bytes, size_bytes)
@@ -202,12 +209,17 @@ class DamagedFile:
         sums, check = row[:GROUP_BYTES], row[GROUP_BYTES:]
         stored = int.from_bytes(sums[4 * place : 4 * place + 4], "little")
         difference = stored ^ max(crc32(block), 1)
-        if difference.to_bytes(4, "big").count(0) == 3:  # an altered page changes all four bytes
+        if not difference:
+            return block
+        is_row_intact = check == row_check(group.to_bytes(4, "big"), sums)
+        # One in four million altered pages changes a single byte of its checksum. A flipped bit may
+        # be older than the row's own check, if release 0.4.0 wrote the row.
+        is_one_byte = difference.to_bytes(4, "big").count(0) == 3
+        if difference.bit_count() == 1 or (is_one_byte and not is_row_intact):
             self.has_altered_sums = True
-        elif difference:
-            is_row_intact = check == row_check(group.to_bytes(4, "big"), sums)
-            if is_strict or is_row_intact or (stored and not check):
-                raise _Unreadable
+        elif is_strict or is_row_intact or (stored and not check):
+            raise _Unreadable
+        else:
             self.unverified.add(number)
         return block
 

@@ -20,6 +20,7 @@ from corum.backend.backend import (
     Gather,
     ScrubPlace,
     View,
+    WriteCopy,
 )
 from corum.backend.layered import LayeredBackend
 from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
@@ -140,7 +141,7 @@ class MemoryBackend(LayeredBackend):
         )
         return (_PAGES_EMPTY + -(-data // _PAGE)) * _PAGE
 
-    def defragment(self) -> DefragmentJob | None:
+    def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
         if self._is_busy:
             return None
         self._defragmenting = _DefragmentJob()

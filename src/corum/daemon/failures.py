@@ -14,7 +14,10 @@ from corum.wal import SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMi
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
 DAMAGED: Final = "stopped by damaged data"
-RESTORE: Final = "restore a backup (corum recover, or corum member run --restore-from)"
+RESTORE: Final = (
+    "restore a backup (corum recover, or corum member run --restore-from), or save what is intact "
+    "(etcdutl salvage)"
+)
 REPLACE_FILES: Final = (
     "start this member with `corum member run`, which checks its files, and rebuilds the index or "
     "rejoins the cluster; or remove it (etcdctl member remove), move its data directory aside and "

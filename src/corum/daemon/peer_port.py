@@ -136,8 +136,8 @@ class _Requests:
         node = self._node
         return node.committed_entries.skipped.position(node.state.backend_position[0])
 
-    def health(self) -> str:
-        return self._node.damage.health()
+    def health(self, applied: int) -> str:
+        return self._node.damage.health(applied)
 
     def check_admin(
         self, token: str | None, done: Callable[[errors.EtcdError | None], None]

@@ -187,6 +187,7 @@ class Runtime(Host[_transport.Transport]):
             backend_path=str(self._data.backend) if self._data else "",
             check_log=self._check_log,
             leave_segment=self._leave_segment,
+            copy_around_damage=self._copy_around_damage,
             scrub_place=notes.scrub_place(self._data) if self._data else SCRUB_START,
             save_scrub_place=partial(notes.save_scrub_place, self._data) if self._data else tuple,
             v2_learners=notes.v2_learners(self._data) if self._data else frozenset(),
@@ -200,6 +201,12 @@ class Runtime(Host[_transport.Transport]):
         if self._data is None or not isinstance(self.log, LogFiles):
             return iter(())
         return check_live(self._data, *self.log.synced_end)
+
+    def _copy_around_damage(self, path: Path) -> None:
+        from corum.datadir.database import copy_around_damage
+
+        assert isinstance(self.backend, LmdbBackend)
+        copy_around_damage(self.backend, path)
 
     def _leave_segment(self, path: Path) -> int:
         return self.log.leave_segment(path) if isinstance(self.log, LogFiles) else 0

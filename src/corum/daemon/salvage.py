@@ -57,6 +57,8 @@ class Salvaged:
     lost_keys: list[bytes]
     unnamed: list[Gap]
     """Ranges in which further keys may be missing, whose names are lost too."""
+    unchecked_keys: list[bytes]
+    """Saved keys whose values may be altered, because their checksums are lost."""
     warnings: list[str]
 
 
@@ -88,7 +90,8 @@ def salvage(
             replayer.apply(entries)
             store = replayer.node.stores.kv
             if survey.gaps or lost or doubts:
-                _end_history(store, lost)
+                # An entry that misses a lost key here may have taken a revision on the member.
+                _end_history(store, lost, survey.revision + len(entries))
                 warnings.append(f"The history before revision {store.revision} is compacted.")
             with closing(backend.view()) as view:
                 write_file(output, with_trailer(image_of(view).chunks()))
@@ -97,7 +100,10 @@ def salvage(
                 f"The checksums of {len(file.unverified)} pages are lost. Their structure is "
                 "intact, but further damage to a value in them would not show."
             )
-        return Salvaged(store.revision, store.keys_total, sorted(lost), survey.unindexed, warnings)
+        unchecked = sorted(survey.unchecked - lost)
+        return Salvaged(
+            store.revision, store.keys_total, sorted(lost), survey.unindexed, unchecked, warnings
+        )
 
 
 def _patch_buckets(survey: Survey, backend: LmdbBackend) -> Iterator[str]:
@@ -116,12 +122,15 @@ def _patch_buckets(survey: Survey, backend: LmdbBackend) -> Iterator[str]:
                 yield f"The lease {lease:x} has a new TTL of {STAND_IN_TTL_S} s."
 
 
-def _end_history(store: Store, lost: set[bytes]) -> None:
-    """Delete the lost keys, and compact at a new revision, so that watchers read all keys again."""
+def _end_history(store: Store, lost: set[bytes], seen: int) -> None:
+    """Delete the lost keys, and compact so that watchers read all keys again.
+
+    A watcher that has seen the revision `seen` asks for the next one, which must be gone too.
+    """
     write = store.begin(listed=False)
     write.delete_keys(sorted(lost))
     write.end()
-    store.reads.revision += 1
+    store.reads.revision = max(store.revision, seen) + 2
     store.backend.put(schema.KEY, stored_key(store.revision, 0), b"")  # as for --bump-revision
     store.compact(store.revision)
 

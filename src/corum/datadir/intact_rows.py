@@ -6,6 +6,7 @@ its place. Without a key's index record, only a revision that is newer than ever
 
 from __future__ import annotations
 
+import errno
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -59,6 +60,8 @@ class Survey:
             schema.from_u64(meta.get(schema.TERM)),
         )
         self._compacted = meta.get(schema.SCHEDULED_COMPACT, bytes(MAIN.size))[index.MOD]
+        self._droppable = b""
+        """The compacted revision, or that of the index if a crash has left it behind."""
         self.unindexed: list[Gap] = []
         """The ranges of keys whose index records are lost, if revisions are lost too."""
         self.doubtful: set[bytes] = set()
@@ -75,14 +78,22 @@ class Survey:
         """The small buckets that have lost rows."""
         return [name for name in (*self.small, OF_OTHERS) if self._gaps[name]]
 
+    @property
+    def unchecked(self) -> set[bytes]:
+        """The keys whose current values are large, and were read without a checksum."""
+        rows = self._file.unverified_values
+        return {key for key, stored in self._newest.items() if stored in rows}
+
     def _rows(self, name: str) -> Iterator[Row]:
         """Yield a table's readable rows, with those of long keys at the end, and note its gaps."""
-        gaps = self._gaps[name] = list[Gap]()
+        gaps = list[Gap]()
         for one in self._file.rows(name):
             if isinstance(one, Gap):
                 gaps.append(one)
             else:
                 yield one
+        if not set(self._gaps.setdefault(name, gaps)).issuperset(gaps):
+            raise OSError(errno.EIO, "pages that were readable a moment ago are not: try again")
         yield from self._long.over(name, SortedRows()).range(b"", None, 0)
 
     def _revisions(self, step: str = "Copying") -> Iterator[Row]:
@@ -107,6 +118,7 @@ class Survey:
             self._newest[key] = max(stored, self._newest.get(key, b""))
             indexed = max(indexed, main_of(stored))
             known.add(key)
+        self._droppable = min(self._compacted, MAIN.pack(indexed))
         is_partial = not has_index or self._gaps[OF_INDEX]
         self.unindexed = [_EVERYTHING] if is_partial else self._gaps[schema.CURRENT]
         last = self.gaps[-1]
@@ -124,7 +136,7 @@ class Survey:
 
     def _listed(self) -> Iterator[tuple[bytes, bool]]:
         """Yield the revisions that exist for certain, and whether the compaction keeps them."""
-        bound = self._compacted
+        bound = self._droppable
         for _, record in self._rows(schema.CURRENT):
             if not record[index.DEAD]:
                 yield record[index.STORED], True
@@ -151,12 +163,15 @@ class Survey:
         is_certain = self.is_complete and not self.unindexed and not self._file.unverified
         return is_rest_intact and is_certain and not self._is_needed_lost
 
-    def copy_uncompacted(self, backend: Backend) -> None:
-        """Fill an empty backend with all that the compaction keeps. Raises BackendError."""
-        bound = self._compacted if self.gaps else b""
+    def uncompacted(self) -> Iterator[Row]:
+        """Yield the revisions that the compaction keeps, or all if none is lost."""
+        bound = self._droppable
         kept = {stored for stored, is_kept in self._listed() if is_kept and stored[:8] <= bound}
-        rows = self._revisions()
-        self._fill(backend, (r for r in rows if r[0][:8] > bound or r[0] in kept or not r[1]))
+        return (r for r in self._revisions() if r[0][:8] > bound or r[0] in kept or not r[1])
+
+    def copy_uncompacted(self, backend: Backend) -> None:
+        """Fill an empty backend, and give it a new index. Raises BackendError."""
+        self._fill(backend, self.uncompacted())
 
     def copy_intact(self, backend: Backend, *, keeps_doubtful: bool) -> set[bytes]:
         """Fill an empty backend, and return the keys that are lost. Raises BackendError.

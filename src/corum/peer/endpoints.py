@@ -17,7 +17,7 @@ from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
 from corum.server.core.ports import Clock
 from corum.server.leases.renewals import BATCH_MAX, BATCH_PATH, packed, unpacked
-from corum.server.upkeep.damage import HEALTH_PATH
+from corum.server.upkeep.damage import APPLIED_HEADER, HEALTH_PATH
 from corum.server.writes.skipped_entries import POSITION_PATH
 
 if TYPE_CHECKING:
@@ -68,7 +68,9 @@ class Endpoints:
         elif path == STANDING_PATH:
             self._standing(call, verb, body)
         elif path == HEALTH_PATH:
-            answer(call, 200, _dumps(self._requests.health()), JSON)
+            digits = headers.get(APPLIED_HEADER, "")[:ID_DIGITS_MAX]
+            health = self._requests.health(int(digits) if digits.isdecimal() else 0)
+            answer(call, 200, _dumps(health), JSON)
         elif path == "/members":
             answer(call, 200, members_json(self._members), JSON)
         elif path.startswith(PROMOTE):

@@ -100,7 +100,7 @@ class ClusterRequests(Protocol):
         """Stop for a successor, unless there is a leader or the log does not end at `index`."""
         ...
 
-    def health(self) -> str:
+    def health(self, applied: int) -> str:
         """Return whether a damaged member that wants to leave can count on this one."""
         ...
 

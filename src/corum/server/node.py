@@ -194,7 +194,9 @@ class Node:
             *(cluster.leader_queries, cluster.handover, self.v2, self.auth),
             Corruption(context, self.reads, self.maintenance.hashing, alarms, requests),
             *(slowness, self.maintenance.compactions),
-            SpaceRecovery(context, self.space, alarms, requests, upkeep.commits),
+            SpaceRecovery(
+                context, self.space, alarms, requests, upkeep.commits, upkeep.defragmentation
+            ),
             SelfPromotion(context, self.reads, cluster.reconfiguration),
             ReadReplica(context, self.reads),
             *(upkeep, self.deadlines, upkeep.commits),

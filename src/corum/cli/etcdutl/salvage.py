@@ -49,6 +49,8 @@ def _report(found: Salvaged, output: Path) -> Iterator[str]:
     for gap in found.unnamed:
         end = "the end" if gap.end is None else quote(gap.end)
         yield f"Further keys from {quote(gap.start)} to {end} may be lost, with their names."
+    for key in found.unchecked_keys:
+        yield f"Check the value of {quote(key)}: its checksum is lost."
     yield from found.warnings
     lost = f"{len(found.lost_keys)}{' or more' if found.unnamed else ''}"
     yield f"Saved {found.keys} keys at revision {found.revision} to {output}; {lost} lost."

@@ -14,7 +14,7 @@ from typing import Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
-from corum.backend.backend import SCRUB_START, ScrubPlace
+from corum.backend.backend import SCRUB_START, ScrubPlace, WriteCopy
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import KIB, NS_PER_MS, value
 from corum.raft import Entry, HardState, Message, Snapshot
@@ -59,6 +59,8 @@ class NodeConfig:
     """Begins a check of the log. A worker runs each step, which yields the bytes that it read."""
     leave_segment: Callable[[Path], int] = _no_segment
     """Returns the first index of the log's present segment, or 0 while it is leaving this one."""
+    copy_around_damage: WriteCopy | None = None
+    """Defragments a damaged database, if only compacted revisions are hit. A worker calls it."""
     scrub_place: ScrubPlace = SCRUB_START
     """Where the first scrub continues."""
     save_scrub_place: Callable[[ScrubPlace], object] = tuple

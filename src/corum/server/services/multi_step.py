@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from corum import errors
+from corum.backend import BackendCorrupt
 from corum.pb import kv, rpc
 from corum.pb.codec.requests import delete_of, plan_of, range_options
 from corum.server.admission import DENIALS, Admission
@@ -279,7 +280,10 @@ class MultiStepCall(Stream):
             sort_target=rpc.RangeRequest.CREATE,
             **more,
         )
-        found = self.context.stores.kv.range(folder, asked.range_end, range_options(asked)).kvs
+        try:
+            found = self.context.stores.kv.range(folder, asked.range_end, range_options(asked)).kvs
+        except BackendCorrupt:  # recipes clean up only after an EtcdError
+            raise errors.EtcdError(errors.UNKNOWN, errors.DAMAGED_TEXT) from None
         return kv.KeyValue.FromString(found[0]) if found else None
 
 

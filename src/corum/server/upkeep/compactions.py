@@ -15,7 +15,9 @@ from corum.server.core.stores import Stores
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.compaction_hashes import CompactionHashes
 
-SUSPENDED: Final = "etcdserver: compacted, but this member frees no space while its data is damaged"
+SUSPENDED: Final = (
+    "etcdserver: compacted, but this member frees no space while its data is damaged; defragment it"
+)
 
 
 class Compactions:

@@ -4,6 +4,8 @@ Every read is checked, so the member can go on, and only calls that touch the da
 to be repaired from the others, only if they keep a quorum without it and one of them is intact. A
 leader first hands over, because it cannot send its database to a member that needs one.
 
+A voter that has yet to catch up cannot acknowledge entries, so it does not count.
+
 Two members must not each count on the other. So a member counts as leaving before it asks who
 stays. Of two that ask at once, at least one hears that the other is leaving, and asks again later.
 """
@@ -23,6 +25,8 @@ Health = Literal["intact", "damaged", "absent"]
 """What a member offers to one that wants to leave: its vote and its data, its vote, or nothing."""
 
 HEALTH_PATH: Final = "/corum/health"
+APPLIED_HEADER: Final = "x-corum-applied"
+"""The index that the asked member must have applied."""
 ASK_PAUSE_NS: Final = NS_PER_S
 """The pause between two rounds is random, from this to twice as long."""
 HANDOVER_PAUSE_NS: Final = 30 * NS_PER_S
@@ -31,8 +35,8 @@ GOES_ON: Final = "found damaged data; calls that need it fail"
 LEAVES: Final = "stopped by damaged data"
 _WHEN_ALONE: Final = "this member leaves for repair once the others have a quorum without it; "
 IN_DATABASE: Final = (
-    f"{_WHEN_ALONE}if it is the only one, restart it, which rebuilds a damaged index, or stop it "
-    "and run etcdutl salvage"
+    f"{_WHEN_ALONE}if it is the only one, compact and defragment it, which drops damaged history, "
+    "or restart it, which rebuilds a damaged index, or stop it and run etcdutl salvage"
 )
 IN_LOG: Final = (
     f"{_WHEN_ALONE}until it logs that the damage is gone, it may not start again, so save a "
@@ -60,11 +64,14 @@ class Damage:
         """Whether the member has found that it cannot leave for the present damage."""
         self._is_reported = self._is_leaving = False
         self._next_ns = self._next_handover_ns = 0
+        self._applied = 0
+        """The applied index at the last round. Under load, the others trail the present one."""
 
-    def health(self) -> Health:
-        """Return the answer for `HEALTH_PATH`."""
+    def health(self, applied: int) -> Health:
+        """Return the answer for `HEALTH_PATH`; see `APPLIED_HEADER`."""
         state = self._state
-        if self._is_leaving or not state.leader or state.log_full or state.backend_full:
+        is_stuck = state.log_full or state.backend_full or state.applied_index < applied
+        if self._is_leaving or not state.leader or is_stuck:
             return "absent"
         return "intact" if self._backend.damage is None else "damaged"
 
@@ -81,7 +88,7 @@ class Damage:
         self._is_reported = error is not None
         self._ports.metrics.repairs.damaged.set(int(self._is_reported))
         if error is None:
-            self.stays = False
+            self.stays, self._applied = False, 0
             self._ports.logger("info", "the damage is gone")
             return
         remedy = IN_DATABASE if isinstance(error, BackendCorrupt) else IN_LOG
@@ -100,7 +107,9 @@ class Damage:
 
         self._is_leaving = bool(others)
         self.stays |= not others
-        headers = [("X-Etcd-Cluster-ID", f"{members.cluster:x}")]
+        applied = self._applied or self._state.applied_index
+        self._applied = self._state.applied_index
+        headers = [("X-Etcd-Cluster-ID", f"{members.cluster:x}"), (APPLIED_HEADER, str(applied))]
         for member in others:
             done = partial(answered, member)
             self._ports.peers.post(

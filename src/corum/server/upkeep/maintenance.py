@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
-from corum.backend.backend import Backend, DefragmentJob
+from corum.backend.backend import Backend, DefragmentJob, WriteCopy
 from corum.common.values import NS_PER_MS
+from corum.mvcc.compaction import Compaction
 from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
 from corum.server.core.ports import Jobs
@@ -27,6 +28,9 @@ class Defragmentation:
 
     A running compaction is finished and committed first. After the rewrite, the new file replaces
     the old one, and a worker frees the old file.
+
+    A damaged backend suspends its compaction. The rewrite then leaves the compacted revisions out,
+    and with them any damage that has hit only those.
     """
 
     def __init__(
@@ -37,9 +41,12 @@ class Defragmentation:
         jobs: Jobs,
         clock_ns: Callable[[], int],
         durations: Histogram,
+        copy_around_damage: WriteCopy | None = None,
     ) -> None:
         self._store = store
         self._backend = backend
+        self._copy_around_damage = copy_around_damage
+        self._reclaimed: Compaction | None = None
         self._commits = commits
         self._jobs = jobs
         self._clock_ns = clock_ns
@@ -58,21 +65,30 @@ class Defragmentation:
         """Defragment, then call `done(error or None)`. Concurrent calls share one run."""
         self._waiting.append(done)
 
+    def reclaim(self, done: Callable[[BaseException | None], None]) -> None:
+        """Start once for each compaction that damage has suspended."""
+        compaction = self._store.compaction
+        is_suspended = compaction is not None and self._backend.damage is not None
+        if is_suspended and compaction is not self._reclaimed and not self.active:
+            self._reclaimed = compaction
+            self.start(done)
+
     def step(self) -> None:
         """Start once no compaction is running. Called once per turn."""
         if self._job is not None or self._committing:
             return
-        if self._backend.damage is not None:
-            waiting, self._waiting = self._waiting, []
-            for done in waiting:
-                done(self._backend.damage)
-        elif self._store.compaction is None:
+        if self._store.compaction is None or self._backend.damage is not None:
             self._committing = True
+            self._backend.flush_own()  # the index tells which revisions are compacted
             self._commits.when_durable(self._begin)
 
     def _begin(self) -> None:
         self._committing = False
-        self._job = job = self._backend.defragment()
+        write_copy = None
+        if self._backend.damage is not None:
+            write_copy = self._copy_around_damage
+            self._store.reads.retained = self._store.compacted
+        self._job = job = self._backend.defragment(write_copy)
         if job is not None:
             self._commits.paused = True
             self._began_ns = self._clock_ns()
@@ -196,8 +212,9 @@ class Maintenance:
         ports = context.ports
         durations = ports.metrics.disk.backend_defrag_duration_seconds
         self.compactions = Compactions(context, stores, hashes, commits, proposals)
+        copy = context.config.copy_around_damage
         self.defragmentation = Defragmentation(
-            stores.kv, context.backend, commits, ports.jobs, ports.clock_ns, durations
+            stores.kv, context.backend, commits, ports.jobs, ports.clock_ns, durations, copy
         )
         self.hashing = Hashing(context, stores.kv, hashes)
         self.downloads = Downloads(context)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from corum import errors
-from corum.backend import View
+from corum.backend import BackendCorrupt, View
 from corum.backend.bbolt import Image, image_of
 from corum.pb import rpc
 from corum.server.core.outbox import Outbox
@@ -104,6 +104,9 @@ class SnapshotStream(Stream):
     def _produced(self, result: Any) -> None:
         self._working = False
         self._view.renew(self._expired)
+        if isinstance(result, BackendCorrupt):
+            # After Unavailable, Go's client would ask this member again for ever.
+            result = errors.EtcdError(errors.DATA_LOSS, errors.DAMAGED_TEXT)
         if self._gone:
             self._end()
         elif isinstance(result, BaseException):

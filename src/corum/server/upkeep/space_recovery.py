@@ -11,7 +11,8 @@ from typing import Final
 from corum.common.values import NS_PER_S
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
-from corum.server.core.space import NOSPACE, Alarms, Space
+from corum.server.core.space import NEARLY_FULL_PERCENT, NOSPACE, Alarms, Space
+from corum.server.upkeep.maintenance import Defragmentation
 from corum.server.writes.backend_commits import Commits
 
 WARNINGS: Final = (90, 80)
@@ -38,6 +39,7 @@ class SpaceRecovery:
         alarms: Alarms,
         requests: AlarmRequests,
         commits: Commits,
+        defragmentation: Defragmentation,
     ) -> None:
         self._state = context.state
         self._backend = context.backend
@@ -45,6 +47,7 @@ class SpaceRecovery:
         self._alarms = alarms
         self._requests = requests
         self._commits = commits
+        self._defragmentation = defragmentation
         self._logger = context.ports.logger
         self._network = context.ports
         self._members = context.members
@@ -60,10 +63,18 @@ class SpaceRecovery:
         space.measure()
         percent = space.used_bytes * 100 // quota if quota > 0 else 0
         self._warn(percent)
+        if percent >= NEARLY_FULL_PERCENT:
+            self._defragmentation.reclaim(self._reclaimed)
         if percent >= RECOVERED or not self._alarms.no_space:
             self._next_ns = now_ns + PAUSE_NS
         elif self._enabled and now_ns >= self._next_ns and self._may_end():
             self._end_alarm(now_ns)
+
+    def _reclaimed(self, error: BaseException | None) -> None:
+        if error is None:
+            self._logger("info", "defragmented the damaged database to stay within the quota")
+        else:
+            self._logger("warn", "failed to defragment the damaged database", error=str(error))
 
     def _end_alarm(self, now_ns: int) -> None:
         """End this member's alarm. The leader also ends those of removed members."""
