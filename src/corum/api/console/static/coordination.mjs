@@ -147,7 +147,7 @@ function servicesCard(found) {
     " ",
     metadata !== null &&
       metadata !== undefined && [h("code", null, shortened(JSON.stringify(metadata))), " "],
-    leaseLink(record.lease),
+    record.lease !== "0" && leaseLink(record.lease),
   ];
   const rows = found.map(({ name, instances }) => ({
     id: name,

@@ -5,6 +5,7 @@
 import { hexId } from "./numbers.mjs";
 
 const CONTENDER = /^(.*)\/([0-9a-f]{1,16})(?:-\d+)?(?:\.\d+)?$/;
+const ADDRESS = /:\d{2,5}$/;
 const QUEUE_KEY = /^(.+?)\/(?:todo\/|until\/\d{16}\/|workers\/[0-9a-f]+\.\d+$|appends$)/;
 
 /** Return the name of the task queue that a key shows to exist, or null. */
@@ -15,9 +16,11 @@ export function isContender({ name, lease }) {
   return lease !== "0" && CONTENDER.exec(name)?.[2] === hexId(lease);
 }
 
+const isNamedByLease = (name) => CONTENDER.exec(name)?.[2].length >= 12;
+
 /** True if the value of a key, read without it, may matter. Go etcd may omit the lease too. */
 export const isOfInterest = ({ name, lease }) =>
-  lease !== "0" || CONTENDER.exec(name)?.[2].length >= 12;
+  lease !== "0" || isNamedByLease(name) || ADDRESS.test(name);
 
 const byAge = (a, b) => Number(BigInt(a.create_revision) - BigInt(b.create_revision));
 
@@ -41,7 +44,9 @@ export function contests(records, others) {
     const isIn = (part) => (record) => folder(record) === `${name}/${part}`;
     if (line.every(isIn("waiters"))) return { name, kind: "barrier", holders: [], waiters: line };
     const isAhead = (key) =>
-      key.name.startsWith(`${name}/`) && !isOfInterest(key) && byAge(key, line[0]) < 0;
+      key.name.startsWith(`${name}/`) &&
+      !(isContender(key) || isNamedByLease(key.name)) &&
+      byAge(key, line[0]) < 0;
     const isReader = isIn("read");
     const blocker = isReader(line[0]) ? undefined : others.find(isAhead);
     const writer = line.findIndex((record) => !isReader(record));
