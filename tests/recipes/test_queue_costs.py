@@ -87,10 +87,12 @@ def test_a_take_costs_the_same_however_many_tasks_wait(
 
     def cost_of_takes(queue: str, count: int) -> Cost:
         tasks = Tasks(client, queue)
-        for number in range(min(count, 1_000)):
-            tasks.submit(bytes(10_000 if number < 100 else 1), f"{number:06}")
-        for first in range(1_000, count, 100):  # in bulk, to save minutes
-            client.txn([], [put(f"{queue}/todo/{first + number:06}") for number in range(100)])
+        submitted = min(count - 20, 1_000)  # the rest comes in bulk, which saves minutes
+        for number in range(submitted):
+            tasks.submit(bytes(10_000 if number < 80 else 1), f"{number:06}")
+        for first in range(submitted, count, 100):
+            numbers = range(first, min(first + 100, count))
+            client.txn([], [put(f"{queue}/todo/{number:06}") for number in numbers])
         tasks._index.adopt(Deadline(None))
         assert client.range(f"{queue}/waiting/", prefix=True, count_only=True).count == count
         with Session(client, 600) as session, counted(client) as cost:
