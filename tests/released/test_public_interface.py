@@ -88,7 +88,7 @@ def complaints(offers: dict[str, Any]) -> Iterator[str]:
                     yield f"{path}{signature}: {given} has another place"
 
 
-@pytest.fixture(params=["f8ca777", "758bc3a", "3ecc3da"])
+@pytest.fixture(params=["f8ca777", "758bc3a", "3ecc3da", "de1b92e"])
 def offers(request: pytest.FixtureRequest) -> dict[str, Any]:
     return json.loads(Path(__file__).with_name(f"{request.param}-offers.json").read_text())
 

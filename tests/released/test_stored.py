@@ -20,8 +20,9 @@ ROOT = ("root", "secret")
 CHANGES_AT_EACH_START = frozenset(("ttl", "expiration", "clientURLs"))
 LONG = 1_000
 """Longer texts are kept as their hashes."""
+RELEASES = ("f8ca777", "758bc3a", "3ecc3da", "de1b92e")
 SAMPLES = [
-    *(f"{one}-{end}" for one in ("f8ca777", "758bc3a", "3ecc3da") for end in ("killed", "stopped")),
+    *(f"{one}-{end}" for one in RELEASES for end in ("killed", "stopped")),
     "format-2-killed",
 ]
 
