@@ -18,7 +18,7 @@ from corum.client.options import Tls
 from corum.client.sockets import connect_error
 from corum.daemon.blocking_http import ask_all
 from corum.home import contents, keys
-from corum.home.roster import KEY, request_key, signed
+from corum.home.roster import KEY, applied_key, request_key, signed
 from corum.home.steps import REFUSAL
 from corum.pb import rpc
 from support import buckets
@@ -77,7 +77,11 @@ def test_a_removed_program_stays_out_when_its_name_returns(
             old.get("/shop/a")  # on its open connection
     with machines.program(tmp_path / "new", through="r1") as new:
         assert new.get_text("/shop/a") == "1"
-        ok(*add, tmp_path / "newer", "--read-prefix", "")
+        key, owner = tmp_path / "new/client.key", os.geteuid() or 65_534
+        os.chown(key, owner, -1)
+        key.chmod(0o640)
+        ok(*add, tmp_path / "new", "--read-prefix", "")
+        assert (key.stat().st_uid, key.stat().st_mode & 0o777) == (owner, 0o640)
         assert new.get_text("/shop/a") == "1"
         with pytest.raises(PermissionDenied):
             new.put("/shop/a")
@@ -162,6 +166,8 @@ def test_a_deleted_or_forged_roster_and_a_deleted_login_are_repaired(machines: M
             damage()
             until(lambda: len(client.get_text(KEY) or "") > 1_000)
         users = [user for user in client.auth.users() if user.startswith("corum-machine-")]
+        client.put(applied_key(users[0]), b"\xff")
+        until(lambda: client.get(applied_key(users[0])).value.isdigit())
         for user in sorted(users, reverse=True):
             client.auth.delete_user(user)
         until(lambda: set(users) <= set(client.auth.users()), tolerating=(ClientError,))
@@ -318,6 +324,8 @@ def test_a_home_keeps_a_backup_and_its_companions_end_with_the_member(tmp_path: 
         doctor = json.loads(run("doctor", "--json", *machines.at("m1")).stdout)
         assert doctor["answered"] == 1
         assert "backup" in doctor["details"]
+        history = ("history", "--since", "1 hour ago", *machines.at("m1"))
+        assert "The backup is" in ok(*history)
         assert "_corum" in ok("usage", *machines.at("m1"))
         old_key = (tmp_path / "m1/backup.key").read_text()
         ok("backup", "use", tmp_path / "other", *machines.at("m1"))

@@ -7,13 +7,16 @@ import stat
 import subprocess
 import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from corum import config
 from corum.backend.saved import open_saved, value_in
-from corum.home import layout, machine, steps
+from corum.daemon.rejoin.admin import Blocked
+from corum.home import contents, layout, machine, steps
 from corum.home.layout import Home, Refused
+from corum.home.office import Office, remember
 from corum.home.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused
 from support.organisations import intermediate
@@ -46,7 +49,33 @@ def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None
         assert value_in(first, "auth", b"authEnabled") == b"\x01"
     shutil.rmtree(home / "data")
     assert "never founds" in refused_start("--home", home, "--", "--initial-cluster-state=new")
+    assert "corum recover" in refused_start("--home", home, "--", "--force-new-cluster")
     assert "has been used" in refused(*words)
+
+
+def test_a_shared_directory_does_not_become_a_private_home(tmp_path: Path) -> None:
+    (tmp_path / "another program's").touch()
+    tmp_path.chmod(0o755)
+    init = ("init", "--address", "127.0.0.1", "--port", free_ports(), "--home", tmp_path)
+    assert "a directory of its own" in refused(*init)
+    assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o755
+
+
+def test_a_change_outlasts_a_replay_of_the_roster_before_it(tmp_path: Path) -> None:
+    """No steward has read the key in between."""
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"))
+    home = machines.home("m1")
+    earlier = home.read(layout.ROSTER)
+    unchanging = SimpleNamespace(
+        get=lambda _: SimpleNamespace(value=earlier), replace=lambda *_: True
+    )
+    office = Office(home, unchanging)
+    office.change(steps.Backup("/store", {}).record)
+    with pytest.raises(Blocked, match="not authentic"):
+        office.roster()
+    remember(home, earlier)
+    assert contents.own_roster(home).store == "/store"
 
 
 def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:

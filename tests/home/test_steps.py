@@ -235,11 +235,13 @@ def test_a_request_needs_the_invitations_signature_and_a_stopped_predecessor() -
     cluster = Cluster()
     invitation, public = cluster.invite(), contents.make_keys(Machine())
     [invited] = cluster.roster.invited
+    respelled = public | {"peer": public["peer"] + "\n"}
     for request, is_up, reason in (
         (signed("keys", public, keys.new_key()), False, "no valid signature"),
         (signed("rejoin", public, invitation.key), False, "damaged"),
         (b"[" * 100_000, False, "damaged"),
         (signed("keys", public | {"peer": "x"}, invitation.key), False, "invalid"),
+        (signed("keys", respelled, invitation.key), False, "usual form"),
         (signed("keys", cluster.roster.machines[0].keys, invitation.key), False, "another machine"),
         (signed("keys", public, invitation.key), True, "still runs"),
     ):

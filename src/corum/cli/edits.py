@@ -23,7 +23,7 @@ from corum.cli.backup import (
     time_option,
     timeline_option,
 )
-from corum.cli.connection import F, cluster_options, connection_of
+from corum.cli.connection import F, cluster_options, connection_of, home_backup, login_home
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
 from corum.common.gotext import quote
@@ -295,7 +295,8 @@ def _store(options: dict[str, Any], time_ns: int | None) -> str | None:
     if options["store"] == "":
         raise click.UsageError("--store is empty: give a directory or s3://bucket/prefix")
     if options["store"] is None and time_ns is not None:
-        options["store"] = os.environ.get(STORE_VARIABLE) or None
+        own = home_backup() if login_home() else {}
+        options["store"] = os.environ.get(STORE_VARIABLE) or own.get(STORE_VARIABLE)
         if options["store"] is None:
             raise click.UsageError(
                 f"only a backup knows times: add --store, or set {STORE_VARIABLE}. "

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import stat
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,7 +12,7 @@ from typing import Literal
 
 from corum import errors
 from corum.client.requests import key_range
-from corum.common.files import make_directories, write_file
+from corum.common.files import make_directories, replacing
 from corum.common.values import value
 from corum.home import certificates, contents, keys
 from corum.home.layout import Refused, lines_of
@@ -68,15 +70,26 @@ def add(office: Office, name: str, rights: Rights | None, until_s: float, output
         return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
 
     for file, text in office.change(issue).items():
-        write_file(output / file, [text.encode()])
+        _write(output / file, text.encode())
     variables = {
         "ETCDCTL_ENDPOINTS": ",".join(_endpoints(office.roster())),
         "ETCDCTL_CACERT": str(output / "ca.crt"),
         "ETCDCTL_CERT": str(output / "client.crt"),
         "ETCDCTL_KEY": str(output / "client.key"),
     }
-    write_file(output / "env", [lines_of(variables)])
+    _write(output / "env", lines_of(variables))
     return user
+
+
+def _write(path: Path, content: bytes) -> None:
+    """Keep the owner and mode of an earlier file, so that the program can still read it."""
+    with replacing(path) as file:
+        with suppress(FileNotFoundError, PermissionError):
+            old = path.lstat()
+            if stat.S_ISREG(old.st_mode):
+                os.fchown(file.fileno(), old.st_uid, old.st_gid)
+                os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
+        file.write(content)
 
 
 def _endpoints(roster: Roster) -> list[str]:

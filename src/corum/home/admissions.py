@@ -59,7 +59,9 @@ def admit(
         public = {name: str(found[name]) for name in (*contents.SIGNERS, "sealing")}
         keys.seal(public["sealing"], b"")
         for name in contents.SIGNERS:
-            keys.verifying(public[name])
+            # In another spelling it would never match its certificate, and be renewed for ever.
+            if keys.public_text(keys.verifying(public[name])) != public[name]:
+                raise ValueError(f"the {name} key is not in its usual form")
     except (ValueError, KeyError) as error:
         raise Refused(f"invalid request: {error}") from None
     machine = old = roster.at(place)

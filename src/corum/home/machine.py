@@ -88,6 +88,7 @@ class ThisMachine:
 
     def claim(self, place: Place) -> None:
         home = self._home
+        _require_unshared(home)
         for pattern in ("member", "*/member", "*/data/member"):
             for folder in (found.parent for found in home.path.glob(pattern)):
                 is_own = folder.parent == home.path and folder.name.split(".")[0] == layout.DATA
@@ -140,6 +141,17 @@ class _NoTokens:
     def forget_user(self, user: str) -> None: ...
 
     def forget_all(self) -> None: ...
+
+
+def _require_unshared(home: Home) -> None:
+    """A home becomes private, which must not happen to a directory such as /srv or /tmp."""
+    path = home.path
+    is_open = path != layout.DEFAULT and path.exists() and path.stat().st_mode & 0o077
+    if is_open and not home.has(layout.ROSTER) and set(os.listdir(path)) - {"lost+found"}:
+        raise Refused(
+            f"{path} has other files, and other users may need it: give --home a directory of "
+            f"its own, or run `chmod 700 {path}`"
+        )
 
 
 def _require_free(place: Place, ports: range | tuple[int, ...]) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
@@ -86,6 +88,17 @@ def verified(stored: bytes | None, own: Roster) -> Roster | None:
     return None
 
 
+def remember(home: Home, document: bytes) -> None:
+    """Store a roster in the home, unless another process has stored a newer one."""
+    lock = os.open(home.file("tls"), os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if verified(document, contents.own_roster(home)):
+            home.write(layout.ROSTER, document)
+    finally:
+        os.close(lock)
+
+
 class Office(Keys):
     """A keeper's access to its cluster. Methods raise Blocked, Refused, ClientError."""
 
@@ -126,9 +139,12 @@ class Office(Keys):
         secrets = self.secrets(roster)
         before = asdict(roster), asdict(secrets)
         result = edit(roster, secrets)
-        is_changed = (asdict(roster), asdict(secrets)) != before
-        if is_changed and not self.swap(KEY, stored, roster.sign_next(secrets)):
-            raise Blocked("another machine has changed the roster")
+        if (asdict(roster), asdict(secrets)) != before:
+            document = roster.sign_next(secrets)
+            if not self.swap(KEY, stored, document):
+                raise Blocked("another machine has changed the roster")
+            # A program may delete or overwrite the key before any steward has read it.
+            remember(self.home, document)
         return result
 
     def match_users(self) -> None:

@@ -21,8 +21,8 @@ from corum.home.roster import request_key, signed
 from corum.home.steps import REFUSAL
 
 ANSWER_S: Final = 15.0
-FOUNDING_FLAGS: Final = ("initial-cluster", "discovery", "config-file")
-FOUNDING_VARIABLES: Final = ("ETCD_DISCOVERY", "ETCD_CONFIG_FILE")
+FOUNDING_FLAGS: Final = ("initial-cluster", "discovery", "config-file", "force-new-cluster")
+FOUNDING_VARIABLES: Final = ("ETCD_DISCOVERY", "ETCD_CONFIG_FILE", "ETCD_FORCE_NEW_CLUSTER")
 
 
 def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
@@ -35,7 +35,10 @@ def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
     found = [f"--{flag}" for flag in given if flag.startswith(FOUNDING_FLAGS)]
     found += [name for name in (*os.environ, *settings) if name.startswith(FOUNDING_VARIABLES)]
     if found:
-        raise Refused(f"a home has its own settings and never founds a cluster: remove {found[0]}")
+        raise Refused(
+            f"a home has its own settings and never founds a cluster: remove {found[0]}. If its "
+            "cluster has lost the quorum, run `corum recover`"
+        )
     home.remove(layout.FOUNDING)
     contents.install(home, roster, time.time())
     place = contents.own_machine(home, roster).place

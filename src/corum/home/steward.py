@@ -17,7 +17,7 @@ from corum.client.sockets import connect_error
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import certificates, contents, duties, keys, layout
 from corum.home.layout import Home, Refused
-from corum.home.office import Keys, Office, connection, passing_login, verified
+from corum.home.office import Keys, Office, connection, passing_login, remember, verified
 from corum.home.roster import KEY, PREFIX, Machine, Roster, Secrets, applied_key
 from corum.telemetry import logs
 
@@ -39,6 +39,8 @@ class Steward:
         self._home = home
         self._clients: dict[tuple[str, ...], Client] = {}
         self._checked_s = 0.0
+        self._document: bytes | None = None
+        """The home's roster as it was last installed. Commands write that file too."""
         self._roster: Roster | None = None
         self._machine: Machine | None = None
         self._seen: list[object] | None = None
@@ -58,7 +60,8 @@ class Steward:
             raise
 
     def _round(self, now_s: float) -> None:
-        if self._seen is None or abs(now_s - self._checked_s) > RECHECK_S:
+        is_changed = self._home.read(layout.ROSTER) != self._document
+        if is_changed or self._seen is None or abs(now_s - self._checked_s) > RECHECK_S:
             self._checked_s, self._seen = now_s, None
             self._install(now_s)
         roster, machine = self._roster, self._machine
@@ -78,6 +81,7 @@ class Steward:
         return self._follow(self._client(everyone), roster, machine)
 
     def _install(self, now_s: float) -> None:
+        self._document = self._home.read(layout.ROSTER)
         self._roster = roster = contents.own_roster(self._home)
         self._machine = contents.own_machine(self._home, roster)
         for name in contents.install(self._home, roster, now_s):
@@ -121,16 +125,16 @@ class Steward:
 
     def _adopt(self, document: bytes) -> bool:
         """Store a verified roster, and return whether it is new."""
-        if document == self._home.read(layout.ROSTER):
+        if document == self._document:
             return False
-        self._home.write(layout.ROSTER, document)
+        remember(self._home, document)
         self._seen = None
         self._install(time.time())
         return True
 
     def _confirm(self, client: Client, roster: Roster, machine: Machine) -> None:
-        key, generation = applied_key(machine.user), str(roster.generation)
-        if client.get_text(key) != generation:
+        key, generation = applied_key(machine.user), b"%d" % roster.generation
+        if Keys(client).get(key) != generation:
             client.put(key, generation)
 
     def _repair_login(self, own: Options, roster: Roster, machine: Machine, now_s: float) -> None:
