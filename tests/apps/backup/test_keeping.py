@@ -131,7 +131,8 @@ def test_replaced_data_is_reported_until_it_is_restored(
         assert "--forget-timeline=1" in command(*doctor, status=4).output
         restoring = ("backup", "restore", store, "-o", tmp_path / "db")
         assert "Choose one with --timeline" in command(*restoring, status=1).output
-        assert "--bump-revision=100" in command(*restoring, "--timeline=1").output
+        printed = command(*restoring, "--timeline=1").output
+        assert int(printed.partition("--bump-revision=")[2].split()[0]) >= 10**9
 
         begin_anew("db")
         until(lambda: not agent.metrics.problem())

@@ -68,6 +68,7 @@ def test_the_copy_with_most_acknowledged_writes_is_proposed(copies: Any, best: s
         ([member(1, 50), backup(40, cluster=0xB)], "different histories"),
         ([member(1, 50, term=2), backup(40)], "different histories"),
         ([EMPTY, backup(3), backup(50, name="backup-1")], "different histories"),
+        ([member(1, 60), backup(60), backup(50, name="backup-1")], "different histories"),
         ([EMPTY, member(2, 0, state="foreign")], "does not tell its revision"),
         ([member(1, 1)], "empty or damaged"),
         ([EMPTY], "no copy"),
@@ -90,6 +91,19 @@ def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
 def test_a_later_recovery_from_the_same_copy_starts_above_the_earlier_one() -> None:
     seen = survey(EMPTY, backup(50))
     assert choose(seen, "", NOW_NS + 10**9).revision > choose(seen, "", NOW_NS).revision + 50_000
+
+
+def test_a_restart_of_the_survivor_does_not_lower_the_next_recoverys_revision() -> None:
+    hour_ns = 3_600 * 10**9
+    first = choose(survey(member(1, 50, time_ns=NOW_NS - hour_ns)), "", NOW_NS)
+    second = choose(survey(member(2, 50, time_ns=NOW_NS + hour_ns)), "", NOW_NS + hour_ns)
+    assert second.revision > first.revision
+
+
+def test_a_plan_names_the_replaced_data_that_it_leaves_behind() -> None:
+    earlier = backup(50, name="backup-1", time_ns=NOW_NS - 600 * 10**9)
+    seen = survey(member(1, 60), backup(60), earlier)
+    assert any("backup-1" in loss for loss in choose(seen, "m1", NOW_NS).losses)
 
 
 def test_an_unreadable_store_is_a_warning_beside_a_survivor_and_an_error_without_one() -> None:

@@ -18,6 +18,7 @@ QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file w
 POLLED_NS: Final = 3 * NS_PER_S  # a working agent learns the cluster's revision within this time
 BUMP: Final = 1_000_000_000
 REVISIONS_PER_S: Final = 100_000  # more than any cluster sustains
+EPOCH_NS: Final = 1_767_225_600 * NS_PER_S  # the start of 2026
 
 
 @value
@@ -185,9 +186,16 @@ def unused_revision(every: list[Span], now_ns: int) -> int:
     the clock, faster than that cluster's revision can have grown.
     """
     return BUMP + max(
-        span.last.revision + max(0, now_ns - span.last.time_ns) * REVISIONS_PER_S // NS_PER_S
-        for span in every
+        span.last.revision + revisions_since(span.last.time_ns, now_ns) for span in every
     )
+
+
+def revisions_since(time_ns: int, now_ns: int) -> int:
+    """Return more revisions than a copy of that time can lack, and more at each later call.
+
+    All copies count from the same moment, because a restart makes an old database look new.
+    """
+    return max(0, now_ns - min(time_ns, EPOCH_NS)) * REVISIONS_PER_S // NS_PER_S
 
 
 def replaced(every: list[Span]) -> list[Span]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from corum.apps.backup.points import BUMP, QUIET_NS, REVISIONS_PER_S
+from corum.apps.backup.points import BUMP, QUIET_NS, revisions_since
 from corum.apps.backup.times import format_time
-from corum.common.values import NS_PER_S, MemberId, value
+from corum.common.values import MemberId, value
 from corum.daemon.recovery.survey import Refused, Survey, name_of
 from corum.daemon.standing import Standing
 from corum.membership.members import Member
@@ -53,8 +53,7 @@ def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
 
 def _revision_by(copy: Standing, now_ns: int) -> int:
     """Return a revision that the copy's history cannot have passed, nor an earlier recovery."""
-    since_ns = max(0, now_ns - copy.time_ns) if copy.time_ns else 0
-    return copy.reach + since_ns * REVISIONS_PER_S // NS_PER_S
+    return copy.reach + revisions_since(copy.time_ns or now_ns, now_ns)
 
 
 # ---- refusals
@@ -131,7 +130,9 @@ def _best(survey: Survey) -> Standing:
     used = [one for one in sound if not _is_unused(one)]
     current = [one for one in used if not any(_replaces(other, one) for other in survey.copies)]
     reach = max((one.reach for one in current), default=0)
-    lost = [one for one in older if one.revision > reach]
+    # A cluster that has replaced the data soon passes its revision, which proves nothing.
+    is_used = any(one in current for one in survey.backups[:1])
+    lost = [one for one in older if one.revision > reach or (is_used and not _is_unused(one))]
     if len(lost) == 1 and not current:
         return lost[0]
     if lost or len({one.cluster for one in current}) > 1 or (used and not current):
@@ -202,6 +203,8 @@ def _losses(survey: Survey, source: Standing) -> Iterator[str]:
             yield f"revisions {source.revision + 1} to {one.reach}, which {one.name} has{doubt}"
         elif source.state == "backup" and one.state != "backup" and one.time_ns > source.time_ns:
             yield f"anything that {one.name} got after the backup's end"
+        elif one in survey.backups[1:] and one.time_ns < survey.backups[0].time_ns:
+            yield f"the replaced data in {one.name}, at revision {one.reach}"
     if source.fault:
         yield f"whatever is damaged or missing in {source.name}: {source.fault}"
     if source is not survey.local and source.state != "backup":
