@@ -274,3 +274,34 @@ def test_histories_are_serializable(
         reads, target = scripts[number]
         assert seen == {key: memory.get(key) for key in reads}
         memory[target] = str(number).encode()
+
+
+@pytest.mark.parametrize("isolation", ALL)
+def test_a_key_that_was_read_keeps_its_ttl(client: Client, name: str, isolation: Isolation) -> None:
+    def work(txn: Transaction) -> None:
+        txn.get_many(f"{name}/read", f"{name}/deleted")
+        txn.delete(f"{name}/deleted")
+        for key in ("read", "deleted", "unread"):
+            txn.put(f"{name}/{key}", "new")
+
+    for key in ("read", "deleted", "unread"):
+        client.put(f"{name}/{key}", "old", ttl_s=600)
+    atomically(client, work, isolation=isolation)
+    found = client.range(f"{name}/", prefix=True)
+    assert [kv.text for kv in found] == ["new"] * 3
+    assert [kv.key.decode() for kv in found if kv.lease] == [f"{name}/read"]
+
+
+@pytest.mark.parametrize("isolation", ALL)
+def test_a_key_that_expires_meanwhile_is_read_again(
+    client: Client, name: str, isolation: Isolation
+) -> None:
+    def work(txn: Transaction) -> None:
+        if old := txn.get(name):
+            lease.revoke()
+        txn.put(name, (old or b"") + b"+")
+
+    lease = client.lease(600)
+    client.put(name, "old", lease=lease)
+    atomically(client, work, isolation=isolation)
+    assert client.get_text(name) == "+"

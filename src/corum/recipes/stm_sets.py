@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from corum.client.requests import delete, get, mod_revision, put
+from corum.client.requests import delete, get, mod_revision, put, version
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -29,8 +29,8 @@ class Isolation(Enum):
     REPEATABLE_READ: changes to keys that it reads. A key read twice has the same value, but an
     attempt that later fails to commit may see two keys at different revisions.
 
-    READ_COMMITTED: none. Reads see committed data and writes are atomic, but concurrent updates can
-    be overwritten.
+    READ_COMMITTED: only the end of a key whose TTL it would keep. Reads see committed data and
+    writes are atomic, but concurrent updates can be overwritten.
     """
 
     SERIALIZABLE_SNAPSHOT = "serializable snapshot"
@@ -48,13 +48,14 @@ class Sets:
     `fetched` holds prefetched keys, which the commit does not depend on until they are read.
     """
 
-    __slots__ = ("fetched", "isolation", "reads", "revision", "writes")
+    __slots__ = ("deleted", "fetched", "isolation", "reads", "revision", "writes")
 
     def __init__(self, isolation: Isolation) -> None:
         self.isolation = isolation
         self.fetched: dict[bytes, KeyValue | None] = {}
         self.reads: dict[bytes, KeyValue | None] = {}
         self.writes: dict[bytes, bytes | None] = {}
+        self.deleted: set[bytes] = set()  # also those that were put again afterwards
         self.revision = 0
         """Revision of the first read; 0 before it."""
 
@@ -87,7 +88,7 @@ class Sets:
     def conditions(self) -> list[Condition]:
         """Return the conditions of the commit."""
         if self.isolation is Isolation.READ_COMMITTED:
-            return []
+            return [version(key) > 0 for key in self.writes if self._keeps_lease(key)]
         made = [
             mod_revision(key) == (kv.mod_revision if kv else 0) for key, kv in self.reads.items()
         ]
@@ -102,9 +103,15 @@ class Sets:
     def operations(self) -> list[Operation]:
         """Return the operations of the commit."""
         return [
-            delete(key) if content is None else put(key, content)
+            delete(key)
+            if content is None
+            else put(key, content, ignore_lease=self._keeps_lease(key))
             for key, content in self.writes.items()
         ]
+
+    def _keeps_lease(self, key: bytes) -> bool:
+        found = self.reads.get(key)
+        return bool(found and found.lease) and key not in self.deleted
 
     def rereads(self) -> list[Operation]:
         """Return the reads for the commit's failure branch, which prefetch for the next attempt."""

@@ -91,10 +91,12 @@ class Transaction:
         return found.mod_revision if found else 0
 
     def put(self, key: Bytes, value: Bytes = b"") -> None:
+        """Store a value. A key that this attempt has read, and not deleted, keeps its TTL."""
         self.sets.writes[to_bytes(key)] = to_bytes(value)
 
     def delete(self, key: Bytes) -> None:
         self.sets.writes[to_bytes(key)] = None
+        self.sets.deleted.add(to_bytes(key))
 
     def _value(self, key: bytes) -> bytes | None:
         if key in self.sets.writes:
