@@ -174,9 +174,11 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     _run(early_config)  # a conftest.py may import a module that makes a client
 
 
-def pytest_collection_finish() -> None:
+def pytest_collection_finish(session: pytest.Session) -> None:
     if os.environ.get(environment.TEST_IGNORES) == environment.ALL:
-        os.environ[environment.TEST_IGNORES] = environment.fingerprints()
+        folders = {session.config.rootpath, session.config.invocation_params.dir}
+        files = [file for folder in folders for file in folder.glob(".env*")]
+        os.environ[environment.TEST_IGNORES] = environment.fingerprints(files)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

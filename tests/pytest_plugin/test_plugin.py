@@ -141,6 +141,7 @@ def test_from_environment_reaches_the_tests_member(
     """This holds at import, in an earlier fixture, without a fixture and in a child process."""
     patch_io.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1")
     patch_io.setenv("ETCDCTL_USER", "developer:secret")
+    (pytester.path / ".env").write_text("A=1\nexport ETCDCTL_ENDPOINTS='127.0.0.1:4' # mine\n")
     pytester.makeconftest(
         """
         import corum, os, pytest
@@ -176,12 +177,16 @@ def test_from_environment_reaches_the_tests_member(
             child = "import corum; print(*corum.Client.from_environment().endpoints, end='')"
             assert subprocess.check_output([sys.executable, "-c", child]).decode() == etcd.endpoint
 
+        def test_a_dotenv_file_that_is_loaded_late(etcd, monkeypatch):
+            monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:4")  # as load_dotenv() does
+            assert corum.Client.from_environment().endpoints == (etcd.endpoint,)
+
         def test_chosen(monkeypatch):
             monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:3")
             assert corum.Client.from_environment().endpoints == ("127.0.0.1:3",)
         """
     )
-    pytester.runpytest_subprocess(*PLUGIN, "-W", "error").assert_outcomes(passed=4)
+    pytester.runpytest_subprocess(*PLUGIN, "-W", "error").assert_outcomes(passed=5)
     kept = pytester.makepyfile(
         test_kept="def test_kept(at_import): assert at_import == ('127.0.0.1:2',)"
     )

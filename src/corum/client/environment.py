@@ -8,25 +8,37 @@ sets two variables of its own instead, which child processes inherit.
 from __future__ import annotations
 
 import os
+import re
+from contextlib import suppress
 from typing import TYPE_CHECKING
 from zlib import crc32
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
+    from pathlib import Path
 
 PREFIX = "ETCDCTL_"
 ENDPOINTS = "ETCDCTL_ENDPOINTS"
 TEST_ENDPOINTS = "CORUM_TEST_ENDPOINTS"  # those of the running test's fixture
 TEST_IGNORES = "CORUM_TEST_IGNORES"  # `fingerprints` of the variables that no test has set
 ALL = "*"  # as TEST_IGNORES, while no test has begun
+_ASSIGNMENT = r"""(?m)^\s*(?:export +)?(ETCDCTL_\w+) *= *(["']?)(.*?)\2(?: +#.*)?\s*$"""
 
 find_test_endpoint: Callable[[], str] | None = None
 """Gives a member to a test without a fixture. Set only in pytest's own process."""
 
 
-def fingerprints() -> str:
-    """Identify the present `ETCDCTL_*` variables, without repeating their passwords."""
-    return " ".join(_fingerprint(name, text) for name, text in _etcdctl_variables().items())
+def fingerprints(dotenv_files: Iterable[Path] = ()) -> str:
+    """Identify the present `ETCDCTL_*` variables, without repeating their passwords.
+
+    Those in `dotenv_files` count too, because a program may load them only during a test.
+    """
+    found = list(_etcdctl_variables().items())
+    for file in dotenv_files:
+        with suppress(OSError):
+            lines = file.read_text(errors="replace") if file.is_file() else ""
+            found += [(name, text) for name, _, text in re.findall(_ASSIGNMENT, lines)]
+    return " ".join(_fingerprint(name, text) for name, text in found)
 
 
 def variables() -> dict[str, str]:
