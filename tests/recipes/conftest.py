@@ -53,5 +53,4 @@ def stm_client(endpoint: str) -> Iterator[corum.Client]:
 @pytest.fixture
 def quick_sweeps(patch_io: pytest.MonkeyPatch) -> None:
     """Sessions look for leftover keys without long pauses."""
-    for name in ("SWEEP_MIN_S", "SWEEP_MAX_S"):
-        patch_io.setattr(f"corum.client._sync.tenure.{name}", 0.01)
+    patch_io.setattr("corum.client._sync.tenure.SWEEP_S", 0.01)

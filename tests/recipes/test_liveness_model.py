@@ -4,6 +4,9 @@ Every key has an owner, every owner has its key, and every watch has seen every 
 Each step may meet a fault, and the cluster is healthy between steps. The leases outlast the test,
 so no expiry can hide a stranded key. The rules have no preconditions, because background threads
 change the state, and Hypothesis needs the same choices in each run.
+
+After each step, the client's background work may pause for one second of virtual time in all. That
+is the client's share of "within a second"; the time that the cluster takes to answer is not judged.
 """
 
 import contextlib
@@ -28,10 +31,12 @@ from corum import recipes
 from corum.client.errors import ClientError, DeadlineExceeded
 from corum.client.options import DEFAULT
 from corum.recipes import RecipeError, Session
+from support.pauses import Pauses
 from support.waiting import WAIT_S, beside, until
 
 TTL_S = 600
-SETTLE_S = WAIT_S  # milliseconds are usual; this only bounds a failure
+PAUSES_S = 1
+SETTLE_S = WAIT_S  # in real time: milliseconds are usual, and this only bounds a failure
 GAVE_UP = (ClientError, RecipeError, TimeoutError)
 _names = itertools.count()
 
@@ -139,8 +144,9 @@ class Writes:
 
 
 class Program(RuleBasedStateMachine):
-    def __init__(self, operator: corum.Client) -> None:
+    def __init__(self, operator: corum.Client, pauses: Pauses) -> None:
         super().__init__()
+        self.pauses = pauses
         self.operator, self.name = operator, f"liveness/{next(_names)}/"
         self.stack, self.numbers = contextlib.ExitStack(), itertools.count()
         self.other_leases = set(operator.leases())
@@ -165,6 +171,7 @@ class Program(RuleBasedStateMachine):
             if owner.standing is not None:
                 owner.let_go()
         self.stack.close()
+        self.pauses.allow(PAUSES_S)  # for the background threads to end
 
     def owners_of(self, recipe: str) -> list[Owner]:
         return [owner for owner in self.owners if owner.recipe == recipe]
@@ -217,6 +224,13 @@ class Program(RuleBasedStateMachine):
             owner = self.owners.pop(pick % len(self.owners))
             with self.writes.failing(fault):
                 owner.let_go()
+
+    @rule(recipe=st.sampled_from(sorted(TAKE)), pause_s=st.sampled_from([10, 120, 500]))
+    def a_member_pauses_for_long(self, recipe: str, pause_s: int) -> None:
+        self.actors_take(recipe, ["delayed"])
+        self.pauses.allow(PAUSES_S, after_s=pause_s)
+        self.pauses.wait_idle()
+        self.a_paused_member_applies_old_requests(newest_first=False)
 
     @rule(newest_first=st.booleans())
     def a_paused_member_applies_old_requests(self, newest_first: bool) -> None:
@@ -302,6 +316,7 @@ class Program(RuleBasedStateMachine):
                     return f"{recipe}: not held"
             return None
 
+        self.pauses.allow(PAUSES_S)
         self.settles(problem)
 
     @invariant()
@@ -341,8 +356,10 @@ class Program(RuleBasedStateMachine):
 
 @pytest.mark.slow
 def test_a_healthy_cluster_has_no_stranded_key_and_no_missed_event(
-    client: corum.Client, quick_sweeps: None
+    client: corum.Client, patch_io: pytest.MonkeyPatch
 ) -> None:
+    pauses = Pauses()
+    pauses.install(patch_io)
     run_state_machine_as_test(
-        lambda: Program(client), settings=settings(max_examples=25, stateful_step_count=20)
+        lambda: Program(client, pauses), settings=settings(max_examples=25, stateful_step_count=20)
     )

@@ -19,7 +19,6 @@ from __future__ import annotations
 import sys
 from contextlib import contextmanager, suppress
 from functools import partial
-from time import monotonic
 from typing import TYPE_CHECKING
 from weakref import WeakSet, WeakValueDictionary
 
@@ -50,9 +49,7 @@ TTL_S = 60
 """The default of Go's clientv3/concurrency."""
 REPEAT_TIMES_MAX = 20
 REPEAT_WAIT_S = 0.1
-SWEEP_MIN_S = 0.5
-SWEEP_MAX_S = 4.0
-ALERT_S = 60.0  # how long after a failure the sweeps stay `SWEEP_MIN_S` apart
+SWEEP_S = 0.75  # so that a put that is applied late is gone within a second
 CLOSING_S = 4.0  # how long closing a client waits for repairs; one call gets half of that
 DOUBTFUL_MAX = 10_000  # the newest are kept
 ENDED = "the session has ended"
@@ -76,7 +73,6 @@ class Tenure:
         self._watches: WeakSet[AsyncWatch] = WeakSet()
         self._reserved: set[bytes] = set()
         self._failures = 0  # writes that may still be applied
-        self._failed_s = 0.0  # the time of the last one
         self._owed: dict[Repair, None] = {}  # the tables of repairs are ordered sets
         self._doubtful: dict[tuple[bytes, Repair], None] = {}
         self._unfinished: dict[object, Repair] = {}  # see `unless_closed`
@@ -145,9 +141,11 @@ class Tenure:
 
     # Waiting ---------------------------------------------------------------------------------
 
-    async def watch(self, key: Bytes, **options: Any) -> AsyncWatch:
+    async def watch(
+        self, key: Bytes, client: AsyncKeys | None = None, **options: Any
+    ) -> AsyncWatch:
         """Return a watch that is closed when the tenure ends; read it with `events_of`."""
-        watch = self.client.watch(key, **options)
+        watch = (client or self.client).watch(key, **options)
         with self._guard:
             self._watches.add(watch)
         if self.is_over:
@@ -269,7 +267,7 @@ class Tenure:
 
     def _remember(self, table: dict[T, None], entry: T) -> None:
         with self._guard:
-            self._failures, self._failed_s = self._failures + 1, monotonic()
+            self._failures += 1
             table[entry] = None
             if len(self._doubtful) > DOUBTFUL_MAX:
                 del self._doubtful[next(iter(self._doubtful))]
@@ -293,10 +291,9 @@ class Tenure:
                 if self.is_over:  # nothing can be done, and the lease expires
                     self._owed, self._doubtful = {}, {}
             except ClientError:
-                self._failed_s = monotonic()
-            is_calm = monotonic() - self._failed_s > ALERT_S
+                pass  # the next sweep tries again
             with suppress(TimeoutError):
-                await self._changed.wait(seen, SWEEP_MAX_S if is_calm else SWEEP_MIN_S)
+                await self._changed.wait(seen, SWEEP_S)
 
     async def _repair_owed(self) -> None:
         for repair in list(self._owed):
