@@ -12,7 +12,7 @@ import pytest
 from corum import Client
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.requests import delete, put, version
-from corum.recipes import NotHeld, Session, Task, TaskFailed, Tasks
+from corum.recipes import NotHeld, Session, SessionExpired, Task, TaskFailed, Tasks
 from support.releases import released
 from support.waiting import WAIT_S, beside, keys, until
 
@@ -211,6 +211,66 @@ def test_a_queue_can_be_emptied_by_deleting_keys(
         tasks.submit("", "69")
         assert drain(tasks, session) == ["69"]
         tasks.forget("69")
+
+
+def test_a_deleted_task_whose_id_is_used_again_does_not_block_the_queue(
+    client: Client, name: str, session: Session, clock: Clock
+) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("first", "a", delay_s=1)
+    client.delete(f"{name}/todo/a")
+    tasks.submit("second", "a", delay_s=2)
+    clock.ms += 3000
+    assert tasks.take(session, 0).content == b"second"
+    assert keys(client, f"{name}/until/") == []
+    tasks.submit("next year", "b", delay_s=3e7)
+    client.delete(f"{name}/todo/b")
+    tasks.submit("now", "b")
+    assert tasks.take(session, 0).content == b"now"
+
+
+def test_a_retried_task_keeps_its_own_number_of_attempts(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("", "a", attempts=1)
+    for _ in range(2):
+        fail_next(tasks, session)
+        assert tasks.retry("a")
+
+
+def test_a_queue_in_a_namespace_works_with_the_programs_session(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client.namespaced(f"{name}/"), "q")
+    taking = beside(tasks.take, session, WAIT_S)
+    until(lambda: keys(client, f"{name}/q/workers/"))
+    tasks.submit("", "a")
+    task = taking.result(WAIT_S)
+    assert task.claim()
+    task.finish("done")
+    assert (tasks.wait("a"), keys(client, "q/")) == (b"done", [])
+
+
+def test_a_task_is_not_begun_after_its_claim_was_withdrawn(
+    client: Client, endpoint: str, name: str, patch_io: pytest.MonkeyPatch
+) -> None:
+    """The client is closed while the answer to the claim is on its way."""
+    Tasks(client, name).submit("", "a")
+    with Client(endpoint, timeout_s=WAIT_S) as closing:
+        session, send = Session(closing, 600).open(), closing.txn
+
+        def txn(*args: Any, **options: Any) -> Any:
+            done = send(*args, **options)
+            if client.get(f"{name}/claims/a"):
+                patch_io.undo()
+                closing.close()
+            return done
+
+        patch_io.setattr(closing, "txn", txn)
+        with pytest.raises(SessionExpired):
+            Tasks(closing, name).take(session, 0)
+    assert Tasks(client, name).size() == (1, 0)
 
 
 def test_a_worker_that_has_left_does_not_hold_up_the_others(

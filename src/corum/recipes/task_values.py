@@ -43,10 +43,17 @@ def decoded(data: bytes, kind: Any) -> Any:
     return from_json(data, kind)
 
 
-def failure_record(error: BaseException | str, attempts: int) -> str:
+def failure_record(error: BaseException | str, attempts: int, limit: int) -> str:
     text = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
     now = datetime.now(UTC).isoformat(timespec="seconds")
-    return json.dumps({"attempts": attempts, "error": text[:ERROR_CHARS_MAX], "at": now})
+    return json.dumps(
+        {"attempts": attempts, "error": text[:ERROR_CHARS_MAX], "at": now, "limit": limit}
+    )
+
+
+def own_limit(record: bytes) -> int:
+    """Return the number of attempts that a failed task was submitted with, or 0."""
+    return json.loads(record).get("limit", 0)
 
 
 def failed_task(ident: bytes, content: bytes, record: bytes) -> FailedTask:

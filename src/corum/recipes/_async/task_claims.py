@@ -33,7 +33,7 @@ from corum.client.requests import (
 from corum.client.results import TxnResult
 from corum.errors import LEASE_NOT_FOUND
 from corum.recipes._async.task_index import now_ms, only, ranges
-from corum.recipes.task_keys import Entry, TaskKeys, task_of
+from corum.recipes.task_keys import Entry, task_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -43,14 +43,18 @@ if TYPE_CHECKING:
     from corum.client.requests import Operation
     from corum.client.results import KeyValue
     from corum.recipes._async.session import AsyncSession
+    from corum.recipes._async.task_index import AsyncTaskIndex
 
 CANDIDATES_MAX = 24  # each is a nested transaction, which uses 4 of etcd's 128 operations
 _in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
 
 
 class AsyncClaim:
-    def __init__(self, session: AsyncSession, keys: TaskKeys) -> None:
-        self._client = session.client
+    def __init__(self, session: AsyncSession, index: AsyncTaskIndex) -> None:
+        # The session's own client outlives its lease, but may see the keys under other names.
+        own, keys = session.client, index.keys
+        is_alike = own.session.options.namespace == index.client.session.options.namespace
+        self.client = own if is_alike else index.client
         self._tenure = tenure = session.tenure
         self._keys = keys
         self._mark = b"%x/%d" % (tenure.lease.lease_id, time_ns())
@@ -85,7 +89,7 @@ class AsyncClaim:
 
         async def abandon(timeout_s: float | None) -> None:
             with suppress(LEASE_NOT_FOUND):
-                done = await self._client.txn(
+                done = await self.client.txn(
                     [is_unchanged], [self._note(b"")], [get(self.worker)], timeout_s=timeout_s
                 )
                 if not done and (fence := self._recognise(only(ranges(done)[0]), entries)):
@@ -104,6 +108,7 @@ class AsyncClaim:
             self.fence = self._recognise(only(ranges(done)[0]), entries)
             if self.fence:
                 await self._read_content(done, deadline)
+                self._tenure.check()  # closing the client may have withdrawn the claim
         except BaseException:
             self.fence, self._is_leaving = 0, True
             await self._tenure.undo(self.worker, abandon, is_hurried=True)
@@ -124,7 +129,7 @@ class AsyncClaim:
         return put(self.worker, state, lease=self._tenure.lease)
 
     async def _write(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
-        client = self._client
+        client = self.client
         try:
             return await retrying(
                 lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
@@ -148,8 +153,8 @@ class AsyncClaim:
         if found := ranges(done):
             self.content = found[0].kvs[0].value
         else:  # the answer that had it was lost
-            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self._client)
-            todo = await self._client.range(key, revision=self.fence, timeout_s=call_s)
+            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self.client)
+            todo = await self.client.range(key, revision=self.fence, timeout_s=call_s)
             self.content = todo.kvs[0].value
 
     # Ending ----------------------------------------------------------------------------------
@@ -200,7 +205,7 @@ class AsyncClaim:
     ) -> bool:
         claim, receipt = self._keys.claims + self.entry.ident, self._mark + b"/" + how
         is_busy = value(self.worker) == self._mark + b" " + self.entry.ident
-        done = await self._client.txn(
+        done = await self.client.txn(
             [create_revision(claim) == fence],
             [delete(claim), self._note(receipt), *changes],
             [txn([is_busy], [self._note(b"")]), get(self.worker)],

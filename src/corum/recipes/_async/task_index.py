@@ -149,6 +149,9 @@ class AsyncTaskIndex:
     ) -> int:
         """Make `changes` and append `entries` if the conditions hold. Returns the revision or 0."""
         keys = self.keys
+        # Of two entries with one id, the older belongs to a task that has ended.
+        newest = {entry.ident: entry for entry in sorted(entries, key=lambda one: one.created)}
+        entries = list(newest.values())
         count = put(keys.appends if len(entries) <= SMALL_ENTRIES else keys.batches)
         while True:
             tail = await self.tail(deadline)

@@ -36,7 +36,7 @@ class AsyncTaking:
         self._keys = index.keys
         self._session = session
         self._deadline = deadline
-        self._claim = AsyncClaim(session, index.keys)
+        self._claim = AsyncClaim(session, index)
         self._watch: AsyncWatch | None = None
         self._rank = 0
         self._misses = 0
@@ -155,7 +155,9 @@ class AsyncTaking:
             self._wake_in(CLAIMS_POLL_S * (self._rank + 1))
         if self._watch is None:
             end, revision = prefix_end(keys.workers), front.revision + 1
-            self._watch = await self._session.watch(keys.todo, end=end, revision=revision)
+            self._watch = await self._session.watch(
+                keys.todo, client=self._claim.client, end=end, revision=revision
+            )
             self._watch.follows_read()
         if not front.revision_of(self._claim.worker):
             await self._claim.announce(self._deadline)

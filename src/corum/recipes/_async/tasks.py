@@ -24,7 +24,14 @@ from corum.recipes._async.task_taking import AsyncTaking
 from corum.recipes._async.waiting import wait_change
 from corum.recipes.errors import NotHeld, TaskFailed
 from corum.recipes.task_keys import DELAYED, Entry, TaskKeys
-from corum.recipes.task_values import FailedTask, decoded, encoded, failed_task, failure_record
+from corum.recipes.task_values import (
+    FailedTask,
+    decoded,
+    encoded,
+    failed_task,
+    failure_record,
+    own_limit,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -128,6 +135,7 @@ class AsyncTasks(Generic[C, R]):
         if not any(await index.tail(deadline)):  # tasks of an earlier release go first
             with suppress(Compacted):
                 await index.adopt(deadline)
+        changes.append(keys.end_delay(ident))  # of a deleted task with this id
         return bool(await index.append(absent, changes, [entry], deadline))
 
     async def wait(self, task_id: str, timeout_s: Seconds | None = None) -> R:
@@ -195,13 +203,14 @@ class AsyncTasks(Generic[C, R]):
     async def retry(self, task_id: str) -> bool:
         """Submit a failed task again, with all attempts. Returns False if there is none."""
         keys, ident = self._keys, task_id.encode()
-        failed = await self.client.get(keys.failed + ident)
+        failed, record = await self.client.get_many([keys.failed + ident, keys.errors + ident])
         if failed is None:
             return False
         is_same = [mod_revision(failed.key) == failed.mod_revision, version(keys.todo + ident) == 0]
         changes = [put(keys.todo + ident, failed.value)]
         changes += [delete(failed.key), delete(keys.errors + ident)]
-        return bool(await self._index.append(is_same, changes, [Entry(ident)], Deadline(None)))
+        entry = Entry(ident, limit=own_limit(record.value) if record else 0)
+        return bool(await self._index.append(is_same, changes, [entry], Deadline(None)))
 
     async def _finish(self, claim: AsyncClaim, result: bytes) -> bool:
         keys, ident = self._keys, claim.entry.ident
@@ -232,7 +241,8 @@ class AsyncTasks(Generic[C, R]):
         if is_final or attempts >= (entry.limit or self._attempts):
             changes.append(delete(keys.todo + entry.ident))
             changes.append(put(keys.failed + entry.ident, claim.content))
-            changes.append(put(keys.errors + entry.ident, failure_record(error, attempts)))
+            record = failure_record(error, attempts, entry.limit)
+            changes.append(put(keys.errors + entry.ident, record))
         else:
             pause_s = min(self._backoff_s * 2 ** min(attempts - 1, 64), self._backoff_max_s)
             due_ms = now_ms() + ceil(1000 * pause_s)
@@ -311,11 +321,11 @@ class AsyncTask(Generic[C, R]):
 
     async def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
-        if self.fence:
-            return (await self.session.client.txn([self.condition()])).succeeded
-        self._claim = claim = AsyncClaim(self.session, self._tasks._keys)
+        if self._claim and self.fence:
+            return (await self._claim.client.txn([self.condition()])).succeeded
+        self._claim = claim = AsyncClaim(self.session, self._tasks._index)
         try:
-            worker = only(await self.session.client.range(claim.worker))
+            worker = only(await claim.client.range(claim.worker))
             seen = worker.mod_revision if worker else 0
             return await claim.acquire([self._entry], seen, [], Deadline(None))
         finally:

@@ -34,7 +34,7 @@ from corum.client.requests import (
 from corum.client.results import TxnResult
 from corum.errors import LEASE_NOT_FOUND
 from corum.recipes._sync.task_index import now_ms, only, ranges
-from corum.recipes.task_keys import Entry, TaskKeys, task_of
+from corum.recipes.task_keys import Entry, task_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -44,14 +44,18 @@ if TYPE_CHECKING:
     from corum.client.requests import Operation
     from corum.client.results import KeyValue
     from corum.recipes._sync.session import Session
+    from corum.recipes._sync.task_index import TaskIndex
 
 CANDIDATES_MAX = 24  # each is a nested transaction, which uses 4 of etcd's 128 operations
 _in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
 
 
 class Claim:
-    def __init__(self, session: Session, keys: TaskKeys) -> None:
-        self._client = session.client
+    def __init__(self, session: Session, index: TaskIndex) -> None:
+        # The session's own client outlives its lease, but may see the keys under other names.
+        own, keys = session.client, index.keys
+        is_alike = own.session.options.namespace == index.client.session.options.namespace
+        self.client = own if is_alike else index.client
         self._tenure = tenure = session.tenure
         self._keys = keys
         self._mark = b"%x/%d" % (tenure.lease.lease_id, time_ns())
@@ -86,7 +90,7 @@ class Claim:
 
         def abandon(timeout_s: float | None) -> None:
             with suppress(LEASE_NOT_FOUND):
-                done = self._client.txn(
+                done = self.client.txn(
                     [is_unchanged], [self._note(b"")], [get(self.worker)], timeout_s=timeout_s
                 )
                 if not done and (fence := self._recognise(only(ranges(done)[0]), entries)):
@@ -105,6 +109,7 @@ class Claim:
             self.fence = self._recognise(only(ranges(done)[0]), entries)
             if self.fence:
                 self._read_content(done, deadline)
+                self._tenure.check()  # closing the client may have withdrawn the claim
         except BaseException:
             self.fence, self._is_leaving = 0, True
             self._tenure.undo(self.worker, abandon, is_hurried=True)
@@ -125,7 +130,7 @@ class Claim:
         return put(self.worker, state, lease=self._tenure.lease)
 
     def _write(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
-        client = self._client
+        client = self.client
         try:
             return retrying(
                 lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
@@ -149,8 +154,8 @@ class Claim:
         if found := ranges(done):
             self.content = found[0].kvs[0].value
         else:  # the answer that had it was lost
-            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self._client)
-            todo = self._client.range(key, revision=self.fence, timeout_s=call_s)
+            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self.client)
+            todo = self.client.range(key, revision=self.fence, timeout_s=call_s)
             self.content = todo.kvs[0].value
 
     # Ending ----------------------------------------------------------------------------------
@@ -201,7 +206,7 @@ class Claim:
     ) -> bool:
         claim, receipt = self._keys.claims + self.entry.ident, self._mark + b"/" + how
         is_busy = value(self.worker) == self._mark + b" " + self.entry.ident
-        done = self._client.txn(
+        done = self.client.txn(
             [create_revision(claim) == fence],
             [delete(claim), self._note(receipt), *changes],
             [txn([is_busy], [self._note(b"")]), get(self.worker)],

@@ -37,7 +37,7 @@ class Taking:
         self._keys = index.keys
         self._session = session
         self._deadline = deadline
-        self._claim = Claim(session, index.keys)
+        self._claim = Claim(session, index)
         self._watch: Watch | None = None
         self._rank = 0
         self._misses = 0
@@ -156,7 +156,9 @@ class Taking:
             self._wake_in(CLAIMS_POLL_S * (self._rank + 1))
         if self._watch is None:
             end, revision = prefix_end(keys.workers), front.revision + 1
-            self._watch = self._session.watch(keys.todo, end=end, revision=revision)
+            self._watch = self._session.watch(
+                keys.todo, client=self._claim.client, end=end, revision=revision
+            )
             self._watch.follows_read()
         if not front.revision_of(self._claim.worker):
             self._claim.announce(self._deadline)

@@ -25,7 +25,14 @@ from corum.recipes._sync.task_taking import Taking
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.errors import NotHeld, TaskFailed
 from corum.recipes.task_keys import DELAYED, Entry, TaskKeys
-from corum.recipes.task_values import FailedTask, decoded, encoded, failed_task, failure_record
+from corum.recipes.task_values import (
+    FailedTask,
+    decoded,
+    encoded,
+    failed_task,
+    failure_record,
+    own_limit,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -129,6 +136,7 @@ class Tasks(Generic[C, R]):
         if not any(index.tail(deadline)):  # tasks of an earlier release go first
             with suppress(Compacted):
                 index.adopt(deadline)
+        changes.append(keys.end_delay(ident))  # of a deleted task with this id
         return bool(index.append(absent, changes, [entry], deadline))
 
     def wait(self, task_id: str, timeout_s: Seconds | None = None) -> R:
@@ -194,13 +202,14 @@ class Tasks(Generic[C, R]):
     def retry(self, task_id: str) -> bool:
         """Submit a failed task again, with all attempts. Returns False if there is none."""
         keys, ident = self._keys, task_id.encode()
-        failed = self.client.get(keys.failed + ident)
+        failed, record = self.client.get_many([keys.failed + ident, keys.errors + ident])
         if failed is None:
             return False
         is_same = [mod_revision(failed.key) == failed.mod_revision, version(keys.todo + ident) == 0]
         changes = [put(keys.todo + ident, failed.value)]
         changes += [delete(failed.key), delete(keys.errors + ident)]
-        return bool(self._index.append(is_same, changes, [Entry(ident)], Deadline(None)))
+        entry = Entry(ident, limit=own_limit(record.value) if record else 0)
+        return bool(self._index.append(is_same, changes, [entry], Deadline(None)))
 
     def _finish(self, claim: Claim, result: bytes) -> bool:
         keys, ident = self._keys, claim.entry.ident
@@ -231,7 +240,8 @@ class Tasks(Generic[C, R]):
         if is_final or attempts >= (entry.limit or self._attempts):
             changes.append(delete(keys.todo + entry.ident))
             changes.append(put(keys.failed + entry.ident, claim.content))
-            changes.append(put(keys.errors + entry.ident, failure_record(error, attempts)))
+            record = failure_record(error, attempts, entry.limit)
+            changes.append(put(keys.errors + entry.ident, record))
         else:
             pause_s = min(self._backoff_s * 2 ** min(attempts - 1, 64), self._backoff_max_s)
             due_ms = now_ms() + ceil(1000 * pause_s)
@@ -308,11 +318,11 @@ class Task(Generic[C, R]):
 
     def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
-        if self.fence:
-            return (self.session.client.txn([self.condition()])).succeeded
-        self._claim = claim = Claim(self.session, self._tasks._keys)
+        if self._claim and self.fence:
+            return (self._claim.client.txn([self.condition()])).succeeded
+        self._claim = claim = Claim(self.session, self._tasks._index)
         try:
-            worker = only(self.session.client.range(claim.worker))
+            worker = only(claim.client.range(claim.worker))
             seen = worker.mod_revision if worker else 0
             return claim.acquire([self._entry], seen, [], Deadline(None))
         finally:
