@@ -49,11 +49,7 @@ def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
 @pytest.mark.slow
 def test_seeds_cover_crashes_snapshots_and_repairs() -> None:
     """Crashes of both kinds, snapshots, new segments, repairs, alarms, compactions, expiries."""
-    lines: list[str] = []
-    for seed in range(1, 25):
-        Simulation(seed, operations=20, on_trace=lines.append).run()
-    story = "\n".join(lines)
-    for event in (
+    unseen = {
         "power failure",
         "process died",
         "disk full",
@@ -67,5 +63,12 @@ def test_seeds_cover_crashes_snapshots_and_repairs() -> None:
         "log: synced\n",
         "job: after _DefragmentJob.run",
         "error: no free space",
-    ):
-        assert event in story, event
+    }
+    for seed in range(1, 101):  # any change of timing changes which seeds reach the rare ones
+        lines: list[str] = []
+        Simulation(seed, operations=20, on_trace=lines.append).run()
+        story = "\n".join([*lines, ""])
+        unseen = {event for event in unseen if event not in story}
+        if not unseen:
+            break
+    assert not unseen
