@@ -122,7 +122,7 @@ def test_a_typo_gets_a_suggestion(words, meant, capfd):
     ran = CliRunner().invoke(program, words)
     assert ran.exit_code == 2
     told = (ran.output + capfd.readouterr().err).lower()
-    assert re.search(f"did you mean.*{meant}", told)
+    assert re.search(f"(did you mean|possible options).*{meant}", told)  # click 8.1, if several
 
 
 def test_an_unknown_cluster_command_gets_a_suggestion():

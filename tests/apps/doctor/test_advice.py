@@ -187,7 +187,7 @@ def test_a_lost_quorum_returns_with_its_members(three: Production, login: Login)
     until(lambda: b"etcd_server_has_leader 0" in survivor.http("GET", "/metrics")[1])
     assert "Start the members that are down" in shell.follow("critical quorum")
     others[0].start()
-    assert "Start the missing member" in shell.follow("warning quorum")
+    assert "If the missing member has lost" in shell.follow("warning quorum")
     others[1].start()
     shell.sees_no("quorum")
 

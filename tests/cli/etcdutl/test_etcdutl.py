@@ -169,7 +169,8 @@ def test_the_restored_store_equals_the_snapshot(run, deep: Path, tmp_path: Path)
     ran = run("snapshot", "restore", deep, "--data-dir", tmp_path / "new")
     assert (ran.code, ran.out) == (0, "")
     said = [line.split("\t")[3] for line in ran.err.splitlines()]
-    assert said == ["restoring snapshot", "added member", "restored snapshot"]
+    warning = "watchers and caches may miss this restore"  # without --bump-revision
+    assert said == ["restoring snapshot", "added member", "restored snapshot", warning]
     data = DataDir(tmp_path / "new")
     backend = LmdbBackend(data.backend)
     with Database(deep) as database:
