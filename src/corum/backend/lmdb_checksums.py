@@ -226,6 +226,9 @@ class Checksums:
             for name in names
         }
 
+    def check_all_but(self, *names: str) -> None:
+        self.check_all([name for name in DATABASES if name not in names])
+
     @contextmanager
     def _reading(self, name: str) -> Generator[None]:
         try:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from itertools import pairwise, product
 from pathlib import Path
@@ -22,6 +22,7 @@ from corum._transport import Pages
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, Row
 from corum.backend.lmdb_checksums import GROUP_BYTES, META, STATE_KEY, SUMS, State, row_check
+from corum.backend.lmdb_long_keys import DATABASES, OF_INDEX, OF_OTHERS, SIDE_DATABASES, LongKeys
 from corum.common.values import value
 
 _MAGIC: Final = 0xBEEFC0DE
@@ -66,6 +67,7 @@ class DamagedFile:
         """Raises BackendCorrupt if no commit is left, BackendError for a later format."""
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         self.size = os.fstat(self._fd).st_size
+        self.long_keys = LongKeys()
         self.trees: dict[str, bytes] = {}
         """The record of each table, as of the commit that is read."""
         self._sums: dict[int, bytes] = {}
@@ -126,6 +128,26 @@ class DamagedFile:
     def rows(self, name: str) -> Iterator[Row | Gap]:
         """Yield the rows of a table and the gaps between them, in key order."""
         return self._tree(self.trees.get(name, b""))
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """All trees that a complete copy needs."""
+        return DATABASES
+
+    def load_long_keys(self, rows: Callable[[str], Iterator[Row]]) -> None:
+        """Fill `long_keys` with the keys that are stored apart. `rows` reads a tree."""
+        self.long_keys = LongKeys()
+        for name in SIDE_DATABASES:
+            self.long_keys.load(name, rows(name))
+
+    @property
+    def long_names(self) -> str:
+        """The tree for the long keys of all buckets other than the index."""
+        return OF_OTHERS
+
+    def lacks_index_keys(self, gaps: Mapping[str, list[Gap]]) -> bool:
+        """Whether the gaps in `long_keys` hide keys of the index, which may then be anywhere."""
+        return bool(gaps[OF_INDEX])
 
     def entries(self, name: str) -> int:
         """Return the number of rows that the table had, or -1 if that is lost."""

@@ -11,7 +11,6 @@ from dataclasses import asdict
 from typing import Final, Literal, get_args
 
 from corum.backend import BackendCorrupt, BackendError, schema
-from corum.backend.lmdb_long_keys import DATABASES
 from corum.common.files import write_file
 from corum.common.values import NS_PER_S, value
 from corum.daemon import notes
@@ -133,7 +132,7 @@ def is_usable(data: DataDir) -> bool:
         file = Checksums(data.backend)
         file.load(file.meta)
         file.check_free_list()
-        file.check_all(set(DATABASES) - {schema.KEY, schema.CURRENT, schema.HISTORY, schema.DEAD})
+        file.check_all_but(schema.KEY, schema.CURRENT, schema.HISTORY, schema.DEAD)
         keys = file.table(schema.KEY)
         keys.last()
         indexed = schema.from_u64(file.table(schema.INDEX_META).get(INDEXED_KEY))

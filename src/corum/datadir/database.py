@@ -16,7 +16,6 @@ from corum.backend.backend import BackendCorrupt, Row
 from corum.backend.bbolt import Database, load
 from corum.backend.layers import Data
 from corum.backend.lmdb_backend import LmdbBackend, replace_database
-from corum.backend.lmdb_long_keys import DATABASES
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.lmdb_salvage import DamagedFile, Gap
 from corum.backend.saved import Saved, open_saved
@@ -89,11 +88,11 @@ def copy_around_damage(backend: LmdbBackend, path: Path) -> None:
     error = BackendCorrupt(backend.path, "the damage has hit data that is not compacted")
     with closing(DamagedFile(backend.path)) as file:
         survey = Survey(file)
-        is_last_commit = all(file.trees.get(n) == backend.checksums.trees[n] for n in DATABASES)
+        is_last_commit = all(file.trees.get(n) == backend.checksums.trees[n] for n in file.names)
         if not is_last_commit or (survey.gaps and not survey.is_harmless):
             raise error
         with closing(LmdbBackend(path)) as copy:
-            for name in DATABASES:
+            for name in file.names:
                 rows = survey.uncompacted() if name == schema.KEY else file.rows(name)
                 for batch in _batches(rows, error):
                     copy.write_stored([(name, batch)])

@@ -15,7 +15,6 @@ from typing import Final
 from corum.backend import Backend, schema
 from corum.backend.backend import Row
 from corum.backend.bbolt import Filling, commit
-from corum.backend.lmdb_long_keys import OF_INDEX, OF_OTHERS, LongKeys
 from corum.backend.lmdb_salvage import DamagedFile, Gap
 from corum.backend.sorted_rows import SortedRows
 from corum.mvcc import index
@@ -40,9 +39,7 @@ class Survey:
         self._file = file
         self._progress = progress
         self._gaps: dict[str, list[Gap]] = {}
-        self._long = LongKeys()
-        for name in (OF_INDEX, OF_OTHERS):
-            self._long.load(name, self._rows(name))
+        file.load_long_keys(self._rows)
         names = [name for name in schema.ETCD_BUCKETS if name != schema.KEY]
         self.small: Final = {name: dict(self._rows(name)) for name in names}
         """The readable rows of etcd's buckets, apart from the revisions."""
@@ -76,7 +73,7 @@ class Survey:
     @property
     def damaged_buckets(self) -> list[str]:
         """The small buckets that have lost rows."""
-        return [name for name in (*self.small, OF_OTHERS) if self._gaps[name]]
+        return [name for name in (*self.small, self._file.long_names) if self._gaps[name]]
 
     @property
     def unchecked(self) -> set[bytes]:
@@ -94,7 +91,7 @@ class Survey:
                 yield one
         if not set(self._gaps.setdefault(name, gaps)).issuperset(gaps):
             raise OSError(errno.EIO, "pages that were readable a moment ago are not: try again")
-        yield from self._long.over(name, SortedRows()).range(b"", None, 0)
+        yield from self._file.long_keys.over(name, SortedRows()).range(b"", None, 0)
 
     def _revisions(self, step: str = "Copying") -> Iterator[Row]:
         total = self._file.entries(schema.KEY)
@@ -119,7 +116,7 @@ class Survey:
             indexed = max(indexed, main_of(stored))
             known.add(key)
         self._droppable = min(self._compacted, MAIN.pack(indexed))
-        is_partial = not has_index or self._gaps[OF_INDEX]
+        is_partial = not has_index or self._file.lacks_index_keys(self._gaps)
         self.unindexed = [_EVERYTHING] if is_partial else self._gaps[schema.CURRENT]
         last = self.gaps[-1]
         self.doubtful = {
