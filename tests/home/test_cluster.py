@@ -193,7 +193,7 @@ def test_authorities_are_rotated_while_a_program_writes(machines: Machines, tmp_
 
     machines.kill("m3")
     rotate = ("authority", "rotate", *machines.at("m2"))
-    assert "m3 " in refused(*rotate, "members", "--timeout", 5)
+    until(lambda: "m3 " in refused(*rotate, "members", "--timeout", 5))
     machines.start("m3")
     machines.settle("m3")
     writing = beside(write)
