@@ -101,10 +101,8 @@ class Beacon:
             for event in self._transport.poll(POLL_MS, 64):
                 if event[0] == _transport.HTTP:
                     _, call, listener, verb, target, headers, *_ = event
-                    if (verb, target) == (
-                        "GET",
-                        STANDING_PATH,
-                    ) and listener in self._peer_listeners:
+                    is_peer = listener in self._peer_listeners
+                    if is_peer and verb == "GET" and target == STANDING_PATH:
                         self._transport.http_reply(call, 200, (), self._standing)
                     else:
                         self._answer(call, target, dict(headers))
