@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import http.client
+import importlib
 import itertools
 import re
 from collections.abc import Callable, Iterator
@@ -297,6 +298,8 @@ def routes_of(folder: str) -> set[str]:
     for file in (ROOT / "src/corum" / folder).rglob("*.py"):
         tree = ast.parse(file.read_text())
         texts = [node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)]
+        name = ".".join(file.relative_to(ROOT / "src").with_suffix("").parts)
+        texts += vars(importlib.import_module(name.removesuffix(".__init__"))).values()  # imported
         found |= {text for text in texts if isinstance(text, str) and LITERAL.fullmatch(text)}
     return {each.rstrip("/") for each in found - PARTS - set(gateway.PATHS)}
 

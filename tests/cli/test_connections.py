@@ -53,6 +53,7 @@ undo 2 --dry-run                                   | /k
 rollback /k --revision 1 --dry-run                 | /k
 backup run store                                   | & saved a snapshot
 member replace default http://127.0.0.1:{port} --dry-run | learner
+recover --dry-run -- --name=new --initial-advertise-peer-urls=http://127.0.0.1:{port} | has a quorum
 """
 JOINING = """
 member run -- --name=new --data-dir=new --listen-client-urls=http://127.0.0.1:0 \

@@ -116,6 +116,8 @@ class SimMember(Host[Network]):
         self.failing_syncs = 0
         """The number of upcoming syncs that fail, for scripted scenarios."""
         self._stall_ns = 0
+        self._v2_learners: frozenset[int] = frozenset()
+        """Stands for the daemon's note, which outlives a crash."""
 
     # ---- life
 
@@ -163,8 +165,14 @@ class SimMember(Host[Network]):
         self.log = self._open_log(booted.wal)
         self._checked_index = booted.storage.snapshot().index
         booted.members.learners_max = self.learners_max
-        self._make_node(self.config, booted, pre_vote=self.pre_vote)
+        config = replace(
+            self.config, v2_learners=self._v2_learners, save_v2_learners=self._save_v2_learners
+        )
+        self._make_node(config, booted, pre_vote=self.pre_vote)
         self._serve()
+
+    def _save_v2_learners(self, learners: frozenset[int]) -> None:
+        self._v2_learners = learners
 
     def _open_log(self, wal: Wal) -> LogFiles:
         return LogFiles(wal, self.disk, log.SimWriter(self), self.jobs, self.fatal)
