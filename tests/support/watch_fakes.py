@@ -23,7 +23,7 @@ def key_value(key: bytes, create: int, mod: int, version: int, value: bytes) -> 
 
 
 class FakeStore:
-    """`corum.mvcc.watch.History` over a list; transactions are lists of (key, value or None)."""
+    """The hub's `History` over a list; transactions are lists of (key, value or None)."""
 
     def __init__(self) -> None:
         self.revision = 1

@@ -327,7 +327,7 @@ def test_canceled_watchers_are_cleaned_up(hub: WatchHub) -> None:
     for _ in range(2_000):
         (created,) = answers(hub.create(1, b"a", start_revision=1_000_000))
         hub.cancel(1, created.watch_id)
-    assert len(hub._future._heap) < 100
+    assert len(hub._watchers.future._heap) < 100
     for stream in range(100, 2_100):
         hub.open(stream, 0, MINUTE)
         hub.close(stream)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from corum.mvcc.watch_ranges import RangeIndex, prefix_end
+from corum.mvcc.watch.ranges import RangeIndex, prefix_end
 
 KEY = st.binary(min_size=1, max_size=3).map(lambda raw: bytes(b"\x00ab\xff"[b % 4] for b in raw))
 

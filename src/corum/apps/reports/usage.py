@@ -23,7 +23,7 @@ from corum.client.options import Options
 from corum.common.values import MIB, JsonObject, value
 from corum.mvcc.revision import REVISION_BYTES
 from corum.mvcc.usage import Query, Tally, measure
-from corum.mvcc.watch_ranges import prefix_end
+from corum.mvcc.watch.ranges import prefix_end
 from corum.pb.codec.key_values import encode_kv
 
 STEP_BYTES: Final = 4 * MIB

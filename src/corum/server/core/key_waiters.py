@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from corum.mvcc.reads import ReadView
 from corum.mvcc.revision import Change
-from corum.mvcc.watch_ranges import prefix_end
+from corum.mvcc.watch.ranges import prefix_end
 from corum.pb.codec.key_values import key_of
 from corum.pb.codec.requests import ASCEND, BY_CREATE, RangeOptions
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from corum.apps.proxy.grpc.parts import Parts
 from corum.apps.proxy.grpc.session import ASK_NS, Session
-from corum.mvcc.watch_ranges import prefix_end
+from corum.mvcc.watch.ranges import prefix_end
 from corum.pb import rpc
 from corum.server.core.callers import Meta
 

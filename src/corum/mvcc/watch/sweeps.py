@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from corum.mvcc.revision import Change
-from corum.mvcc.watch_ranges import RangeIndex
-from corum.mvcc.watch_streams import SWEPT, Watcher
+from corum.mvcc.watch.ranges import RangeIndex
+from corum.mvcc.watch.states import SWEPT
+from corum.mvcc.watch.streams import Watcher
 
 LEVEL_BITS: Final = 3
 """Watchers share a sweep only if their distances to the present differ at most eightfold, so that
@@ -65,7 +66,7 @@ class Sweeps:
         sweep.next = min(sweep.next, watcher.next)
         sweep.watchers[watcher] = None
         sweep.ranges.group(watcher.key, watcher.end).add(watcher)
-        watcher.state = SWEPT
+        watcher.enter(SWEPT)
         self._of[watcher] = sweep
 
     def remove(self, watcher: Watcher) -> None:

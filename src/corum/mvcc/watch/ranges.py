@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from corum.mvcc.revision import Change
-from corum.mvcc.watch_streams import Group
+from corum.mvcc.watch.streams import Group
 
 LEAF_MAX: Final = 16
 """The maximum number of new intervals that are scanned linearly before a tree is built."""

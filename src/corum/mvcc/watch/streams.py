@@ -1,23 +1,12 @@
-"""Data structures of the watch hub: watchers, streams, groups and revision queues.
-
-The state transitions are in `watch`.
-"""
+"""The records of the watch hub: watchers, streams, groups and revision queues."""
 
 from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
 from typing import Final
 
+from corum.mvcc.watch.states import BEHIND, NEW, TRANSITIONS
 from corum.pb.codec import watches
-
-SYNCED: Final = 0
-UNSYNCED: Final = 1
-PARKED: Final = 2
-FUTURE: Final = 3
-LOST: Final = 4
-GONE: Final = 5
-GATHERING: Final = 6
-SWEPT: Final = 7
 
 
 class Watcher:
@@ -46,11 +35,17 @@ class Watcher:
         self.end = end
         self.bits = bits
         self.next = 0
-        self.state = GONE
+        self.state = NEW
         self.was_synced = False  # it fell behind, rather than starting in the past
         self.quiet = True  # no events since the last progress notification
         self.group: Group | None = None
         self.place = 0
+
+    def enter(self, state: int) -> None:
+        """Change the state, and with it the stream's count of watchers that are behind."""
+        assert state in TRANSITIONS[self.state], f"a watcher went from {self.state} to {state}"
+        self.stream.behind += int(state in BEHIND) - int(self.state in BEHIND)
+        self.state = state
 
 
 _ID_FIELDS: Final = tuple(watches.id_field(number) for number in range(1024))
@@ -79,7 +74,7 @@ class Stream:
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.blocked = False  # its transport queue is over the high-water mark
-        self.behind = 0  # watchers that are UNSYNCED, PARKED, GATHERING or SWEPT
+        self.behind = 0  # watchers whose state is in BEHIND
         self.parked: dict[Watcher, None] = {}
         self.taken_bytes = 0  # sent in consecutive short catch-up steps
         self.progress_wanted = False
@@ -137,7 +132,7 @@ class RevisionQueue:
         return len(self._heap) - self._gone
 
     def push(self, watcher: Watcher) -> None:
-        watcher.state = self._state
+        watcher.enter(self._state)
         self._count += 1
         heappush(self._heap, (watcher.next, self._count, watcher))
 

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from corum.mvcc import watch_wire as wire
 from corum.mvcc.revision import Change
-from corum.mvcc.watch_ranges import RangeIndex
-from corum.mvcc.watch_streams import Group, Watcher
+from corum.mvcc.watch.ranges import RangeIndex
+from corum.mvcc.watch.states import GATHERING
+from corum.mvcc.watch.streams import Group, Watcher
+from corum.mvcc.watch.wire import FORM, Body, EventBatch
 
 
 class Events:
@@ -23,11 +24,11 @@ class Events:
         self._pieces: list[bytes] = []
         self.count = 0
 
-    def add(self, batch: wire.EventBatch, hits: list[int]) -> None:
+    def add(self, batch: EventBatch, hits: list[int]) -> None:
         self._pieces += batch.encode_fragments(hits, self._form)
         self.count += len(hits)
 
-    def bodies(self, batch: wire.EventBatch) -> list[wire.Body]:
+    def bodies(self, batch: EventBatch) -> list[Body]:
         """Return the bodies of the responses."""
         return batch.bodies_of(self._pieces, self._form)
 
@@ -35,21 +36,20 @@ class Events:
 class RevisionInParts:
     """One long revision and the watchers that wait for it."""
 
-    def __init__(self, revision: int) -> None:
+    def __init__(self, revision: int, watchers: list[Watcher]) -> None:
         self.revision = revision
         self.position = b""
         self.is_read = False
         self.waiting: list[tuple[Watcher, Events]] = []
         self._ranges = RangeIndex()
         self._events: dict[Group, dict[int, Events]] = {}
+        for watcher in watchers:
+            watcher.enter(GATHERING)
+            by_form = self._events.setdefault(self._ranges.group(watcher.key, watcher.end), {})
+            form = watcher.bits & FORM
+            self.waiting.append((watcher, by_form.setdefault(form, Events(form))))
 
-    def join(self, watcher: Watcher) -> None:
-        """Add a watcher, before the first part."""
-        by_form = self._events.setdefault(self._ranges.group(watcher.key, watcher.end), {})
-        form = watcher.bits & wire.FORM
-        self.waiting.append((watcher, by_form.setdefault(form, Events(form))))
-
-    def add(self, changes: Sequence[Change], batch: wire.EventBatch, position: bytes) -> None:
+    def add(self, changes: Sequence[Change], batch: EventBatch, position: bytes) -> None:
         """Encode the next part. An empty `position` marks the last one."""
         for group, hits in self._ranges.match(changes).items():
             for events in self._events[group].values():

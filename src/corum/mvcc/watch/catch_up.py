@@ -1,0 +1,245 @@
+"""Serves the watchers that are behind, one bounded step at a time.
+
+The package's head explains the three ways: turns, sweeps, and long revisions in parts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from corum.backend import BackendCorrupt
+from corum.backend.thresholds import Thresholds
+from corum.mvcc.changes import LongRevision
+from corum.mvcc.revision import Change
+from corum.mvcc.watch.long_revision import RevisionInParts
+from corum.mvcc.watch.ranges import RangeIndex
+from corum.mvcc.watch.responses import Output, Responses
+from corum.mvcc.watch.states import GATHERING, SWEPT
+from corum.mvcc.watch.streams import Group, RevisionQueue, Stream, Watcher
+from corum.mvcc.watch.sweeps import Sweep
+from corum.mvcc.watch.watchers import Watchers
+from corum.mvcc.watch.wire import FORM, size_of
+
+UNREAD_STREAMS_MAX: Final = 4
+"""A client with more unread streams catches up in short steps."""
+
+
+class CatchUp:
+    """Reads the store for the watchers that are UNSYNCED, SWEPT or GATHERING."""
+
+    def __init__(self, watchers: Watchers, responses: Responses, thresholds: Thresholds) -> None:
+        self._watchers = watchers
+        self._responses = responses
+        self._thresholds = thresholds
+        self._has_swept = False  # in the last step
+        self._long: RevisionInParts | None = None
+
+    @property
+    def has_work(self) -> bool:
+        watchers = self._watchers
+        return watchers.unsynced.has_work or watchers.sweeps.has_work or self._long is not None
+
+    def step(self, out: Output) -> None:
+        """Run one step. A long revision goes first; otherwise sweeps and turns alternate."""
+        if self._long is not None:
+            self._step_long(self._long, out)
+            return
+        sweeps, unsynced = self._watchers.sweeps, self._watchers.unsynced
+        self._has_swept = sweeps.has_work and not (self._has_swept and unsynced.has_work)
+        if self._has_swept:
+            self._step_sweep(sweeps.next_turn(), out)
+        else:
+            self._step_turn(unsynced.next_turn(self._thresholds.slice_watchers_max), out)
+
+    # ---- turns
+
+    def _step_turn(self, queues: list[RevisionQueue], out: Output) -> None:
+        """Serve the first client, and any others that need the same changes."""
+        first: Watcher | None = None
+        for queue in queues:
+            if (first := self._next_unsynced(queue, out)) is not None:
+                break
+        if first is None:
+            return
+        try:
+            changes, high = self._read(first.next)
+        except LongRevision as long:
+            if long.revision <= self._watchers.revision:
+                waiting = self._choose(queues, first.next, long.revision, 0, out)
+                self._long = RevisionInParts(long.revision, waiting)
+            return
+        except BackendCorrupt:
+            self._responses.cancel_damaged(first, out)
+            return
+        chosen = self._choose(queues, first.next, high, self._thresholds.slice_watchers_max, out)
+        self._send(chosen, changes, high, out)
+
+    def _choose(
+        self, queues: list[RevisionQueue], low: int, high: int, limit: int, out: Output
+    ) -> list[Watcher]:
+        """Dequeue up to `limit` watchers (0: all) whose next revision is in [low, high]."""
+        chosen: list[Watcher] = []
+        for queue in queues:
+            while (watcher := self._next_unsynced(queue, out)) and low <= watcher.next <= high:
+                self._watchers.unsynced.pop(watcher)
+                chosen.append(watcher)
+                if len(chosen) == limit:
+                    return chosen
+        return chosen
+
+    def _next_unsynced(self, queue: RevisionQueue, out: Output) -> Watcher | None:
+        """Return the watcher furthest behind. Parks blocked ones and cancels compacted ones."""
+        store = self._watchers.store
+        while (watcher := queue.first()) is not None:
+            if watcher.stream.blocked:
+                self._watchers.park(watcher)
+            elif watcher.next < (store.retained if watcher.was_synced else store.compacted):
+                self._responses.cancel_compacted(watcher, out)
+            else:
+                return watcher
+        return None
+
+    # ---- sweeps
+
+    def _step_sweep(self, sweep: Sweep, out: Output) -> None:
+        """Advance a sweep. It ends at the present, a compaction or a long revision."""
+        sweep.is_over |= sweep.next < self._watchers.store.compacted
+        if not sweep.is_over:
+            try:
+                self._send_swept(sweep, out)
+            except (LongRevision, BackendCorrupt):
+                sweep.is_over = True
+        if sweep.is_over:
+            for watcher in list(islice(sweep.watchers, 4 * self._thresholds.slice_watchers_max)):
+                self._watchers.sweeps.remove(watcher)
+                self._advance(watcher, watcher.next - 1, out)
+
+    def _send_swept(self, sweep: Sweep, out: Output) -> None:
+        changes, high = self._read(sweep.next)
+        limit = self._thresholds.slice_watchers_max + len(changes)
+        chosen: list[Watcher] = []
+        for watcher in sweep.concerned(changes):
+            if len(chosen) < limit and not watcher.stream.blocked:
+                chosen.append(watcher)
+            else:
+                self._watchers.defer(watcher)
+        self._send(chosen, changes, high, out)
+        sweep.next, sweep.is_over = high + 1, high == self._watchers.revision
+
+    # ---- long revisions
+
+    def _step_long(self, long: RevisionInParts, out: Output) -> None:
+        """Read the next part of a long revision; once it is complete, send it to more watchers."""
+        if not long.is_read and long.revision >= self._watchers.store.retained:
+            try:
+                changes, position = self._watchers.store.changes_of(
+                    long.revision, long.position, self._thresholds.slice_changes
+                )
+                long.add(changes, self._responses.batch(changes, self._watchers.revision), position)
+            except BackendCorrupt:
+                self._long = None
+                for watcher, _ in long.waiting:
+                    if watcher.state == GATHERING:
+                        self._responses.cancel_damaged(watcher, out)
+            return
+        batch, total = self._responses.batch((), self._watchers.revision), 0
+        for _ in range(min(len(long.waiting), self._thresholds.slice_watchers_max)):
+            watcher, events = long.waiting.pop()
+            if watcher.state != GATHERING:
+                continue
+            if watcher.stream.blocked or not long.is_read:
+                self._watchers.unsynced.push(watcher)  # `_next_unsynced` parks or cancels it
+                continue
+            if bodies := events.bodies(batch):
+                self._responses.deliver([watcher], batch.head, bodies, out)
+                watcher.quiet = False
+                self._responses.events_total += events.count
+            self._advance(watcher, long.revision, out)
+            total += size_of(bodies)
+            if total >= self._thresholds.slice_bytes:
+                break
+        if not long.waiting:
+            self._long = None
+
+    # ---- reading and sending
+
+    def _read(self, since: int) -> tuple[Sequence[Change], int]:
+        """Return the changes of one step, and the revision they end at. Raises LongRevision."""
+        changes = self._watchers.store.changes_since(since, self._thresholds.slice_changes)
+        notified = self._watchers.revision
+        high = changes[-1][0] if changes else notified
+        assert high >= since, f"changes since {since} end at {high}"
+        if high > notified:  # the store is ahead of `notify`, which will deliver the rest
+            high = notified
+            changes = [change for change in changes if change[0] <= high]
+        return changes, high
+
+    def _send(
+        self, chosen: Iterable[Watcher], changes: Sequence[Change], high: int, out: Output
+    ) -> None:
+        """Send these watchers their events up to `high`. Requeue those beyond the byte limit."""
+        scratch = RangeIndex()
+        ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
+        matched = scratch.match(changes)
+        batch = self._responses.batch(changes, self._watchers.revision)
+        encoded: dict[tuple[Group, int, int, int, int], Output] = {}  # equal watchers share bytes
+        sent: dict[Stream, int] = {}
+        total = 0
+        for watcher, group in ranged:
+            stream = watcher.stream
+            hits, reached = matched.get(group), high
+            if hits and changes[hits[-1]][0] >= watcher.next:
+                short_bytes = self._short_step_bytes(stream)
+                bytes_max = short_bytes or self._thresholds.slice_stream_bytes
+                if total >= self._thresholds.slice_bytes or sent.get(stream, 0) >= bytes_max:
+                    self._watchers.defer(watcher)
+                    continue
+                start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
+                form = watcher.bits & FORM
+                try:
+                    stop = batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
+                    same = (group, start, stop, form, watcher.id)
+                    bodies = [] if same in encoded else batch.bodies(hits[start:stop], form)
+                except BackendCorrupt:  # a previous value
+                    self._watchers.defer(watcher)  # only a queued watcher can be taken out
+                    self._responses.cancel_damaged(watcher, out)
+                    continue
+                if stop < len(hits):
+                    reached = changes[hits[stop]][0] - 1
+                responses = encoded.get(same)
+                if responses is None:
+                    responses = encoded[same] = []
+                    self._responses.deliver([watcher], batch.head, bodies, responses)
+                if responses:
+                    out += [(stream.id, response) for _, response in responses]
+                    size = sum(len(response) for _, response in responses)
+                    sent[stream] = sent.get(stream, 0) + size
+                    stream.taken_bytes = stream.taken_bytes + size if short_bytes else 0
+                    total += size
+                    watcher.quiet = False
+                    self._responses.events_total += stop - start
+            if watcher.state == SWEPT:
+                if reached == high:
+                    continue
+                self._watchers.sweeps.remove(watcher)
+            self._advance(watcher, reached, out)
+
+    def _short_step_bytes(self, stream: Stream) -> int:
+        """Return the size of the stream's catch-up step, or 0 for a full one.
+
+        Only sending shows whether a stream is read, and an unread one holds its last step. So steps
+        start short if the client has many unread streams, and grow as the stream takes them.
+        """
+        if self._watchers.unread.get(stream.client, 0) <= UNREAD_STREAMS_MAX:
+            return 0
+        full_bytes = self._thresholds.slice_stream_bytes
+        return min(full_bytes, max(1 + full_bytes // 64, stream.taken_bytes // 16))
+
+    def _advance(self, watcher: Watcher, revision: int, out: Output) -> None:
+        """Record that a watcher has received all events up to `revision`."""
+        watcher.next = revision + 1
+        self._watchers.place(watcher)
+        self._responses.answer_progress(watcher.stream, out)

@@ -1,0 +1,102 @@
+"""Turns bodies into the responses of particular watchers, and makes those without events."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from corum import errors
+from corum.backend.thresholds import Thresholds
+from corum.common.values import KIB, MIB
+from corum.mvcc.revision import Change
+from corum.mvcc.watch.states import LOST, SYNCED
+from corum.mvcc.watch.streams import Stream, Watcher
+from corum.mvcc.watch.watchers import Watchers
+from corum.mvcc.watch.wire import Body, EventBatch
+from corum.pb.codec import watches
+
+Output = list[tuple[int, bytes]]
+"""Encoded WatchResponses in sending order, each with the stream it belongs to."""
+
+SHARED_BYTES: Final = range(256 * KIB, 8 * MIB)
+"""The transport copies shorter responses anyway, and a longer one is not worth keeping."""
+
+
+class Responses:
+    """Makes the responses of both `notify` and the catch-up. `WatchHub` explains the arguments."""
+
+    def __init__(
+        self,
+        watchers: Watchers,
+        header: Callable[[int], bytes],
+        fragment_bytes: int,
+        thresholds: Thresholds,
+        between: Callable[[], None],
+    ) -> None:
+        self.events_total = 0
+        self._watchers = watchers
+        self._header = header
+        self._fragment_bytes = fragment_bytes
+        self._thresholds = thresholds
+        self._between = between
+        self._last_large = b""  # see `_shared`
+
+    def plain(self, id_field: bytes, body: bytes) -> bytes:
+        """Return a response without events."""
+        return self._header(self._watchers.revision) + id_field + body
+
+    def batch(self, changes: Sequence[Change], revision: int) -> EventBatch:
+        """Prepare changes for responses whose header has `revision`."""
+        head, previous = self._header(revision), self._watchers.store.kv_at
+        return EventBatch(
+            changes, head, previous, self._fragment_bytes, self._thresholds, self._between
+        )
+
+    def deliver(
+        self, watchers: list[Watcher], head: bytes, bodies: list[Body], out: Output
+    ) -> None:
+        """Add `bodies` to `out` for each watcher. Watchers with the same id share a response."""
+        for number, body in enumerate(bodies):
+            if number:
+                self._between()
+            parts = [head, b"", b"".join(body)] if len(watchers) > 1 else [head, b"", *body]
+            made: dict[bytes, bytes] = {}
+            for watcher in watchers:
+                response = made.get(watcher.id_field)
+                if response is None:
+                    parts[1] = watcher.id_field
+                    response = made[watcher.id_field] = self._shared(b"".join(parts))
+                out.append((watcher.stream.id, response))
+
+    def _shared(self, response: bytes) -> bytes:
+        """Return the previous large response if it is equal, so that streams share one copy."""
+        if len(response) not in SHARED_BYTES:
+            return response
+        if response != self._last_large:
+            self._last_large = response
+        return self._last_large
+
+    def answer_progress(self, stream: Stream, out: Output) -> None:
+        """Answer the stream's progress request, unless it is blocked or a watcher is behind."""
+        if stream.progress_wanted and not stream.behind and not stream.blocked:
+            stream.progress_wanted = False
+            if stream.watchers and all(w.state == SYNCED for w in stream.watchers.values()):
+                out.append((stream.id, self.plain(watches.id_field(watches.INVALID_ID), b"")))
+
+    def cancel(self, watcher: Watcher, reason: str, out: Output) -> None:
+        """End a watcher and free its id."""
+        stream = watcher.stream
+        del stream.watchers[watcher.id]
+        self._watchers.take_out(watcher)
+        out.append((stream.id, self.plain(watcher.id_field, watches.canceled_body(0, reason))))
+        self.answer_progress(stream, out)
+
+    def cancel_damaged(self, watcher: Watcher, out: Output) -> None:
+        """Cancel a watcher whose next events cannot be read."""
+        self.cancel(watcher, errors.DAMAGED_TEXT, out)
+
+    def cancel_compacted(self, watcher: Watcher, out: Output) -> None:
+        """Cancel a watcher whose history was compacted. As in etcd, the header has no revision."""
+        self._watchers.take_out(watcher, LOST)
+        body = watches.canceled_body(self._watchers.store.compacted)
+        out.append((watcher.stream.id, self._header(0) + watcher.id_field + body))

@@ -1,0 +1,135 @@
+"""Keeps each watcher in the structure that belongs to its state, and moves it between them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from corum.mvcc.revision import Change
+from corum.mvcc.watch.ranges import RangeIndex
+from corum.mvcc.watch.states import FUTURE, GONE, PARKED, SWEPT, SYNCED, UNSYNCED
+from corum.mvcc.watch.streams import RevisionQueue, Stream, Watcher
+from corum.mvcc.watch.sweeps import Sweeps
+from corum.mvcc.watch.turns import CatchUpTurns
+
+
+class History(Protocol):
+    """The parts of the store that the watch hub uses."""
+
+    @property
+    def revision(self) -> int:
+        """Newest main revision."""
+        ...
+
+    @property
+    def compacted(self) -> int:
+        """Last compacted revision; 0 or less when there was none."""
+        ...
+
+    @property
+    def retained(self) -> int:
+        """The oldest revision that can still be read here; at most `compacted`."""
+        ...
+
+    def changes_since(self, revision: int, limit: int, /) -> Sequence[Change]:
+        """Return the changes from main revision `revision` on, in (main, sub) order.
+
+        Never ends within a revision. May end early, after about `limit` changes or at a size limit.
+        The list is empty only when no changes are left. Raises LongRevision.
+        """
+        ...
+
+    def changes_of(
+        self, revision: int, position: bytes, limit: int, /
+    ) -> tuple[Sequence[Change], bytes]:
+        """Return the next part of a long revision, and the position after it.
+
+        The position is empty before the first part and after the last.
+        """
+        ...
+
+    def kv_at(self, key: bytes, revision: int, /) -> bytes | None:
+        """Return the encoded KeyValue of `key` at `revision`, or None if absent or compacted."""
+        ...
+
+
+class Watchers:
+    """The watchers of all streams, and the store that they follow."""
+
+    def __init__(self, store: History) -> None:
+        self.store = store
+        self.revision = store.revision
+        """The revision up to which synced watchers have been notified."""
+        self.future = RevisionQueue(FUTURE)
+        self.synced = RangeIndex()
+        self.unsynced = CatchUpTurns()
+        self.sweeps = Sweeps()
+        self.unread: dict[object, int] = {}
+        """The number of each client's blocked streams."""
+
+    def place(self, watcher: Watcher) -> None:
+        """Make a watcher FUTURE, SYNCED or UNSYNCED, according to its next revision."""
+        if watcher.next > self.revision + 1:
+            self.future.push(watcher)
+        elif watcher.next == self.revision + 1:
+            watcher.enter(SYNCED)
+            self.synced.group(watcher.key, watcher.end).add(watcher)
+        else:
+            self.unsynced.push(watcher)
+
+    def wake_future(self) -> None:
+        """Place the watchers whose start revision has come."""
+        while (watcher := self.future.first()) and watcher.next <= self.revision + 1:
+            self.place(self.future.pop())
+
+    def fall_behind(self, watcher: Watcher, since: int) -> None:
+        """Make a synced watcher UNSYNCED, to resume at revision `since`."""
+        assert watcher.state == SYNCED
+        self._leave_group(watcher)
+        watcher.next = since
+        watcher.was_synced = True
+        self.unsynced.push(watcher)
+
+    def defer(self, watcher: Watcher) -> None:
+        """Queue a watcher for a later turn, because it gets no events in this step."""
+        if watcher.state == SWEPT:
+            self.sweeps.remove(watcher)
+        self.unsynced.push(watcher)
+
+    def park(self, watcher: Watcher) -> None:
+        """Set aside a watcher that is the first of its queue, until its stream is read again."""
+        self.unsynced.pop(watcher)
+        watcher.enter(PARKED)
+        watcher.stream.parked[watcher] = None
+
+    def set_blocked(self, stream: Stream, is_blocked: bool) -> None:
+        assert stream.blocked != is_blocked
+        stream.blocked = is_blocked
+        count = self.unread.pop(stream.client, 0) + (1 if is_blocked else -1)
+        if count:
+            self.unread[stream.client] = count
+        if not is_blocked:
+            for watcher in stream.parked:
+                self.unsynced.push(watcher)
+            stream.parked.clear()
+
+    def take_out(self, watcher: Watcher, end: int = GONE) -> None:
+        """Remove a watcher from its group or queue for good. `end` is GONE or LOST."""
+        state = watcher.state
+        watcher.enter(end)
+        if state == SYNCED:
+            self._leave_group(watcher)
+        elif state == UNSYNCED:
+            self.unsynced.forget(watcher)
+        elif state == PARKED:
+            del watcher.stream.parked[watcher]
+        elif state == SWEPT:
+            self.sweeps.remove(watcher)
+        elif state == FUTURE:
+            self.future.forget()
+
+    def _leave_group(self, watcher: Watcher) -> None:
+        group = watcher.group
+        assert group is not None
+        if group.remove(watcher):
+            self.synced.discard(group)
