@@ -19,7 +19,6 @@ from corum.raft import (
     Snapshot,
     decode,
 )
-from corum.raft.conf_entry import as_v2
 from corum.raft.progress import Progress, ProgressState
 
 _MESSAGE = {
@@ -52,7 +51,6 @@ _ROLE = {
 _ENTRY = {
     EntryType.NORMAL: "EntryNormal",
     EntryType.CONF_CHANGE: "EntryConfChange",
-    EntryType.CONF_CHANGE_V2: "EntryConfChangeV2",
 }
 _CHANGE = {
     ConfChangeType.ADD_NODE: "v",
@@ -89,8 +87,8 @@ def entry(value: Entry) -> str:
     text = f"{value.term}/{value.index} {_ENTRY[value.type]}"
     if value.type == EntryType.NORMAL:
         return f"{text} {quoted(value.data)}"
-    changes = as_v2(decode(value)).changes
-    return " ".join([text, *(f"{_CHANGE[change.type]}{change.node_id}" for change in changes)])
+    change = decode(value)
+    return f"{text} {_CHANGE[change.type]}{change.node_id}"
 
 
 def _flat(ids: Sequence[int]) -> str:
@@ -98,11 +96,7 @@ def _flat(ids: Sequence[int]) -> str:
 
 
 def conf_state(value: ConfState) -> str:
-    return (
-        f"Voters:{_flat(value.voters)} VotersOutgoing:{_flat(value.voters_outgoing)} "
-        f"Learners:{_flat(value.learners)} LearnersNext:{_flat(value.learners_next)} "
-        f"AutoLeave:{str(value.auto_leave).lower()}"
-    )
+    return f"Voters:{_flat(value.voters)} Learners:{_flat(value.learners)}"
 
 
 def snapshot(value: Snapshot) -> str:
@@ -138,26 +132,32 @@ def message(value: Message, indent: str = "", *, with_responses: bool = True) ->
     return text
 
 
-def ready(value: Ready) -> str:
+def ready(value: Ready, *, has_threads: bool) -> str:
+    """Without storage threads, show their work as if it were part of the Ready."""
+    messages = list(value.messages)
+    write = apply = Message(MessageType.HUP)
+    if not has_threads:
+        write = next((msg for msg in messages if msg.to == APPEND_THREAD), write)
+        apply = next((msg for msg in messages if msg.to == APPLY_THREAD), apply)
+        messages = [msg for msg in messages if msg.to not in (APPEND_THREAD, APPLY_THREAD)]
+        messages += [msg for msg in write.responses if msg.to != write.sender]
     lines: list[str] = []
     if value.soft_state is not None:
         lines.append(f"Lead:{value.soft_state.leader} State:{role(value.soft_state.role)}")
-    if value.hard_state is not None:
-        lines.append(f"HardState {hard_state(value.hard_state)}")
+    if write.term or write.commit:
+        lines.append(f"HardState {hard_state(HardState(write.term, write.vote, write.commit))}")
     if value.read_states:
         states = [f"{{{state.index} {_flat(state.context)}}}" for state in value.read_states]
         lines.append(f"ReadStates [{' '.join(states)}]")
-    if value.entries:
-        lines += ["Entries:", *(entry(item) for item in value.entries)]
-    if value.snapshot is not None:
-        lines.append(f"Snapshot {snapshot(value.snapshot)}")
-    if value.committed_entries:
-        lines += ["CommittedEntries:", *(entry(item) for item in value.committed_entries)]
-    if value.messages:
-        lines += ["Messages:", *(message(item) for item in value.messages)]
-    if not lines:
-        return "<empty Ready>"
-    return "\n".join([f"Ready MustSync={str(value.must_sync).lower()}:", *lines])
+    if write.entries:
+        lines += ["Entries:", *(entry(item) for item in write.entries)]
+    if write.snapshot is not None:
+        lines.append(f"Snapshot {snapshot(write.snapshot)}")
+    if apply.entries:
+        lines += ["CommittedEntries:", *(entry(item) for item in apply.entries)]
+    if messages:
+        lines += ["Messages:", *(message(item) for item in messages)]
+    return "\n".join(["Ready:", *lines]) if lines else "<empty Ready>"
 
 
 def progress(value: Progress) -> str:

@@ -2,8 +2,9 @@
 
 To the commands of etcd-io/raft's interaction tests ours add: `read-index <id> <ctx>`,
 `report-snapshot <from> <to> status=ok|failed`, `apply-snapshot-delay <id> <on|off>` (the
-application is still preparing its snapshot), and the options `inflight-bytes`, `message-bytes`
-and `uncommitted-bytes` of `add-nodes`.
+application is still preparing its snapshot), and the option `storage-threads` of `add-nodes`.
+Without it, a member's storage work is done as soon as it is handed out. With it, the script says
+when.
 """
 
 from __future__ import annotations
@@ -17,9 +18,7 @@ from corum.raft import (
     APPEND_THREAD,
     NO_LIMIT,
     ConfChange,
-    ConfChangeSingle,
     ConfChangeType,
-    ConfChangeV2,
     Config,
     ConfState,
     Entry,
@@ -30,10 +29,9 @@ from corum.raft import (
     MessageType,
     RaftError,
     RawNode,
-    ReadOnly,
     Snapshot,
-    Transition,
     decode,
+    encode,
 )
 from corum.raft.messages import APPLY_THREAD
 from corum.raft.storage import SnapshotTemporarilyUnavailable
@@ -41,12 +39,6 @@ from raft import describe
 from raft.datadriven import Command
 
 ELECTION_TICKS = 3
-HEARTBEAT_TICKS = 1
-_TRANSITION = {
-    "auto": Transition.AUTO,
-    "implicit": Transition.JOINT_IMPLICIT,
-    "explicit": Transition.JOINT_EXPLICIT,
-}
 _CHANGE = {
     "v": ConfChangeType.ADD_NODE,
     "l": ConfChangeType.ADD_LEARNER_NODE,
@@ -77,14 +69,9 @@ class ScriptStorage(MemoryStorage):
 class Node:
     raw: RawNode
     storage: ScriptStorage
-    is_async: bool
+    has_threads: bool
     append_work: list[Message] = field(default_factory=list)
     apply_work: list[Message] = field(default_factory=list)
-
-
-def parse_changes(words: list[str]) -> tuple[ConfChangeSingle, ...]:
-    """`v1 l2 r3 u4`: voter, learner, remove, update."""
-    return tuple(ConfChangeSingle(_CHANGE[word[0]], int(word[1:])) for word in words)
 
 
 class Interaction:
@@ -138,29 +125,18 @@ class Interaction:
         first = Snapshot(index, 1 if index else 0, members, command.value("content").encode())
         for _ in range(int(command.positional()[0])):
             storage = ScriptStorage(first)
-            config = self._config(command, len(self.nodes) + 1, index)
-            node = Node(RawNode(config, storage), storage, config.async_storage_writes)
+            config = self._config(command, len(self.nodes) + 1)
+            node = Node(RawNode(config, storage), storage, command.flag("storage-threads"))
             self.nodes.append(node)
 
-    def _config(self, command: Command, member: int, index: int) -> Config:
-        lease = command.value("read-only") == "lease-based"
+    def _config(self, command: Command, member: int) -> Config:
         return Config(
             id=member,
             rng=random.Random(member),
             election_ticks=ELECTION_TICKS,
-            heartbeat_ticks=HEARTBEAT_TICKS,
-            applied=index,
-            check_quorum=command.flag("checkquorum"),
             pre_vote=command.flag("prevote"),
-            read_only=ReadOnly.LEASE_BASED if lease else ReadOnly.SAFE,
-            async_storage_writes=command.flag("async-storage-writes"),
-            message_bytes_max=int(command.value("message-bytes", str(NO_LIMIT))),
-            committed_bytes_max=int(command.value("max-committed-size-per-ready", str(NO_LIMIT))),
-            uncommitted_bytes_max=int(command.value("uncommitted-bytes", str(NO_LIMIT))),
+            message_bytes_max=NO_LIMIT,
             inflight_messages_max=int(command.value("inflight", str(2**31))),
-            inflight_bytes_max=int(command.value("inflight-bytes", str(NO_LIMIT))),
-            disable_conf_change_validation=command.flag("disable-conf-change-validation"),
-            step_down_on_removal=command.flag("step-down-on-removal"),
         )
 
     def _set_randomized_election_timeout(self, command: Command) -> None:
@@ -177,15 +153,10 @@ class Interaction:
         self._node(command).raw.propose([Entry(data=data)])
 
     def _propose_conf_change(self, command: Command) -> None:
-        changes = parse_changes([word for line in command.input for word in line.split()])
-        change: ConfChange | ConfChangeV2
-        if command.flag("v1"):
-            (single,) = changes
-            change = ConfChange(single.type, single.node_id)
-        else:
-            transition = _TRANSITION[command.value("transition", "auto")]
-            change = ConfChangeV2(changes, transition)
-        self._node(command).raw.propose_conf_change(change)
+        """The input is `v1`, `l2`, `r3` or `u4`: voter, learner, remove, update."""
+        (word,) = command.input
+        kind, data = encode(ConfChange(_CHANGE[word[0]], int(word[1:])))
+        self._node(command).raw.propose([Entry(type=kind, data=data)])
 
     def _read_index(self, command: Command) -> None:
         if not self._node(command).raw.read_index(command.positional()[1].encode()):
@@ -213,8 +184,7 @@ class Interaction:
             self._node(command).raw.tick()
 
     def _tick_heartbeat(self, command: Command) -> None:
-        for _ in range(HEARTBEAT_TICKS):
-            self._node(command).raw.tick()
+        self._node(command).raw.tick()
 
     # Work
 
@@ -230,22 +200,28 @@ class Interaction:
 
     def _do_ready(self, node: Node) -> None:
         ready = node.raw.ready()
-        self._print(describe.ready(ready))
-        if not node.is_async:
-            self._write(node, ready.hard_state, ready.entries, ready.snapshot)
-            self._apply(node, ready.committed_entries)
+        self._print(describe.ready(ready, has_threads=node.has_threads))
         for msg in ready.messages:
-            if msg.to == APPEND_THREAD:
-                node.append_work.append(msg)
-            elif msg.to == APPLY_THREAD:
-                node.apply_work.append(msg)
-            else:
+            if msg.to not in (APPEND_THREAD, APPLY_THREAD):
                 self.messages.append(msg)
-        if not node.is_async:
-            node.raw.advance(ready)
+            elif node.has_threads:
+                (node.append_work if msg.to == APPEND_THREAD else node.apply_work).append(msg)
+            else:
+                self._store(node, msg)
+                for answer in msg.responses:
+                    if answer.to == node.raw.raft.id:
+                        node.raw.step(answer)
+                    else:
+                        self.messages.append(answer)
 
-    def _write(self, node: Node, hard_state: HardState | None, entries, snapshot) -> None:
-        if hard_state is not None:
+    def _store(self, node: Node, msg: Message) -> None:
+        if msg.to == APPLY_THREAD:
+            self._apply(node, msg.entries)
+        else:
+            self._write(node, HardState(msg.term, msg.vote, msg.commit), msg.entries, msg.snapshot)
+
+    def _write(self, node: Node, hard_state: HardState, entries, snapshot) -> None:
+        if hard_state != HardState():
             node.storage.set_hard_state(hard_state)
         if snapshot is not None:
             assert not entries, "a snapshot together with entries"
@@ -283,22 +259,18 @@ class Interaction:
         if not node.append_work:
             self._print("no append work to perform")
             return
-        msg = node.append_work.pop(0)
-        hard_state = HardState(msg.term, msg.vote, msg.commit)
-        changed = None if hard_state == HardState() else hard_state
-        self._work(msg, lambda: self._write(node, changed, msg.entries, msg.snapshot))
+        self._work(node, node.append_work.pop(0))
 
     def _do_apply(self, node: Node) -> None:
         if not node.apply_work:
             self._print("no apply work to perform")
             return
-        msg = node.apply_work.pop(0)
-        self._work(msg, lambda: self._apply(node, msg.entries))
+        self._work(node, node.apply_work.pop(0))
 
-    def _work(self, msg: Message, action: Callable[[], None]) -> None:
+    def _work(self, node: Node, msg: Message) -> None:
         self._print("Processing:")
         self._print(describe.message(msg, with_responses=False))
-        action()
+        self._store(node, msg)
         self._print("Responses:")
         for answer in msg.responses:
             self._print(describe.message(answer))
@@ -416,7 +388,7 @@ class Interaction:
     def _raft_state(self, command: Command) -> None:
         for node in self.nodes:
             status = node.raw.status()
-            voter = status.id in status.configuration.voters()
+            voter = status.id in status.configuration.voters
             self._print(
                 f"{status.id}: {describe.role(status.role)} "
                 f"({'Voter' if voter else 'Non-Voter'}) Term:{status.term} Lead:{status.leader}"

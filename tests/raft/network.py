@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from corum.raft import (
     APPEND_THREAD,
     APPLY_THREAD,
+    ConfChange,
     Config,
     ConfState,
     Entry,
@@ -23,6 +24,7 @@ from corum.raft import (
     Role,
     Snapshot,
     decode,
+    encode,
 )
 
 
@@ -76,19 +78,14 @@ class Peer:
     def restart(self) -> None:
         """Forget everything but the disk."""
         _, self.conf_state = self.storage.initial_state()
-        applied = self.storage.saved().index
         options = {"election_ticks": 5, **self.settings}
-        config = Config(id=self.id, rng=random.Random(self.id), applied=applied, **options)
+        config = Config(id=self.id, rng=random.Random(self.id), **options)
         self.node = RawNode(config, self.storage)
         self.work = []
         self.sent = []
 
-    @property
-    def is_async(self) -> bool:
-        return bool(self.settings.get("async_storage_writes"))
-
     def handle_ready(self) -> None:
-        """Take one Ready; without storage threads also do its work."""
+        """Take one Ready, and queue its messages and its storage work."""
         if not self.node.has_ready():
             return
         ready = self.node.ready()
@@ -96,19 +93,8 @@ class Peer:
         self.led_terms |= {
             change.term for change in ready.role_changes if change.role == Role.LEADER
         }
-        if self.is_async:
-            for msg in ready.messages:
-                target = self.work if msg.to in (APPEND_THREAD, APPLY_THREAD) else self.sent
-                target.append(msg)
-            return
-        if ready.snapshot is not None:
-            self._restore(ready.snapshot)
-        if ready.hard_state is not None:
-            self.storage.set_hard_state(ready.hard_state)
-        self.storage.append(list(ready.entries))
-        self.sent += ready.messages
-        self._apply(ready.committed_entries)
-        self.node.advance(ready)
+        for msg in ready.messages:
+            (self.work if msg.to in (APPEND_THREAD, APPLY_THREAD) else self.sent).append(msg)
 
     def do_work(self, thread: int | None = None) -> None:
         """One piece of work of a storage thread (of any, in order)."""
@@ -132,6 +118,18 @@ class Peer:
                 self.node.step(answer)
             else:
                 self.sent.append(answer)
+
+    def finish(self) -> None:
+        """Handle every Ready and do all storage work."""
+        while self.node.has_ready() or self.work:
+            self.handle_ready()
+            self.do_work()
+
+    def propose_change(self, change: ConfChange, request: object = None) -> Entry:
+        kind, data = encode(change)
+        entry = Entry(type=kind, data=data, request=request)
+        self.node.propose([entry])
+        return entry
 
     def compact(self) -> None:
         """Snapshot at the last applied entry and forget the log before it."""
@@ -195,9 +193,7 @@ class Network:
     def collect(self) -> None:
         """Let every member handle its Ready, and collect the messages."""
         for peer in self.peers.values():
-            while peer.node.has_ready() or peer.work:
-                peer.handle_ready()
-                peer.do_work()
+            peer.finish()
             self.take(peer)
 
     def take(self, peer: Peer) -> None:

@@ -14,13 +14,13 @@ sys.path.insert(0, str(HERE.parents[1] / "src"))
 sys.path.remove(str(HERE))  # where `describe` etc. would be found a second time
 
 from raft import datadriven  # noqa: E402  # found by the lines above
-from raft.script_files import KINDS, scripts  # noqa: E402
+from raft.interaction import Interaction  # noqa: E402
 
 
 def main(names: list[str]) -> None:
-    for path in scripts():
+    for path in sorted((HERE / "scripts").glob("*.txt")):
         if not names or path.stem in names:
-            datadriven.rewrite(path, KINDS[path.parent.name]().handle)
+            datadriven.rewrite(path, Interaction().handle)
 
 
 if __name__ == "__main__":

@@ -66,7 +66,7 @@ def follower() -> RawNode:
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(1, 1, ConfState((1, 2, 3)), b""))
     storage.set_hard_state(HardState(TERM, 0, 1))
-    return RawNode(Config(id=2, rng=random.Random(1), applied=1), storage)
+    return RawNode(Config(id=2, rng=random.Random(1)), storage)
 
 
 def test_merging_does_not_change_the_followers_state() -> None:

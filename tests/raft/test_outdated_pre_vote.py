@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
-
 from corum.raft import (
     Config,
     ConfState,
@@ -18,12 +16,11 @@ from corum.raft import (
 )
 
 
-@pytest.mark.parametrize(("repeats", "role"), [(False, Role.FOLLOWER), (True, Role.PRE_CANDIDATE)])
-def test_the_pre_vote_is_repeated_at_the_next_tick_if_configured(repeats: bool, role: Role) -> None:
+def test_the_pre_vote_is_repeated_at_the_next_tick() -> None:
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(index=1, term=1, conf_state=ConfState(voters=(1, 2, 3))))
-    node = RawNode(Config(id=1, rng=Random(1), repeat_outdated_pre_vote=repeats), storage)
+    node = RawNode(Config(id=1, rng=Random(1)), storage)
     node.campaign()
     node.step(Message(MessageType.PRE_VOTE_RESP, to=1, sender=2, term=5, reject=True))
     node.tick()
-    assert (node.raft.role, node.raft.term) == (role, 5)
+    assert (node.raft.role, node.raft.term) == (Role.PRE_CANDIDATE, 5)

@@ -9,9 +9,7 @@ import pytest
 
 from corum.raft import (
     ConfChange,
-    ConfChangeSingle,
     ConfChangeType,
-    ConfChangeV2,
     Entry,
     HardState,
     MemoryStorage,
@@ -21,19 +19,17 @@ from corum.raft import (
     RawNode,
     Role,
     Snapshot,
-    Transition,
 )
 from raft.network import Network
 
-PLAIN: dict[str, object] = {"pre_vote": False, "check_quorum": False}
-"""The algorithm of the paper, without the extensions of chapters 6 and 9."""
+PLAIN: dict[str, object] = {"pre_vote": False}
+"""Elections as in the paper, and as with `--pre-vote=false`."""
 
 
 def sent(network: Network, member: int) -> list[Message]:
     """The messages that `member` sends in reaction to its input."""
     peer = network[member]
-    while peer.node.has_ready():
-        peer.handle_ready()
+    peer.finish()
     messages, peer.sent = peer.sent, []
     return messages
 
@@ -80,7 +76,8 @@ def test_stale_term_is_rejected() -> None:
     network[1].node.step(append(5, (1, 1)))
     sent(network, 1)
     network[1].node.step(append(4, (1, 1), Entry(4, 2, data=b"stale")))
-    assert sent(network, 1) == []
+    (answer,) = sent(network, 1)
+    assert (answer.term, answer.index) == (5, 0), "it only tells the sender the current term"
     assert network[1].node.status().last_index == 1
 
 
@@ -115,6 +112,7 @@ def test_a_vote_requires_an_up_to_date_log(index: int, log_term: int, granted: b
     network = Network(**PLAIN)
     network[1].node.step(append(2, (1, 1), Entry(1, 2), Entry(2, 3)))
     sent(network, 1)
+    network[1].node.forget_leader()
     network[1].node.step(vote(3, index, log_term, sender=3))
     (answer,) = sent(network, 1)
     assert answer.reject is not granted
@@ -289,57 +287,26 @@ def test_leader_never_overwrites_its_log() -> None:
 
 
 def test_leader_that_removes_itself_leads_until_it_is_committed() -> None:
-    """diss. §4.2.2: a leader that is removed steps down once the change is committed, and does
-    not count itself in majorities meanwhile."""
-    network = Network(step_down_on_removal=True)
-    network.elect(1)
-    network.cut_off = {3}
-    network[1].node.propose_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
-    network.settle()
-    assert not network[1].node.is_leader
-    network.cut_off = set()
-    network.tick(30, 2, 3)
-    assert network.leader is not None
-    assert network.leader.id in (2, 3)
-
-
-def test_joint_consensus_needs_both_majorities() -> None:
-    """diss. §4.3: agreement requires separate majorities from the old and the new configuration."""
+    """diss. §4.2.2: a leader that is removed leads until the change is committed. It then takes
+    no proposals, and the others elect a successor once its server has stopped it."""
     network = Network()
-    network.elect(1)
-    for member in (4, 5):
-        network.add(member)
-    changes = tuple(
-        ConfChangeSingle(kind, member)
-        for kind, member in (
-            (ConfChangeType.ADD_NODE, 4),
-            (ConfChangeType.ADD_NODE, 5),
-            (ConfChangeType.REMOVE_NODE, 2),
-            (ConfChangeType.REMOVE_NODE, 3),
-        )
-    )
-    change = ConfChangeV2(changes, Transition.JOINT_EXPLICIT)
-    network[1].node.propose_conf_change(change)
+    leader = network.elect(1)
+    network.cut_off = {3}
+    leader.propose_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
     network.settle()
-    assert network[1].node.status().configuration.is_joint
-    network.cut_off = {2, 3}
-    network.propose(1, b"stored on 1 4 5")
-    network.settle()
-    assert network[1].data()[-1] != b"stored on 1 4 5"
-    network.cut_off = {4, 5}
-    network.tick(2, 1)
-    network.propose(1, b"stored on 1 2 3")
-    network.settle()
-    assert network[1].data()[-1] == b"stored on 1 4 5"
-    network.cut_off = {3, 5}
-    network.tick(2, 1)
-    assert network[1].data()[-1] == b"stored on 1 2 3"
+    assert leader.conf_state.voters == network[2].conf_state.voters == (2, 3)
+    with pytest.raises(ProposalDropped):
+        network.propose(1, b"refused")
+    del network.peers[1]
+    network.cut_off = set()
+    network.tick(30)
+    assert network.leader is network[2]
 
 
 def test_vote_requests_are_ignored_while_the_leader_is_active() -> None:
     """diss. §4.2.3: if a server receives a RequestVote within the minimum election timeout of
     hearing from a current leader, it does not update its term or grant its vote."""
-    network = Network(check_quorum=True, pre_vote=False)
+    network = Network(pre_vote=False)
     network.elect(1)
     term = network[2].node.status().term
     request = Message(MessageType.VOTE, to=2, sender=3, term=term + 5, index=9, log_term=term + 4)
@@ -404,6 +371,7 @@ def test_lone_voter_reads_only_after_its_own_entry() -> None:
     node.campaign()
     while not node.is_leader:
         network[1].handle_ready()
+        network[1].do_work()
     assert node.read_index(b"ctx")
     network.settle()
     (read,) = network[1].reads

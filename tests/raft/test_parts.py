@@ -14,9 +14,7 @@ from corum.raft import (
     NO_LIMIT,
     ConfChange,
     ConfChangeRefused,
-    ConfChangeSingle,
     ConfChangeType,
-    ConfChangeV2,
     Config,
     ConfState,
     Entry,
@@ -26,13 +24,12 @@ from corum.raft import (
     MessageType,
     ProposalDropped,
     RawNode,
-    ReadOnly,
+    Ready,
     Snapshot,
-    Transition,
     decode,
     encode,
 )
-from corum.raft.confchange import Configuration
+from corum.raft.configuration import Configuration
 from corum.raft.messages import (
     ENTRY_OVERHEAD_BYTES,
     ConfChangeCorrupt,
@@ -43,31 +40,28 @@ from corum.raft.messages import (
 from corum.raft.progress import Inflights, Progress
 from corum.raft.read_index import PENDING_READS_MAX, PendingReads
 from corum.raft.storage import Compacted, SnapshotOutOfDate, Unavailable, fitting
-from raft.network import Network
+from raft.network import Network, Peer
 
 
-def leader(**settings: object) -> tuple[RawNode, MemoryStorage]:
+def leader() -> Peer:
     """A lone voter that leads, with its first entry committed and applied."""
-    network = Network((1,), **settings)
-    peer = network.elect(1)
-    return peer.node, peer.storage
+    return Network((1,)).elect(1)
 
 
 # Entries
 
 
 def test_proposed_entry_objects_are_returned_in_ready() -> None:
-    """The objects that were proposed are in Ready.entries, the log and committed_entries."""
-    node, storage = leader()
+    """The objects that were proposed are written, kept in the log, and applied."""
+    peer = leader()
+    storage = peer.storage
     batch = [Entry(data=b"%d" % number, request=object()) for number in range(50)]
-    node.propose(batch)
-    ready = node.ready()
-    assert [id(entry) for entry in ready.entries] == [id(entry) for entry in batch]
-    storage.append(list(ready.entries))
-    node.advance(ready)
-    ready = node.ready()
-    assert [id(entry) for entry in ready.committed_entries] == [id(entry) for entry in batch]
-    node.advance(ready)
+    peer.node.propose(batch)
+    for thread in (APPEND_THREAD, APPLY_THREAD):
+        peer.handle_ready()
+        (work,) = [msg for msg in peer.work if msg.to == thread]
+        assert [id(entry) for entry in work.entries] == [id(entry) for entry in batch]
+        peer.do_work(thread)
     stored = storage.entries(batch[0].index, batch[-1].index + 1)
     assert [id(entry) for entry in stored] == [id(entry) for entry in batch]
     assert [entry.index for entry in batch] == list(range(3, 53))
@@ -93,18 +87,21 @@ def test_forwarded_entries_lose_their_request() -> None:
 
 def test_refused_conf_change_keeps_its_request() -> None:
     """A change that is not allowed yet becomes an empty NORMAL entry."""
-    node, _ = leader()
-    node.propose_conf_change(ConfChange(ConfChangeType.ADD_NODE, 2))
-    refused = node.propose_conf_change(ConfChange(ConfChangeType.ADD_NODE, 3), request="who")
+    peer = leader()
+    peer.propose_change(ConfChange(ConfChangeType.ADD_NODE, 2))
+    refused = peer.propose_change(ConfChange(ConfChangeType.ADD_NODE, 3), request="who")
     assert (refused.type, refused.data, refused.request) == (EntryType.NORMAL, b"", "who")
 
 
-def test_corrupt_conf_change_is_refused_not_fatal() -> None:
+@pytest.mark.parametrize(
+    ("kind", "data"),
+    [(EntryType.CONF_CHANGE, "08ffffff"), (EntryType.CONF_CHANGE_V2, "0802 1204 0801 1002")],
+)
+def test_a_corrupt_or_joint_conf_change_is_refused_not_fatal(kind: EntryType, data: str) -> None:
     """Bytes that are no ConfChange, forwarded by a peer, do not enter the log."""
-    node, _ = leader()
-    entry = Entry(type=EntryType.CONF_CHANGE, data=b"\x08\xff\xff\xff")
-    node.propose([entry])
-    assert entry.type == EntryType.NORMAL
+    entry = Entry(type=kind, data=bytes.fromhex(data))
+    leader().node.propose([entry])
+    assert (entry.type, entry.data) == (EntryType.NORMAL, b"")
 
 
 def test_a_dropped_proposal_does_not_modify_its_entries() -> None:
@@ -122,7 +119,7 @@ def test_a_dropped_proposal_does_not_modify_its_entries() -> None:
 
 def test_local_messages_from_the_network_are_refused() -> None:
     """A peer cannot trigger a campaign or fake a response from local storage."""
-    node, _ = leader()
+    node = leader().node
     local = [
         MessageType.HUP,
         MessageType.BEAT,
@@ -139,7 +136,7 @@ def test_local_messages_from_the_network_are_refused() -> None:
 
 def test_responses_from_non_members_are_refused() -> None:
     """Only members of the configuration can acknowledge or vote."""
-    node, _ = leader()
+    node = leader().node
     for kind in (MessageType.APP_RESP, MessageType.VOTE_RESP, MessageType.HEARTBEAT_RESP):
         with pytest.raises(StepPeerNotFound):
             node.step(Message(kind, to=1, sender=7, term=1))
@@ -171,14 +168,9 @@ def test_malformed_messages_are_refused(msg: Message) -> None:
     [
         {"id": 0},
         {"id": 2**64 - 1},
-        {"heartbeat_ticks": 0},
         {"election_ticks": 1},
         {"inflight_messages_max": 0},
-        {"inflight_bytes_max": 5, "message_bytes_max": 6},
-        {"uncommitted_bytes_max": 0},
-        {"committed_bytes_max": 0},
         {"message_bytes_max": -1},
-        {"read_only": ReadOnly.LEASE_BASED, "check_quorum": False},
     ],
     ids=str,
 )
@@ -191,7 +183,7 @@ def test_impossible_settings_are_refused(settings: dict[str, object]) -> None:
 
 def test_impossible_change_is_refused_at_apply() -> None:
     """A committed change that the configuration does not allow raises and changes nothing."""
-    node, _ = leader()
+    node = leader().node
     with pytest.raises(ConfChangeRefused):
         node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
     assert node.status().configuration.conf_state() == ConfState((1,))
@@ -227,20 +219,17 @@ def test_fitting_works_across_chunks_of_a_long_log() -> None:
     assert len(fitting(entries, 500, 3000, NO_LIMIT)) == 2500
 
 
-def test_inflights_are_limited_by_count_and_bytes() -> None:
-    """Slots are freed by index."""
-    inflights = Inflights(3, 100)
-    inflights.add(5, 40)
-    inflights.add(8, 59)
+def test_inflights_are_limited_and_freed_by_index() -> None:
+    inflights = Inflights(3)
+    inflights.add(5)
+    inflights.add(8)
     assert not inflights.full
-    inflights.add(9, 0)
+    inflights.add(9)
     assert inflights.full
-    inflights.free_to(5)
+    inflights.free_to(7)
     assert (len(inflights), inflights.full) == (2, False)
-    inflights.add(11, 41)
-    assert inflights.full
-    inflights.free_to(11)
-    assert (len(inflights), inflights.full) == (0, False)
+    inflights.free_to(9)
+    assert len(inflights) == 0
 
 
 def test_pending_reads_are_bounded() -> None:
@@ -306,26 +295,17 @@ def test_only_a_received_snapshot_replaces_the_log() -> None:
 # Encodings
 
 
-singles = st.builds(
-    ConfChangeSingle, st.sampled_from(list(ConfChangeType)), st.integers(0, 2**64 - 1)
-)
-changes_v1 = st.builds(
+changes = st.builds(
     ConfChange,
     st.sampled_from(list(ConfChangeType)),
     st.integers(0, 2**64 - 1),
     st.binary(max_size=20),
     st.integers(0, 2**64 - 1),
 )
-changes_v2 = st.builds(
-    ConfChangeV2,
-    st.lists(singles, max_size=4).map(tuple),
-    st.sampled_from(list(Transition)),
-    st.binary(max_size=20),
-)
 
 
-@given(change=changes_v1 | changes_v2)
-def test_conf_change_round_trips(change: ConfChange | ConfChangeV2) -> None:
+@given(change=changes)
+def test_conf_change_round_trips(change: ConfChange) -> None:
     """decode(encode(x)) is x."""
     kind, data = encode(change)
     assert decode(Entry(type=kind, data=data)) == change
@@ -337,11 +317,6 @@ def test_conf_change_bytes_match_etcd() -> None:
     assert encode(change) == (EntryType.CONF_CHANGE, bytes.fromhex("08071003 18ac02 2203637478"))
     plain = ConfChange(ConfChangeType.ADD_NODE, 1)
     assert encode(plain)[1] == bytes.fromhex("080010001801")
-    several = ConfChangeV2(
-        (ConfChangeSingle(ConfChangeType.REMOVE_NODE, 2),), Transition.JOINT_EXPLICIT
-    )
-    assert encode(several)[1] == bytes.fromhex("0802 1204 0801 1002")
-    assert encode(ConfChangeV2()) == (EntryType.CONF_CHANGE_V2, b"")
 
 
 @given(data=st.binary(max_size=30), kind=st.sampled_from([1, 2]))
@@ -357,27 +332,20 @@ def test_arbitrary_bytes_decode_or_raise_conf_change_corrupt(data: bytes, kind: 
 
 
 def test_has_ready_is_true_exactly_when_ready_is_not_empty() -> None:
-    """Covers both driving modes through election, proposals, compaction and restart."""
-    for pipelined in (False, True):
-        network = Network((1,), async_storage_writes=pipelined)
-        network.elect(1)
-        node = network[1].node
-        assert not node.has_ready()
-        ready = node.ready()
-        assert not [*ready.messages, *ready.entries, *ready.committed_entries]
-        assert (ready.hard_state, ready.soft_state, ready.snapshot) == (None, None, None)
-        if not pipelined:
-            node.advance(ready)
-        node.propose([Entry(data=b"a")])
-        assert node.has_ready()
+    node = leader().node
+    assert not node.has_ready()
+    assert node.ready() == Ready(None, [], [], [])
+    node.propose([Entry(data=b"a")])
+    assert node.has_ready()
+    assert node.ready().messages
 
 
-def test_pipelined_appends_overlap() -> None:
-    """With asynchronous writes, a second batch starts before the first is durable.
+def test_appends_overlap() -> None:
+    """A second batch starts before the first is durable.
 
     The response to the second commits both.
     """
-    network = Network((1,), async_storage_writes=True)
+    network = Network((1,))
     network.elect(1)
     peer = network[1]
     for data in (b"a", b"b"):
@@ -391,12 +359,12 @@ def test_pipelined_appends_overlap() -> None:
     assert [entry.data for entry in apply.entries] == [b"a", b"b"]
 
 
-def test_pipelined_leader_may_remove_itself() -> None:
+def test_a_leader_may_remove_itself() -> None:
     """Responses from its own storage are accepted even after it has left the configuration."""
-    network = Network((1, 2), async_storage_writes=True)
+    network = Network((1, 2))
     network.elect(1)
     one, two = network[1], network[2]
-    one.node.propose_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
+    one.propose_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
     for peer in (one, two):
         while peer.node.has_ready():
             peer.handle_ready()
@@ -415,22 +383,20 @@ def test_pipelined_leader_may_remove_itself() -> None:
     assert two.conf_state.voters == (2,)
 
 
-def test_a_refused_change_does_not_use_up_the_proposal_limit() -> None:
-    """The entry is appended without its data, whose size must not stay counted."""
-    network = Network((1, 2, 3), uncommitted_bytes_max=30)
-    node = network.elect(1).node
-    for member in (4, 5, 6, 7, 8, 9):  # one at a time: the others become empty entries
-        node.propose_conf_change(ConfChange(ConfChangeType.ADD_LEARNER_NODE, member))
-    network.settle()
-    assert node.raft.uncommitted_bytes == 0
+def test_a_leader_counts_the_bytes_that_it_has_not_applied() -> None:
+    """A refused change is appended without its data, whose size must not stay counted."""
+    network = Network()
+    peer = network.elect(1)
     network.propose(1, bytes(30))
-    network.propose(1, b"")
-    with pytest.raises(ProposalDropped):
-        network.propose(1, b"1")
+    assert peer.node.raft.uncommitted_bytes == 30
+    for member in (4, 5, 6):  # one at a time: the others become empty entries
+        peer.propose_change(ConfChange(ConfChangeType.ADD_LEARNER_NODE, member))
+    network.settle()
+    assert peer.node.raft.uncommitted_bytes == 0
 
 
 def test_a_late_rejection_keeps_the_next_index_above_the_match() -> None:
-    progress = Progress(1, Inflights(10, 1_000))
+    progress = Progress(1, Inflights(10))
     progress.acknowledged(7)
     progress.rejected(7, 2)
     assert (progress.match, progress.next) == (7, 8)

@@ -15,13 +15,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from corum.raft import (
     ConfChange,
-    ConfChangeSingle,
     ConfChangeType,
-    ConfChangeV2,
     Entry,
     ProposalDropped,
-    ReadOnly,
-    Transition,
 )
 from raft.network import Network
 
@@ -37,32 +33,10 @@ kinds = st.sampled_from(
 class Group(RuleBasedStateMachine):
     """Three voters and a fourth member that may be added."""
 
-    @initialize(
-        pipelined=st.booleans(),
-        pre_vote=st.booleans(),
-        check_quorum=st.booleans(),
-        lease=st.booleans(),
-        small=st.booleans(),
-    )
-    def start(
-        self, pipelined: bool, pre_vote: bool, check_quorum: bool, lease: bool, small: bool
-    ) -> None:
-        limits: dict[str, object] = {}
-        if small:  # so that every limit is met
-            limits = {
-                "message_bytes_max": 60,
-                "inflight_messages_max": 2,
-                "committed_bytes_max": 60,
-                "uncommitted_bytes_max": 30,
-            }
-        self.network = Network(
-            VOTERS,
-            async_storage_writes=pipelined,
-            pre_vote=pre_vote,
-            check_quorum=check_quorum,
-            read_only=ReadOnly.LEASE_BASED if lease and check_quorum else ReadOnly.SAFE,
-            **limits,
-        )
+    @initialize(pre_vote=st.booleans(), small=st.booleans())
+    def start(self, pre_vote: bool, small: bool) -> None:
+        limits = {"message_bytes_max": 60, "inflight_messages_max": 2} if small else {}
+        self.network = Network(VOTERS, pre_vote=pre_vote, **limits)
         self.network.add(4)
         self.proposed = 0
         self.network.elect(1)
@@ -127,27 +101,8 @@ class Group(RuleBasedStateMachine):
 
     @rule(member=members, subject=st.sampled_from((2, 3, 4)), kind=kinds)
     def change_one(self, member: int, subject: int, kind: ConfChangeType) -> None:
-        self._change(member, ConfChange(kind, subject))
-
-    @rule(
-        member=members,
-        kinds=st.tuples(kinds, kinds),
-        transition=st.sampled_from(list(Transition)),
-    )
-    def change_two(
-        self, member: int, kinds: tuple[ConfChangeType, ...], transition: Transition
-    ) -> None:
-        changes = zip(kinds, (3, 4), strict=True)
-        singles = tuple(ConfChangeSingle(kind, subject) for kind, subject in changes)
-        self._change(member, ConfChangeV2(singles, transition))
-
-    @rule(member=members)
-    def leave_joint(self, member: int) -> None:
-        self._change(member, ConfChangeV2())
-
-    def _change(self, member: int, change: ConfChange | ConfChangeV2) -> None:
         try:
-            self.network[member].node.propose_conf_change(change)
+            self.network[member].propose_change(ConfChange(kind, subject))
         except ProposalDropped:
             pass
 
@@ -188,7 +143,7 @@ class Group(RuleBasedStateMachine):
             if leader is None:
                 continue
             configuration = leader.node.status().configuration
-            everybody = configuration.voters() | configuration.learners
+            everybody = configuration.voters | configuration.learners
             if leader.id not in everybody:  # Raft leaves it to the server around it to end
                 del network.peers[leader.id]
                 continue

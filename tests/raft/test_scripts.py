@@ -7,10 +7,12 @@ from pathlib import Path
 import pytest
 
 from raft import datadriven
-from raft.script_files import KINDS, scripts
+from raft.interaction import Interaction
+
+SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 
 
-@pytest.mark.parametrize("path", scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
+@pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_script_output_matches_the_recording(path: Path) -> None:
     """Each command prints what is in the script."""
-    datadriven.run(path, KINDS[path.parent.name]().handle)
+    datadriven.run(path, Interaction().handle)

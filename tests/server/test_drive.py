@@ -20,8 +20,8 @@ from corum.raft import (
     RawNode,
     Role,
     Snapshot,
+    encode,
 )
-from corum.raft.conf_entry import encode
 from corum.raft.messages import CAMPAIGN_TRANSFER
 from corum.server.core.operations import LEASE_REVOKE
 from corum.server.core.proposals import ENTRY_OVERHEAD, FORWARDED_BYTES_MAX, Proposals
@@ -95,7 +95,7 @@ class Bench:
         storage.apply_snapshot(Snapshot(1, 1, ConfState((ME, LEADER, THIRD)), b""))
         storage.set_hard_state(HardState(TERM - 1, 0, 1))
         self.log, self.machine = HandLog(), Machine()
-        config = Config(id=ME, rng=random.Random(1), async_storage_writes=True, applied=1)
+        config = Config(id=ME, rng=random.Random(1))
         self.raft = RawNode(config, storage)
         self.state = NodeState(self.raft, storage.snapshot(), MemoryBackend())
         machine = self.machine

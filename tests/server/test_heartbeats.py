@@ -30,7 +30,7 @@ def test_a_lone_leader_sends_no_heartbeats() -> None:
 
 def test_a_leader_stays_while_its_followers_apply_a_long_write() -> None:
     """Their answers count for the quorum check, but confirm no read."""
-    network = Network(check_quorum=True, check_quorum_each_tick=True)
+    network = Network()
     leader, follower = network.elect(1), network[2]
     ports = SimpleNamespace(clock_ns=count().__next__, send=follower.sent.extend)
     config, state = SimpleNamespace(tick_ns=1), SimpleNamespace(is_leader=False)

@@ -36,7 +36,7 @@ BUGS: dict[str, dict[str, str]] = {
         ),
     },
     "a leader answers reads without asking a quorum": {
-        "if is_leased or is_confirmed(msg, [raft.id], raft.configuration):": "if True:",
+        "if is_confirmed(msg, [raft.id], raft.configuration):": "if True:",
     },
     "a new leader answers reads before it has committed an entry": {
         "return raft.log.matches(raft.log.committed, raft.term)": "return True",

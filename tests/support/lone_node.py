@@ -123,9 +123,7 @@ class Lone:
         self.disk = MemoryDisk()
         first = boot.new_members({"default": [PEER]}, "etcd-cluster", "default", [PEER])
         booted = boot.in_memory(first)
-        raft = RawNode(
-            Config(id=first.local, rng=self.rng, async_storage_writes=True), booted.storage
-        )
+        raft = RawNode(Config(id=first.local, rng=self.rng), booted.storage)
         config = NodeConfig(**{"client_urls": ("http://127.0.0.1:2379",), **options})
         self.backend = backend or MemoryBackend(self.disk, thresholds=config.thresholds)
         self.metrics = Metrics()

@@ -17,7 +17,7 @@ from corum.pb.codec.raft_values import (
     Snapshot,
 )
 from corum.pb.wire import varint
-from corum.raft.conf_entry import encode
+from corum.raft import encode
 from corum.wal import DataDir, SnapshotFiles, Wal, WalLocked, WalSnapshot, valid_snapshots
 from corum.wal.replay import replay, segment_names
 from support import servers

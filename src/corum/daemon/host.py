@@ -126,9 +126,6 @@ class Host(ABC, Generic[T]):
             rng=self.rng,
             election_ticks=config.election_ticks,
             pre_vote=pre_vote,
-            check_quorum_each_tick=True,
-            repeat_outdated_pre_vote=True,
-            async_storage_writes=True,
         )
         raft, start_ms = RawNode(raft_config, storage), self.unix_time_ns() // NS_PER_MS
         self.node = Node(config, self, raft, storage, members, self.backend, start_ms=start_ms)

@@ -46,7 +46,7 @@ from corum.pb.codec.raft_values import (
     HardState,
     Snapshot,
 )
-from corum.raft.conf_entry import encode
+from corum.raft import encode
 from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX, Request
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 

@@ -15,8 +15,7 @@ from corum.common import system
 from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import etcdserver, raftpb
-from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot
-from corum.raft.conf_entry import encode
+from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, encode
 from corum.wal import Wal
 from corum.wal.errors import naming
 from corum.wal.segments import write_all

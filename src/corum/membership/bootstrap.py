@@ -11,8 +11,7 @@ from typing import Final
 
 from corum.common.values import ClusterId, MemberId, value
 from corum.membership.members import Member, cluster_id, member_id
-from corum.raft import ConfChange, ConfChangeType, Entry, HardState
-from corum.raft.conf_entry import encode
+from corum.raft import ConfChange, ConfChangeType, Entry, HardState, encode
 
 Resolve = Callable[[str], str]
 """Replaces a URL's host name with its address; raises OSError."""

@@ -2,22 +2,20 @@
 
 A node takes calls, messages and ticks, and returns `Ready`: what to persist, send, apply and
 answer, in which order. It owns no socket, file, thread, clock or random source; it only reads the
-log it is given (`LogStorage`). The algorithm is Ongaro's dissertation with etcd's extensions:
-pre-vote, check-quorum, lease reads, learners, flow control, joint consensus with automatic leaving,
-asynchronous storage writes.
+log it is given (`LogStorage`). The algorithm is Ongaro's dissertation with the extensions that
+etcd's server uses: pre-vote, check-quorum, read indexes, learners and flow control. Storage writes
+are asynchronous. There is one mode, the one in which members run, and the tests run in it too.
 
 Invariants (diss. fig. 3.2), checked after every step by the tests: election safety, leader
 append-only, log matching, leader completeness, state machine safety.
 
 Read in this order: messages (the values), node (the interface), raft (terms, votes, roles),
-follower, leader, then log with unstable and storage, progress, quorum, confchange, read_index.
+follower, leader, then log with unstable and storage, progress, configuration, read_index.
 """
 
 from corum.pb.codec.raft_values import (
     ConfChange,
-    ConfChangeSingle,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -25,11 +23,9 @@ from corum.pb.codec.raft_values import (
     Message,
     MessageType,
     Snapshot,
-    Transition,
 )
-from corum.raft.conf_entry import decode, encode
-from corum.raft.confchange import Configuration
-from corum.raft.config import Config, ReadOnly
+from corum.raft.config import Config
+from corum.raft.configuration import Configuration, decode, encode
 from corum.raft.merging import merged
 from corum.raft.messages import (
     APPEND_THREAD,
@@ -53,9 +49,7 @@ __all__ = [
     "NO_LIMIT",
     "ConfChange",
     "ConfChangeRefused",
-    "ConfChangeSingle",
     "ConfChangeType",
-    "ConfChangeV2",
     "ConfState",
     "Config",
     "Configuration",
@@ -69,14 +63,12 @@ __all__ = [
     "ProposalDropped",
     "RaftError",
     "RawNode",
-    "ReadOnly",
     "ReadState",
     "Ready",
     "Role",
     "RoleChange",
     "Snapshot",
     "SoftState",
-    "Transition",
     "decode",
     "encode",
     "merged",

@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.pb.codec.raft_values import NO_MEMBER, Entry, Message, MessageType, Snapshot
-from corum.raft import confchange, leader
-from corum.raft.config import ReadOnly
+from corum.raft import leader
+from corum.raft.configuration import VoteResult, configuration_of
 from corum.raft.messages import MessageInvalid, ProposalDropped, ReadState, Role
-from corum.raft.quorum import VoteResult
 
 if TYPE_CHECKING:
     from corum.raft.raft import Handlers, Raft
@@ -78,20 +77,18 @@ def _restore(raft: Raft, snapshot: Snapshot) -> bool:
     """Replace the log and the configuration by the snapshot's. False if it is ignored.
 
     A snapshot behind the commit index is ignored. If the log has the snapshot's last entry, the log
-    is kept and only the commit index advances (Raft §7).
+    is kept and only the commit index advances (Raft §7). Raises ConfChangeRefused.
     """
     log = raft.log
-    state = snapshot.conf_state
-    members = {*state.voters, *state.learners, *state.voters_outgoing}
+    configuration = configuration_of(snapshot.conf_state)
+    members = configuration.voters | configuration.learners
     if snapshot.index <= log.committed or raft.id not in members:
         return False
     if log.matches(snapshot.index, snapshot.term):
         log.commit_to(snapshot.index)
         return False
     log.restore(snapshot)
-    raft.switch(confchange.restore(state, raft.new_progress))
-    restored = raft.configuration.conf_state()
-    assert restored.equivalent(state), f"{restored} is not the snapshot's {state}"
+    raft.switch(configuration)
     return True
 
 
@@ -114,8 +111,6 @@ def _on_timeout_now(raft: Raft, msg: Message) -> None:
 def _on_proposal(raft: Raft, msg: Message) -> None:
     if raft.leader == NO_MEMBER:
         raise ProposalDropped(f"no leader at term {raft.term}")
-    if raft.config.disable_proposal_forwarding:
-        raise ProposalDropped(f"not forwarded to leader {raft.leader}")
     entries = [Entry(type=entry.type, data=entry.data) for entry in msg.entries]
     raft.send(Message(MessageType.PROP, to=raft.leader, sender=msg.sender, entries=entries))
 
@@ -141,9 +136,7 @@ def _on_read_index_resp(raft: Raft, msg: Message) -> None:
 
 
 def _on_forget_leader(raft: Raft, msg: Message) -> None:
-    """Forget the leader, except with lease-based reads, which rely on followers not voting."""
-    if raft.config.read_only != ReadOnly.LEASE_BASED:
-        raft.leader = NO_MEMBER
+    raft.leader = NO_MEMBER
 
 
 # Elections

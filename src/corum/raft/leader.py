@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.pb.codec.raft_values import NO_MEMBER, Entry, EntryType, Message, MessageType
-from corum.raft.conf_entry import as_v2, decode
-from corum.raft.config import ReadOnly
+from corum.raft.configuration import VoteResult, decode
 from corum.raft.messages import (
     ConfChangeCorrupt,
     MessageInvalid,
@@ -16,7 +15,6 @@ from corum.raft.messages import (
     payload_bytes,
 )
 from corum.raft.progress import Progress, ProgressState
-from corum.raft.quorum import VoteResult, joint_committed_index, joint_vote_result
 from corum.raft.read_index import PENDING_READS_MAX, is_confirmed
 from corum.raft.storage import SnapshotTemporarilyUnavailable
 
@@ -30,33 +28,30 @@ if TYPE_CHECKING:
 
 
 def tick(raft: Raft) -> None:
-    """Send heartbeats, and check the quorum once per election timeout."""
+    """Send heartbeats, or step down without a quorum, so that clients look for another leader.
+
+    etcd checks the quorum (diss. §6.2) only once per election timeout. A leader that receives
+    nothing then goes on sending heartbeats, and preventing an election, for up to two timeouts.
+    """
     for member in raft.peers:
         raft.progress[member].silent_ticks += 1
-    if raft.config.check_quorum_each_tick and raft.peers and not _hears_quorum(raft):
+    if raft.peers and not _hears_quorum(raft):
         raft.become_follower(raft.term, NO_MEMBER)
         return
-    raft.heartbeat_elapsed += 1
     if raft.election_elapsed >= raft.config.election_ticks:
         raft.election_elapsed = 0
-        if raft.config.check_quorum:
-            raft.step(Message(MessageType.CHECK_QUORUM))
+        _check_active(raft)
         # A transfer of leadership has failed if it takes longer than an election timeout (diss.
         # §3.10).
         raft.lead_transferee = NO_MEMBER
-    if raft.role == Role.LEADER and raft.heartbeat_elapsed >= raft.config.heartbeat_ticks:
-        raft.heartbeat_elapsed = 0
-        raft.step(Message(MessageType.BEAT))
+    if raft.role == Role.LEADER:
+        _heartbeats(raft)
 
 
 def _hears_quorum(raft: Raft) -> bool:
-    limit, conf = raft.config.election_ticks, raft.configuration
+    limit = raft.config.election_ticks
     heard = {member: progress.silent_ticks <= limit for member, progress in raft.progress.items()}
-    return joint_vote_result(conf.incoming, conf.outgoing, heard) == VoteResult.WON
-
-
-def _on_beat(raft: Raft, msg: Message) -> None:
-    _heartbeats(raft)
+    return raft.configuration.vote_result(heard) == VoteResult.WON
 
 
 def _heartbeats(raft: Raft, *, to_learners: bool = True) -> None:
@@ -72,14 +67,12 @@ def _heartbeats(raft: Raft, *, to_learners: bool = True) -> None:
         progress.sent_commit = commit
 
 
-def _on_check_quorum(raft: Raft, msg: Message) -> None:
-    """Step down without a quorum, so that clients look for another leader (diss. §6.2)."""
+def _check_active(raft: Raft) -> None:
+    """Step down unless a quorum has answered since the last call, and begin a new period."""
     active = {member: progress.recent_active for member, progress in raft.progress.items()}
     if raft.id in active:
         active[raft.id] = True
-    conf = raft.configuration
-    result = joint_vote_result(conf.incoming, conf.outgoing, active)
-    if result != VoteResult.WON:
+    if raft.configuration.vote_result(active) != VoteResult.WON:
         raft.become_follower(raft.term, NO_MEMBER)
         return
     for member in raft.peers:
@@ -101,21 +94,12 @@ def _on_proposal(raft: Raft, msg: Message) -> None:
         # A forwarded message may arrive twice, and each entry in the log must be an object of its
         # own.
         entries = [Entry(type=entry.type, data=entry.data) for entry in entries]
-    if not append(raft, entries):
-        raise ProposalDropped(f"{raft.uncommitted_bytes} bytes are not applied yet")
+    append(raft, entries)
     replicate(raft)
 
 
-def append(raft: Raft, entries: Sequence[Entry]) -> bool:
-    """Append `entries` to the log. Returns False if too many bytes are waiting to be applied.
-
-    A batch is always accepted if nothing is waiting or if it has no data. So a new leader's first
-    entry and the entry that leaves a joint configuration are never refused.
-    """
-    size = payload_bytes(entries)
-    waiting = raft.uncommitted_bytes
-    if waiting and size and waiting + size > raft.config.uncommitted_bytes_max:
-        return False
+def append(raft: Raft, entries: Sequence[Entry]) -> None:
+    """Give `entries` their term and indexes, and append them to the log."""
     term = raft.term
     index = raft.log.last_index
     for entry in entries:
@@ -124,24 +108,18 @@ def append(raft: Raft, entries: Sequence[Entry]) -> bool:
         entry.index = index
         if entry.type:
             _check_conf_change(raft, entry)
-    raft.uncommitted_bytes = waiting + payload_bytes(entries)  # a refused change has no data left
+    raft.uncommitted_bytes += payload_bytes(entries)  # a refused change has no data left
     raft.log.append(entries)
     # The leader acknowledges its own durable entries like a follower, so that they count towards
     # the quorum.
     raft.send(Message(MessageType.APP_RESP, to=raft.id, index=index))
-    return True
 
 
 def _check_conf_change(raft: Raft, entry: Entry) -> None:
-    """Replace a configuration change with an empty entry if it is invalid or another is pending.
-
-    This uses the configuration as applied here, which may be behind the log.
-    """
+    """Replace a configuration change with an empty entry if it is invalid or another is pending."""
     try:
-        leaves = not as_v2(decode(entry)).changes
-        refused = not raft.config.disable_conf_change_validation and (
-            raft.pending_conf_index > raft.log.applied or leaves != raft.configuration.is_joint
-        )
+        decode(entry)
+        refused = raft.pending_conf_index > raft.log.applied
     except ConfChangeCorrupt:
         refused = True
     if refused:
@@ -186,7 +164,7 @@ def send_append(raft: Raft, member: int, *, even_empty: bool = True) -> bool:
             commit=log.committed,
         )
     )
-    progress.sent(len(entries), payload_bytes(entries))
+    progress.sent(len(entries))
     progress.sent_commit = log.committed
     return True
 
@@ -273,7 +251,7 @@ def _on_heartbeat_resp(raft: Raft, msg: Message) -> None:
     # the follower rejects the empty one, and replication starts again from there.
     if progress.match < raft.log.last_index or progress.state == ProgressState.PROBE:
         send_append(raft, msg.sender)
-    if raft.config.read_only != ReadOnly.SAFE or not msg.context:
+    if not msg.context:
         return
     raft.pending_reads.acknowledge(msg.sender, msg.context)
     for read in raft.pending_reads.release(raft.id, raft.configuration):
@@ -283,8 +261,7 @@ def _on_heartbeat_resp(raft: Raft, msg: Message) -> None:
 def maybe_commit(raft: Raft) -> bool:
     """Commit what a quorum has stored in this term (Raft §5.4.2). True if the commit advanced."""
     acked = {member: progress.match for member, progress in raft.progress.items()}
-    conf = raft.configuration
-    index = joint_committed_index(conf.incoming, conf.outgoing, acked)
+    index = raft.configuration.committed_index(acked)
     log = raft.log
     if index <= log.committed or not log.matches(index, raft.term):
         return False
@@ -340,8 +317,7 @@ def _confirm_read(raft: Raft, msg: Message) -> None:
     With three voters, this leader and a follower that asks are a quorum without any heartbeat.
     """
     index = raft.log.committed
-    is_leased = raft.config.read_only == ReadOnly.LEASE_BASED
-    if is_leased or is_confirmed(msg, [raft.id], raft.configuration):
+    if is_confirmed(msg, [raft.id], raft.configuration):
         _answer_read(raft, msg, index)
     elif raft.pending_reads.add(msg, index):
         _heartbeats(raft, to_learners=False)  # their answers confirm nothing
@@ -389,8 +365,6 @@ def configuration_changed(raft: Raft) -> None:
     if own is None or own.is_learner:
         # A removed leader keeps leading, without counting itself, until another member is elected
         # (diss. §4.2.2).
-        if raft.config.step_down_on_removal:
-            raft.become_follower(raft.term, NO_MEMBER)
         return
     if maybe_commit(raft):
         _release_postponed_reads(raft)
@@ -398,13 +372,11 @@ def configuration_changed(raft: Raft) -> None:
     else:
         for member in raft.peers:
             send_append(raft, member, even_empty=False)
-    if raft.lead_transferee not in raft.configuration.voters():
+    if raft.lead_transferee not in raft.configuration.voters:
         raft.lead_transferee = NO_MEMBER
 
 
 LEADER: Handlers = {
-    MessageType.BEAT: _on_beat,
-    MessageType.CHECK_QUORUM: _on_check_quorum,
     MessageType.PROP: _on_proposal,
     MessageType.APP_RESP: _on_append_resp,
     MessageType.HEARTBEAT_RESP: _on_heartbeat_resp,

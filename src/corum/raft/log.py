@@ -19,22 +19,12 @@ class Log:
     """The Raft log with its indexes: applied <= applying <= committed <= last_index.
 
     A quorum has stored the entries up to `committed`. The application has received those up to
-    `applying`, and has confirmed those up to `applied`. The size of the entries between `applied`
-    and `applying` stays below `applying_bytes_max`, except for one entry, which is never split.
+    `applying`, and has confirmed those up to `applied`.
     """
 
-    __slots__ = (
-        "_applying_bytes",
-        "_applying_bytes_max",
-        "_applying_paused",
-        "applied",
-        "applying",
-        "committed",
-        "storage",
-        "unstable",
-    )
+    __slots__ = ("applied", "applying", "committed", "storage", "unstable")
 
-    def __init__(self, storage: LogStorage, applying_bytes_max: int) -> None:
+    def __init__(self, storage: LogStorage) -> None:
         """Treat all entries before the first stored index as committed and applied."""
         self.storage = storage
         self.unstable = Unstable(storage.last_index() + 1)
@@ -42,9 +32,6 @@ class Log:
         self.committed = before
         self.applying = before
         self.applied = before
-        self._applying_bytes = 0
-        self._applying_bytes_max = applying_bytes_max
-        self._applying_paused = False
 
     def __str__(self) -> str:
         return (
@@ -180,44 +167,23 @@ class Log:
 
     # Applying
 
-    def has_next_committed(self, allow_unstable: bool) -> bool:
-        return (
-            not self._applying_paused
-            and self.unstable.snapshot is None
-            and self.applying < self._appliable(allow_unstable)
-        )
+    def has_next_committed(self) -> bool:
+        """Whether entries are committed and durable here, and no snapshot waits to be applied."""
+        return self.unstable.snapshot is None and self.applying < self._appliable()
 
-    def take_committed(self, allow_unstable: bool) -> Sequence[Entry]:
-        """Return the next committed entries and mark them as being applied.
-
-        With `allow_unstable`, this includes entries that are not durable yet; they are persisted
-        before they are applied. Nothing is returned while a snapshot waits to be applied.
-        """
-        if not self.has_next_committed(allow_unstable):
-            return ()
-        appliable = self._appliable(allow_unstable)
-        bytes_left = self._applying_bytes_max - self._applying_bytes
-        assert bytes_left > 0, f"applying {self._applying_bytes} bytes and not paused"
-        entries = self.slice(self.applying + 1, appliable + 1, bytes_left)
+    def take_committed(self) -> Sequence[Entry]:
+        """Return the entries that `has_next_committed` reports, and mark them as being applied."""
+        entries = self.slice(self.applying + 1, self._appliable() + 1)
         self.applying = entries[-1].index
-        if self._applying_bytes_max < NO_LIMIT:
-            self._applying_bytes += entries_bytes(entries)
-            self._applying_paused = (
-                self._applying_bytes >= self._applying_bytes_max or self.applying < appliable
-            )
         return entries
 
-    def applied_to(self, index: int, size: int) -> None:
-        """Record that entries up to `index`, with `size` bytes, were applied."""
-        assert self.applied <= index <= self.committed, f"applied {index}, {self}"
-        self.applied = index
+    def applied_to(self, index: int) -> None:
+        """Record that the entries up to `index` were applied. A lower index is ignored."""
+        assert index <= self.committed, f"applied {index}, {self}"
+        self.applied = max(self.applied, index)
         self.applying = max(self.applying, index)
-        self._applying_bytes = max(0, self._applying_bytes - size)
-        self._applying_paused = self._applying_bytes >= self._applying_bytes_max
 
-    def _appliable(self, allow_unstable: bool) -> int:
-        if allow_unstable:
-            return self.committed
+    def _appliable(self) -> int:
         return min(self.committed, self.unstable.offset - 1)
 
 

@@ -12,11 +12,10 @@ from typing import Final
 from corum.common.values import value
 from corum.pb.codec.raft_values import Entry
 
-INDEX_MAX: Final = 2**64 - 1
 APPEND_THREAD: Final = 2**64 - 1
-"""The id of the thread that appends entries, with asynchronous storage writes."""
+"""The id of the thread that appends entries."""
 APPLY_THREAD: Final = 2**64 - 2
-"""The id of the thread that applies entries, with asynchronous storage writes."""
+"""The id of the thread that applies entries."""
 NO_LIMIT: Final = 2**63 - 1
 """The size in bytes that means unlimited."""
 ENTRY_OVERHEAD_BYTES: Final = 24
@@ -99,4 +98,4 @@ class ConfChangeRefused(RaftError):
 
 
 class ConfChangeCorrupt(RaftError):
-    """The data of a configuration-change entry is not raftpb.ConfChange or ConfChangeV2."""
+    """The data of a configuration-change entry is not a raftpb.ConfChange."""

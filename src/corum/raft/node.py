@@ -1,27 +1,16 @@
 """The interface of the package: RawNode takes calls and messages and returns Ready.
 
-Two ways to drive it:
-
-Simple (`async_storage_writes` False), one Ready at a time:
-
-    ready = node.ready()
-    persist ready.snapshot, ready.entries, ready.hard_state   (fsync if ready.must_sync)
-    storage.apply_snapshot / append / set_hard_state
-    send ready.messages
-    apply ready.snapshot, ready.committed_entries             (apply_conf_change for conf entries)
-    node.advance(ready)
-
-Pipelined (`async_storage_writes` True): `ready()` may be called again at once, there is no
-`advance`. Local work comes as messages: STORAGE_APPEND (to APPEND_THREAD) is to be written in order
-and durably; STORAGE_APPLY (to APPLY_THREAD) is to be applied in order. When the work is done, its
-`responses` are delivered: those for this member go to `step`, and the others are sent. All other
-messages may be sent at once, before anything is durable. A Ready without `must_sync` only moves the
-commit index: its STORAGE_APPEND needs no fsync of its own and may join the next write.
+`ready()` may be called whenever `has_ready()` is true, also while earlier work is under way. Local
+work comes as messages: STORAGE_APPEND (to APPEND_THREAD) is to be written in order and durably;
+STORAGE_APPLY (to APPLY_THREAD) is to be applied in order, with `apply_conf_change` for each
+configuration entry. When the work is done, its `responses` are delivered: those for this member go
+to `step`, and the others are sent. All other messages may be sent at once, before anything is
+durable. A STORAGE_APPEND that only moves the commit index needs no sync of its own.
 
 To restart, fill a storage with the newest snapshot, hard state and entries of the WAL, and start a
-RawNode on it with `Config.applied` set to the application's applied index. Later committed entries
-are handed out again. A new cluster's storage holds a committed ADD_NODE entry for each member. A
-joining member starts with an empty storage.
+RawNode on it. The committed entries after the snapshot are handed out again. A new cluster's
+storage holds a committed ADD_NODE entry for each member. A joining member starts with an empty
+storage.
 """
 
 from __future__ import annotations
@@ -33,7 +22,6 @@ from corum.common.values import value
 from corum.pb.codec.raft_values import (
     NO_MEMBER,
     ConfChange,
-    ConfChangeV2,
     ConfState,
     Entry,
     HardState,
@@ -42,8 +30,7 @@ from corum.pb.codec.raft_values import (
     Snapshot,
 )
 from corum.raft import follower, leader
-from corum.raft.conf_entry import encode
-from corum.raft.confchange import Configuration
+from corum.raft.configuration import Configuration
 from corum.raft.messages import (
     APPEND_THREAD,
     APPLY_THREAD,
@@ -92,17 +79,12 @@ _THREADS = (APPEND_THREAD, APPLY_THREAD)
 
 @value
 class Ready:
-    """Work that the driver must do, in this order. Fields are empty when there is none."""
+    """Work for the driver. Fields are empty when there is none."""
 
-    soft_state: SoftState | None = None  # set if changed since the last Ready; not persisted
-    hard_state: HardState | None = None  # set if changed; persist BEFORE sending messages
-    entries: Sequence[Entry] = ()  # persist BEFORE sending; replace the stored tail
-    snapshot: Snapshot | None = None  # persist and apply BEFORE the entries and committed entries
-    messages: Sequence[Message] = ()  # the module's docstring says when they may be sent
-    read_states: Sequence[ReadState] = ()  # answer once applied >= read_state.index
-    committed_entries: Sequence[Entry] = ()  # already durable; apply in order
-    must_sync: bool = False  # False: the write may stay in the page cache
-    role_changes: Sequence[RoleChange] = ()  # for logging
+    soft_state: SoftState | None  # set if changed since the last Ready; not persisted
+    messages: Sequence[Message]  # for other members, and then for the storage threads
+    read_states: Sequence[ReadState]  # answer once applied >= read_state.index
+    role_changes: Sequence[RoleChange]  # for logging
 
 
 @value
@@ -139,24 +121,14 @@ _ROLES = Roles(
 class RawNode:
     """One member of a Raft group. Not thread-safe; nothing in here blocks."""
 
-    __slots__ = (
-        "_async",
-        "_hard_state",
-        "_outstanding",
-        "_soft_state",
-        "_steps_on_advance",
-        "raft",
-    )
+    __slots__ = ("_hard_state", "_soft_state", "raft")
 
     def __init__(self, config: Config, storage: LogStorage) -> None:
         """Start as a follower with the state in `storage`. Raises ValueError for an invalid
         config."""
         self.raft = Raft(config, storage, _ROLES)
-        self._async = config.async_storage_writes
         self._soft_state = self.raft.soft_state()
         self._hard_state = self.raft.hard_state()
-        self._steps_on_advance: list[Message] = []
-        self._outstanding: Ready | None = None
 
     # Inputs
 
@@ -222,17 +194,8 @@ class RawNode:
         raft = self.raft
         raft.step(Message(MessageType.PROP, sender=raft.id, entries=entries))
 
-    def propose_conf_change(
-        self, change: ConfChange | ConfChangeV2, request: object = None
-    ) -> Entry:
-        """Propose a change of the configuration. Returns the entry. Raises ProposalDropped."""
-        kind, data = encode(change)
-        entry = Entry(type=kind, data=data, request=request)
-        self.propose([entry])
-        return entry
-
-    def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
-        """Apply a committed change (see `conf_entry.decode`). Call it in log order.
+    def apply_conf_change(self, change: ConfChange) -> ConfState:
+        """Apply a committed change (see `configuration.decode`). Call it in log order.
 
         Must be called for each committed configuration entry, or not at all if the application
         rejects it. Raises ConfChangeRefused if the log holds an impossible change.
@@ -277,7 +240,7 @@ class RawNode:
         log = raft.log
         if raft.messages or raft.after_append or raft.read_states:
             return True
-        if log.unstable.has_next() or log.has_next_committed(not self._async):
+        if log.unstable.has_next() or log.has_next_committed():
             return True
         soft, hard = self._soft_state, self._hard_state
         if raft.leader != soft.leader or raft.role != soft.role:
@@ -285,49 +248,19 @@ class RawNode:
         return raft.log.committed != hard.commit or raft.term != hard.term or raft.vote != hard.vote
 
     def ready(self) -> Ready:
-        """Return the pending work.
-
-        With synchronous writes, call `advance` before calling it again.
-        """
-        assert self._outstanding is None, "ready() before advance() of the one before"
+        """Return the pending work."""
         raft = self.raft
-        unstable = raft.log.unstable
-        hard_before = self._hard_state
-        ready = Ready(
-            soft_state=self._soft_state_change(),
-            hard_state=self._hard_state_change(),
-            entries=unstable.take_entries(),
-            snapshot=unstable.take_snapshot(),
-            messages=raft.messages,
-            read_states=raft.read_states,
-            committed_entries=raft.log.take_committed(not self._async),
-            role_changes=raft.role_changes,
-        )
-        hard = self._hard_state
-        ready.must_sync = bool(  # type: ignore[misc]  # not yet given out
-            ready.entries or hard.term != hard_before.term or hard.vote != hard_before.vote
-        )
-        after_append = raft.after_append
+        messages = raft.messages
+        append = self._append_work()
+        if append is not None:
+            messages.append(append)
+        if raft.log.has_next_committed():
+            messages.append(self._apply_work())
+        ready = Ready(self._soft_state_change(), messages, raft.read_states, raft.role_changes)
         raft.messages = []
-        raft.after_append = []
         raft.read_states = []
         raft.role_changes = []
-        if self._async:
-            self._add_storage_work(ready, after_append)
-        else:
-            self._plan_advance(ready, after_append)
-            self._outstanding = ready
         return ready
-
-    def advance(self, ready: Ready) -> None:
-        """Report that `ready` was persisted, sent and applied. Only for synchronous writes."""
-        assert not self._async, "advance() with asynchronous storage writes"
-        assert ready is self._outstanding, "advance() with another Ready than the last"
-        self._outstanding = None
-        steps = self._steps_on_advance
-        self._steps_on_advance = []
-        for msg in steps:
-            self.raft.step(msg)
 
     def status(self) -> Status:
         """Return a copy of the state; costs a few microseconds per peer on the leader."""
@@ -388,53 +321,30 @@ class RawNode:
         self._hard_state = raft.hard_state()
         return self._hard_state
 
-    def _plan_advance(self, ready: Ready, after_append: list[Message]) -> None:
-        """Add messages for peers to `ready`; hold those for this member until `advance`."""
+    def _append_work(self) -> Message | None:
+        """Return what must become durable, together with the messages that wait for it."""
         raft = self.raft
-        steps = self._steps_on_advance
-        for msg in after_append:
-            if msg.to == raft.id:
-                steps.append(msg)
-            else:
-                ready.messages.append(msg)  # type: ignore[attr-defined]  # our own list
-        if raft.log.unstable.entries or ready.snapshot is not None:
-            steps.append(self._append_answer(ready))
-        if ready.committed_entries:
-            steps.append(self._apply_answer(ready))
+        unstable = raft.log.unstable
+        hard, responses = self._hard_state_change(), raft.after_append
+        entries, snapshot = unstable.take_entries(), unstable.take_snapshot()
+        if not entries and hard is None and snapshot is None and not responses:
+            return None
+        raft.after_append = []
+        if unstable.entries or snapshot is not None:
+            responses.append(self._append_answer(snapshot))
+        return Message(
+            MessageType.STORAGE_APPEND,
+            to=APPEND_THREAD,
+            sender=raft.id,
+            entries=entries,
+            term=0 if hard is None else hard.term,
+            vote=NO_MEMBER if hard is None else hard.vote,
+            commit=0 if hard is None else hard.commit,
+            snapshot=snapshot,
+            responses=responses,
+        )
 
-    def _add_storage_work(self, ready: Ready, after_append: list[Message]) -> None:
-        raft = self.raft
-        work: list[Message] = ready.messages  # type: ignore[assignment]  # our own list
-        hard = ready.hard_state
-        if ready.entries or hard is not None or ready.snapshot is not None or after_append:
-            responses = after_append
-            if raft.log.unstable.entries or ready.snapshot is not None:
-                responses.append(self._append_answer(ready))
-            work.append(
-                Message(
-                    MessageType.STORAGE_APPEND,
-                    to=APPEND_THREAD,
-                    sender=raft.id,
-                    entries=ready.entries,
-                    term=0 if hard is None else hard.term,
-                    vote=NO_MEMBER if hard is None else hard.vote,
-                    commit=0 if hard is None else hard.commit,
-                    snapshot=ready.snapshot,
-                    responses=responses,
-                )
-            )
-        if ready.committed_entries:
-            work.append(
-                Message(
-                    MessageType.STORAGE_APPLY,
-                    to=APPLY_THREAD,
-                    sender=raft.id,
-                    entries=ready.committed_entries,
-                    responses=(self._apply_answer(ready),),
-                )
-            )
-
-    def _append_answer(self, ready: Ready) -> Message:
+    def _append_answer(self, snapshot: Snapshot | None) -> Message:
         """Build the response that marks entries as durable once all pending writes are done.
 
         It names the last unstable entry and the current term. Raft ignores it in a later term,
@@ -454,13 +364,18 @@ class RawNode:
             term=raft.term,
             index=index,
             log_term=log_term,
-            snapshot=ready.snapshot,
+            snapshot=snapshot,
         )
 
-    def _apply_answer(self, ready: Ready) -> Message:
+    def _apply_work(self) -> Message:
+        local, entries = self.raft.id, self.raft.log.take_committed()
+        answer = Message(
+            MessageType.STORAGE_APPLY_RESP, to=local, sender=APPLY_THREAD, entries=entries
+        )
         return Message(
-            MessageType.STORAGE_APPLY_RESP,
-            to=self.raft.id,
-            sender=APPLY_THREAD,
-            entries=ready.committed_entries,
+            MessageType.STORAGE_APPLY,
+            to=APPLY_THREAD,
+            sender=local,
+            entries=entries,
+            responses=(answer,),
         )

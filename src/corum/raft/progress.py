@@ -1,7 +1,7 @@
 """Tracks the leader's replication progress and flow control for one follower.
 
 PROBE      its log is unknown: send one append message per heartbeat or answer
-REPLICATE  its log matches: pipeline messages, up to the in-flight limits
+REPLICATE  its log matches: pipeline messages, up to the in-flight limit
 SNAPSHOT   it needs compacted entries: send nothing until it has the snapshot
 
           rejection, unreachable                snapshot needed
@@ -26,43 +26,37 @@ class ProgressState(IntEnum):
 
 
 class Inflights:
-    """A queue of unacknowledged append messages, with each one's last index and data size."""
+    """The last index of each unacknowledged append message, oldest first."""
 
-    __slots__ = ("_bytes", "_bytes_max", "_messages_max", "_queue")
+    __slots__ = ("_messages_max", "_queue")
 
-    def __init__(self, messages_max: int, bytes_max: int) -> None:
+    def __init__(self, messages_max: int) -> None:
         self._messages_max = messages_max
-        self._bytes_max = bytes_max
-        self._bytes = 0
-        self._queue: deque[tuple[int, int]] = deque()
+        self._queue: deque[int] = deque()
 
     def __len__(self) -> int:
         return len(self._queue)
 
     @property
     def full(self) -> bool:
-        """Whether the message or byte limit is reached. The last message may exceed the bytes."""
-        return len(self._queue) >= self._messages_max or self._bytes >= self._bytes_max
+        return len(self._queue) >= self._messages_max
 
-    def add(self, last_index: int, size: int) -> None:
+    def add(self, last_index: int) -> None:
         assert not self.full, "one more message on the way than allowed"
-        self._queue.append((last_index, size))
-        self._bytes += size
+        self._queue.append(last_index)
 
     def free_to(self, index: int) -> None:
         """Forget messages whose last index is at most `index`: they have arrived."""
         queue = self._queue
-        while queue and queue[0][0] <= index:
-            self._bytes -= queue.popleft()[1]
+        while queue and queue[0] <= index:
+            queue.popleft()
 
     def clear(self) -> None:
         self._queue.clear()
-        self._bytes = 0
 
     def copy(self) -> Inflights:
-        other = Inflights(self._messages_max, self._bytes_max)
+        other = Inflights(self._messages_max)
         other._queue.extend(self._queue)
-        other._bytes = self._bytes
         return other
 
 
@@ -145,12 +139,12 @@ class Progress:
         """Whether appends are paused until the follower answers an append or a heartbeat."""
         return self.state == ProgressState.SNAPSHOT or self.paused_until_answer
 
-    def sent(self, count: int, size: int) -> None:
-        """Record that an append message with `count` entries and `size` bytes was sent."""
+    def sent(self, count: int) -> None:
+        """Record that an append message with `count` entries was sent."""
         if self.state == ProgressState.REPLICATE:
             if count:
                 self.next += count
-                self.inflights.add(self.next - 1, size)
+                self.inflights.add(self.next - 1)
             # Pause when the in-flight window is full. Heartbeats then trigger empty appends.
             self.paused_until_answer = self.inflights.full
         else:

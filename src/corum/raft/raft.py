@@ -9,7 +9,7 @@
        |                           |                                      |
        +--- leader or higher term, or lost -------------------------------+ majority of votes
        |                                                                  v
-       +--- higher term, no quorum heard, removed --------------------- LEADER
+       +--- higher term, or no quorum heard --------------------------- LEADER
 
 There are two outboxes. `messages` may be sent at once. `after_append` holds votes and
 acknowledgements, which may be sent only when everything that Raft has handed out is durable.
@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING
 from corum.pb.codec.raft_values import (
     NO_MEMBER,
     ConfChange,
-    ConfChangeV2,
     ConfState,
     Entry,
     HardState,
@@ -30,21 +29,16 @@ from corum.pb.codec.raft_values import (
     MessageType,
     Snapshot,
 )
-from corum.raft import confchange
-from corum.raft.conf_entry import as_v2, encode
-from corum.raft.confchange import Configuration, Membership
+from corum.raft.configuration import Configuration, VoteResult, configuration_of
 from corum.raft.log import Log
 from corum.raft.messages import (
     CAMPAIGN_TRANSFER,
-    ENTRY_OVERHEAD_BYTES,
-    RaftError,
     Role,
     RoleChange,
     SoftState,
     payload_bytes,
 )
 from corum.raft.progress import Inflights, Progress
-from corum.raft.quorum import VoteResult, joint_vote_result
 from corum.raft.read_index import PendingReads
 
 if TYPE_CHECKING:
@@ -69,7 +63,7 @@ class Roles:
         self,
         handlers: dict[Role, Handlers],
         leader_tick: Callable[[Raft], None],
-        leader_append: Callable[[Raft, list[Entry]], bool],
+        leader_append: Callable[[Raft, list[Entry]], None],
         configuration_changed: Callable[[Raft], None],
     ) -> None:
         self.handlers = handlers
@@ -94,7 +88,6 @@ class Raft:
         "config",
         "configuration",
         "election_elapsed",
-        "heartbeat_elapsed",
         "id",
         "is_learner",
         "lead_transferee",
@@ -120,7 +113,7 @@ class Raft:
         config.validate()
         self.config = config
         self.id = config.id
-        self.log = Log(storage, config.committed_bytes_max)
+        self.log = Log(storage)
         self.messages: list[Message] = []
         self.after_append: list[Message] = []
         self.read_states: list[ReadState] = []
@@ -135,7 +128,6 @@ class Raft:
         self.peers: tuple[int, ...] = ()
         self.votes: dict[int, bool] = {}
         self.election_elapsed = 0
-        self.heartbeat_elapsed = 0
         self._randomized_ticks = config.election_ticks
         self.acknowledged = 0  # last index acknowledged to this term's leader
         # Leader only.
@@ -151,7 +143,7 @@ class Raft:
 
     def _restore(self, hard_state: HardState, conf_state: ConfState) -> None:
         log = self.log
-        self.switch(confchange.restore(conf_state, self.new_progress))
+        self.switch(configuration_of(conf_state))
         if hard_state != HardState():
             assert log.committed <= hard_state.commit <= log.last_index, (
                 f"stored commit {hard_state.commit} does not fit the log: {log}"
@@ -159,8 +151,6 @@ class Raft:
             log.committed = hard_state.commit
             self.term = hard_state.term
             self.vote = hard_state.vote
-        if self.config.applied > 0:
-            log.applied_to(self.config.applied, 0)
         self.become_follower(self.term, NO_MEMBER)
         self.role_changes = []
 
@@ -202,8 +192,7 @@ class Raft:
         # entries are applied is simpler than searching for one.
         self.pending_conf_index = self.log.last_index
         # Entries of older terms are committed only along with one of this term (Raft §5.4.2).
-        appended = self._roles.leader_append(self, [Entry()])
-        assert appended, "the empty entry has no size to be refused for"
+        self._roles.leader_append(self, [Entry()])
 
     def _enter(self, role: Role, leader_id: int) -> None:
         self.role = role
@@ -217,7 +206,6 @@ class Raft:
             self.vote = NO_MEMBER
         self.leader = NO_MEMBER
         self.election_elapsed = 0
-        self.heartbeat_elapsed = 0
         election_ticks = self.config.election_ticks
         self._randomized_ticks = election_ticks + self.config.rng.randrange(election_ticks)
         self.lead_transferee = NO_MEMBER
@@ -238,7 +226,7 @@ class Raft:
     # Time
 
     def tick(self) -> None:
-        """Advance the heartbeat timer on the leader, and the election timer on other members."""
+        """Send heartbeats on the leader, and advance the election timer on other members."""
         if self._awaits_own_vote:
             # The other members' disks may be as slow as this one, so extend the election by the
             # time that this member took to persist its vote.
@@ -255,7 +243,7 @@ class Raft:
     @property
     def _awaits_own_vote(self) -> bool:
         campaigns = self.role in (Role.CANDIDATE, Role.PRE_CANDIDATE)
-        return campaigns and self.config.async_storage_writes and self.id not in self.votes
+        return campaigns and self.id not in self.votes
 
     def set_randomized_election_ticks(self, ticks: int) -> None:
         """Set the election timeout until the next change of role (for tests)."""
@@ -283,11 +271,7 @@ class Raft:
         candidate.
         """
         if msg.type in (MessageType.VOTE, MessageType.PRE_VOTE):
-            leased = (
-                self.config.check_quorum
-                and self.leader != NO_MEMBER
-                and self.election_elapsed < self.config.election_ticks
-            )
+            leased = self.leader != NO_MEMBER and self.election_elapsed < self.config.election_ticks
             if leased and msg.context != CAMPAIGN_TRANSFER:
                 return False
         if msg.type == MessageType.PRE_VOTE:
@@ -297,14 +281,15 @@ class Raft:
         from_leader = msg.type in _FROM_LEADER
         was_refused = msg.type == MessageType.PRE_VOTE_RESP and self.role == Role.PRE_CANDIDATE
         self.become_follower(msg.term, msg.sender if from_leader else NO_MEMBER)
-        if was_refused and self.config.repeat_outdated_pre_vote:
+        if was_refused:
+            # Ask again at the next tick. etcd waits a whole election timeout, although this member
+            # may be the only one whose log can win.
             self.election_elapsed = self._randomized_ticks - 1
         return True
 
     def _answer_lower_term(self, msg: Message) -> None:
         """Ignore a message from an older term, unless its sender needs to learn the current one."""
-        checks = self.config.check_quorum or self.config.pre_vote
-        if checks and msg.type in (MessageType.HEARTBEAT, MessageType.APP):
+        if msg.type in (MessageType.HEARTBEAT, MessageType.APP):
             # This member was disconnected or removed and has advanced its term without winning an
             # election. It can neither follow the sender nor be elected. Answering with the newer
             # term makes the sender step down, so that an election in a newer term includes this
@@ -367,7 +352,7 @@ class Raft:
 
     def _request_votes(self, kind: MessageType, term: int, context: bytes) -> None:
         last_index, last_term = self.log.last_index, self.log.last_term()
-        for member in sorted(self.configuration.voters()):
+        for member in sorted(self.configuration.voters):
             if member == self.id:
                 # The candidate's own vote also counts only once it is durable.
                 self.send(Message(_ANSWER_TO[kind], to=member, term=term))
@@ -386,8 +371,7 @@ class Raft:
     def record_vote(self, member: int, granted: bool) -> VoteResult:
         """Record a vote and return the result so far. Only a member's first vote counts."""
         self.votes.setdefault(member, granted)
-        conf = self.configuration
-        return joint_vote_result(conf.incoming, conf.outgoing, self.votes)
+        return self.configuration.vote_result(self.votes)
 
     def _has_unapplied_conf_change(self) -> bool:
         log = self.log
@@ -401,29 +385,10 @@ class Raft:
 
     # Storage and application
 
-    def applied_to(self, index: int, size: int) -> None:
-        """Record the applied index. A leader then leaves an auto-leave joint configuration."""
-        self.log.applied_to(max(index, self.log.applied), size)
-        if (
-            self.configuration.auto_leave
-            and self.log.applied >= self.pending_conf_index
-            and self.role == Role.LEADER
-        ):
-            kind, data = encode(ConfChangeV2())
-            proposal = Message(
-                MessageType.PROP, sender=self.id, entries=[Entry(type=kind, data=data)]
-            )
-            try:
-                self.step(proposal)
-            except RaftError:
-                # A leadership transfer is running. The proposal is repeated by the next leader, or
-                # after the next applied entry.
-                return
-
     def applied_snapshot(self, snapshot: Snapshot) -> None:
         """Record that `snapshot` has been persisted and applied."""
         self.log.unstable.stable_snapshot_to(snapshot.index)
-        self.applied_to(snapshot.index, 0)
+        self.log.applied_to(snapshot.index)
 
     # Configuration
 
@@ -432,26 +397,27 @@ class Raft:
 
         Otherwise check-quorum could count it as silent before it had a chance to answer.
         """
-        inflights = Inflights(self.config.inflight_messages_max, self.config.inflight_bytes_max)
+        inflights = Inflights(self.config.inflight_messages_max)
         progress = Progress(max(self.log.last_index, 1), inflights, is_learner)
         progress.recent_active = True
         return progress
 
-    def membership(self) -> Membership:
-        return Membership(self.configuration, self.progress, self.new_progress)
-
-    def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
+    def apply_conf_change(self, change: ConfChange) -> ConfState:
         """Switch to the configuration after `change`. Raises ConfChangeRefused."""
-        self.switch(confchange.apply(self.membership(), as_v2(change)))
+        self.switch(self.configuration.after(change))
         self._roles.configuration_changed(self)
         return self.configuration.conf_state()
 
-    def switch(self, membership: Membership) -> None:
-        self.configuration = membership.configuration
-        self.progress = membership.progress
-        self.peers = tuple(member for member in sorted(self.progress) if member != self.id)
-        own = self.progress.get(self.id)
-        self.is_learner = own is not None and own.is_learner
+    def switch(self, configuration: Configuration) -> None:
+        """Adopt a configuration. The members that stay keep their progress."""
+        before, learners = self.progress, configuration.learners
+        self.configuration = configuration
+        self.progress = {}
+        for member in sorted(configuration.voters | learners):
+            progress = self.progress[member] = before.get(member) or self.new_progress(False)
+            progress.is_learner = member in learners
+        self.peers = tuple(member for member in self.progress if member != self.id)
+        self.is_learner = self.id in learners
 
 
 def _on_hup(raft: Raft, msg: Message) -> None:
@@ -492,9 +458,8 @@ def _on_storage_apply_resp(raft: Raft, msg: Message) -> None:
     entries = msg.entries
     if not entries:
         return
-    payload = payload_bytes(entries)
-    raft.applied_to(entries[-1].index, payload + ENTRY_OVERHEAD_BYTES * len(entries))
-    raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload)
+    raft.log.applied_to(entries[-1].index)
+    raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload_bytes(entries))
 
 
 _ANSWER_TO = {

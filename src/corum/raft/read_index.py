@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from corum.raft.quorum import VoteResult, joint_vote_result
+from corum.raft.configuration import Configuration, VoteResult
 
 if TYPE_CHECKING:
     from corum.pb.codec.raft_values import Message
-    from corum.raft.confchange import Configuration
 
 PENDING_READS_MAX: Final = 4096
 """The maximum number of pending reads. Further ones are dropped, and their senders retry."""
@@ -83,4 +82,4 @@ def is_confirmed(request: Message, members: list[int], conf: Configuration) -> b
     """
     votes = dict.fromkeys(members, True)
     votes[request.sender] = True
-    return joint_vote_result(conf.incoming, conf.outgoing, votes) == VoteResult.WON
+    return conf.vote_result(votes) == VoteResult.WON

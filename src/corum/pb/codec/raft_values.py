@@ -115,7 +115,7 @@ class HardState:
 class ConfState:
     """A configuration as snapshots and storage keep it. Ids are sorted.
 
-    Joint while `voters_outgoing` is not empty; `learners_next` become learners when it is left.
+    The last three fields belong to joint consensus, which is in the format but which no etcd uses.
     """
 
     voters: tuple[int, ...] = ()
@@ -123,15 +123,6 @@ class ConfState:
     voters_outgoing: tuple[int, ...] = ()
     learners_next: tuple[int, ...] = ()
     auto_leave: bool = False
-
-    def equivalent(self, other: ConfState) -> bool:
-        """Whether both describe the same configuration, ignoring the order of ids."""
-        return _normal(self) == _normal(other)
-
-
-def _normal(state: ConfState) -> tuple[object, ...]:
-    groups = (state.voters, state.learners, state.voters_outgoing, state.learners_next)
-    return (*(tuple(sorted(ids)) for ids in groups), state.auto_leave)
 
 
 @value
@@ -153,14 +144,6 @@ class ConfChangeType(IntEnum):
     ADD_LEARNER_NODE = 3
 
 
-class Transition(IntEnum):
-    """How a joint configuration is entered and left (diss. §4.3)."""
-
-    AUTO = 0  # simple change if one member changes, otherwise like JOINT_IMPLICIT
-    JOINT_IMPLICIT = 1  # joint, left by the leader as soon as it is applied
-    JOINT_EXPLICIT = 2  # joint, left when the application proposes an empty change
-
-
 @value
 class ConfChange:
     """A change of one member (raftpb.ConfChange). `id` and `context` are the application's."""
@@ -169,23 +152,6 @@ class ConfChange:
     node_id: int
     context: bytes = b""
     id: int = 0
-
-
-@value
-class ConfChangeSingle:
-    """One step of a ConfChangeV2. `node_id` 0 makes it a no-op."""
-
-    type: ConfChangeType
-    node_id: int
-
-
-@value
-class ConfChangeV2:
-    """A change of any number of members. An empty one leaves the joint configuration."""
-
-    changes: tuple[ConfChangeSingle, ...] = ()
-    transition: Transition = Transition.AUTO
-    context: bytes = b""
 
 
 @value

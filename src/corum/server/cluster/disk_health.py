@@ -121,7 +121,7 @@ class DiskHealth:
         self._observe(self.backend, step_ns)
         if not self.wal.is_stalled:
             self._tried.clear()
-        if not self._raft.is_leader or len(self._raft.raft.configuration.incoming) < VOTERS_MIN:
+        if not self._raft.is_leader or len(self._raft.raft.configuration.voters) < VOTERS_MIN:
             self._blocked_ns = 0
             self._last_indexes.clear()
             self._unfit_until_ns.clear()
@@ -185,7 +185,7 @@ class DiskHealth:
         A follower whose log hangs still answers heartbeats, so Raft's quorum check passes.
         """
         raft, limit = self._raft.raft, self._config.election_ticks
-        voters, fit = raft.configuration.incoming, self._fit(now_ns)
+        voters, fit = raft.configuration.voters, self._fit(now_ns)
         silent = sum(raft.progress[member].silent_ticks > limit for member in voters)
         if now_ns < self._next_slow_ns or not silent or 2 * (len(fit) + silent) <= len(voters):
             return
@@ -207,7 +207,7 @@ class DiskHealth:
         raft = self._raft.raft
         return {
             member
-            for member in raft.configuration.incoming
+            for member in raft.configuration.voters
             if member != raft.id
             and raft.progress[member].recent_active
             and now_ns > self._unfit_until_ns.get(member, 0)
@@ -216,7 +216,7 @@ class DiskHealth:
     def _hand_over(self, reason: str, now_ns: int) -> bool:
         """Start a handover; False if no follower is fit to lead."""
         timer = self.wal
-        voters, fit = self._raft.raft.configuration.incoming, self._fit(now_ns)
+        voters, fit = self._raft.raft.configuration.voters, self._fit(now_ns)
         # Without a majority of prompt voters the election may fail, so wait longer. Do not wait
         # forever: the others may reach members that this one cannot.
         if 2 * len(fit) <= len(voters) and timer.pending_ns < 2 * self._config.election_ns:

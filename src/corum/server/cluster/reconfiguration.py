@@ -301,7 +301,6 @@ def _removes(entry: Entry, member: int) -> bool:
         change = decode(entry)
     except RaftError:
         return False  # Raft replaces a change that it cannot decode by an empty entry
-    assert isinstance(change, ConfChange), f"{entry!r} is a change of one member"
     return change.type == ConfChangeType.REMOVE_NODE and change.node_id == member
 
 
