@@ -149,8 +149,7 @@ def send_append(raft: Raft, member: int, *, even_empty: bool = True) -> bool:
     if prev_term is None:
         return _send_snapshot(raft, member, progress)
     entries: Sequence[Entry] = ()
-    throttled = progress.state == ProgressState.REPLICATE and progress.inflights.full
-    if prev_index < log.last_index and not throttled:
+    if prev_index < log.last_index and progress.takes_entries:
         entries = log.slice(progress.next, log.last_index + 1, raft.config.message_bytes_max)
     if not entries and not even_empty:
         return False

@@ -1,6 +1,6 @@
 """Tracks the leader's replication progress and flow control for one follower.
 
-PROBE      its log is unknown: send one append message per heartbeat or answer
+PROBE      its log is unknown: send one append message per answer, and an empty one per heartbeat
 REPLICATE  its log matches: pipeline messages, up to the in-flight limit
 SNAPSHOT   it needs compacted entries: send nothing until it has the snapshot
 
@@ -69,6 +69,7 @@ class Progress:
     """
 
     __slots__ = (
+        "has_probed",
         "inflights",
         "is_learner",
         "match",
@@ -90,6 +91,7 @@ class Progress:
         self.recent_active = False  # heard from since the last check-quorum
         self.silent_ticks = 0  # ticks since the follower's last response
         self.paused_until_answer = False  # a probe is unanswered, or the in-flight window is full
+        self.has_probed = False  # a probe has carried the entries from `next` on
         self.inflights = inflights
         self.is_learner = is_learner
 
@@ -102,6 +104,7 @@ class Progress:
         other.recent_active = self.recent_active
         other.silent_ticks = self.silent_ticks
         other.paused_until_answer = self.paused_until_answer
+        other.has_probed = self.has_probed
         return other
 
     # Transitions
@@ -128,7 +131,7 @@ class Progress:
 
     def _become(self, state: ProgressState) -> None:
         self.state = state
-        self.paused_until_answer = False
+        self.paused_until_answer = self.has_probed = False
         self.pending_snapshot = 0
         self.inflights.clear()
 
@@ -138,6 +141,15 @@ class Progress:
     def is_paused(self) -> bool:
         """Whether appends are paused until the follower answers an append or a heartbeat."""
         return self.state == ProgressState.SNAPSHOT or self.paused_until_answer
+
+    @property
+    def takes_entries(self) -> bool:
+        """Whether the next append may carry entries.
+
+        Unlike etcd's, a repeated probe is empty. On a narrow link, a copy of up to 1 MiB for each
+        answered heartbeat would stand in front of the entries that the follower needs.
+        """
+        return not (self.has_probed or self.inflights.full)
 
     def sent(self, count: int) -> None:
         """Record that an append message with `count` entries was sent."""
@@ -149,8 +161,8 @@ class Progress:
             self.paused_until_answer = self.inflights.full
         else:
             assert self.state == ProgressState.PROBE, f"append sent in {self.state.name}"
-            if count:
-                self.paused_until_answer = True
+            self.has_probed = self.has_probed or count > 0
+            self.paused_until_answer = self.has_probed
 
     def acknowledged(self, index: int) -> bool:
         """Record that the follower has all entries up to `index`. True if `match` advanced."""
@@ -174,7 +186,7 @@ class Progress:
             if self.next - 1 != index:
                 return False
             self.next = max(min(index, hint + 1), self.match + 1)
-            self.paused_until_answer = False
+            self.paused_until_answer = self.has_probed = False
         self.sent_commit = min(self.sent_commit, self.next - 1)
         return True
 
