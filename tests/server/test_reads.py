@@ -122,7 +122,7 @@ def test_pending_reads_are_retried_with_a_new_leader() -> None:
     lost = reads.begin_round(0)
     assert lost is not None
     reads.add(serve, 3, None)
-    reads.leader_changed()
+    reads.requeue()
     again = reads.begin_round(0)
     assert again is not None
     reads.confirmed(lost, 1)

@@ -52,6 +52,20 @@ def test_a_leader_that_was_cut_off_serves_no_linearizable_read() -> None:
     assert scene.get(b"k", at=old) == b"new"
 
 
+@pytest.mark.parametrize("was_away", [False, True])
+def test_waiting_reads_leave_a_member_that_was_away_and_outlast_an_election(was_away: bool) -> None:
+    scene = ClusterScene()
+    member = scene.followers[0]
+    if was_away:
+        scene.cut_off(member)
+        scene.world.after(4 * NS_PER_S, scene.heal)
+    else:
+        scene.leader.stay_away(60 * NS_PER_S)
+        scene.leader.crash(power=True)
+    read = scene.ask(member, "KV/Range", rpc.RangeRequest(key=b"k"))
+    assert read.text == ("etcdserver: leader changed" if was_away else "")
+
+
 def test_a_leader_with_a_slow_disk_does_not_report_a_committed_lease_as_missing() -> None:
     scene = ClusterScene()
     leader = scene.leader

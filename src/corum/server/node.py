@@ -93,7 +93,8 @@ class Node:
             ports.leaderless,
             apply_ns=config.slow_apply_ns,
         )
-        followers = (self.leases, cluster.versions, reads, cluster.handover)
+        self._timeouts = Timeouts(context, proposals, reads)
+        followers = (self.leases, cluster.versions, self._timeouts, cluster.handover)
         self.leadership = Leadership(context, stores.headers, slowness, followers)
         self.applier = Applier(context, stores)
         self.ranges = Ranges(context, stores, auth, reads)
@@ -162,7 +163,7 @@ class Node:
         upkeep = Upkeep(
             context, self.applier, commits, self.maintenance, snapshotting, installation
         )
-        timeouts = Timeouts(context, proposals, self.reads)
+        timeouts = self._timeouts
         health = DiskHealth(context, commits, driver.race, cluster.handover)
         ticks = self._make_ticks(health, disk, timeouts, upkeep)
         batches = Batches(

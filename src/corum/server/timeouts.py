@@ -31,6 +31,17 @@ class Timeouts:
             return False
         return not self._network.peers.active_since(leader)
 
+    def leader_changed(self) -> None:
+        """Repeat the unanswered reads at the new leader.
+
+        etcd fails them, so that clients turn to another member. That serves a client better only
+        if it has waited longer than an election takes: this member was then cut off, and is behind.
+        """
+        state = self._state
+        stale_ns = state.now_ns - self._two_elections_ns // 2
+        for _, call, _, _ in self._reads.requeue(stale_ns if state.leader else None):
+            self._out.refuse(call, errors.LEADER_CHANGED())
+
     def tick(self, now_ns: int) -> None:
         """Time out late requests, and repeat unanswered read-index requests."""
         for waiter in self._proposals.overdue(now_ns):

@@ -127,12 +127,23 @@ class Reads:
         self.failed_total += len(late)
         return late
 
-    def leader_changed(self) -> list[Read]:
-        """Requeue and return the reads whose rounds were sent to the previous leader."""
-        lost = [read for _, reads, _ in self._rounds for read in reads]
+    def requeue(self, stale_ns: int | None = None) -> list[Read]:
+        """Queue the reads again whose rounds were meant for the previous leader.
+
+        Returns instead the clients' reads whose rounds began before `stale_ns`, to be failed.
+        """
+        kept: list[Read] = []
+        stale: list[Read] = []
+        for _, reads, deadline_ns in self._rounds:
+            is_stale = stale_ns is not None and deadline_ns - self._timeout_ns < stale_ns
+            for read in reads:
+                (stale if is_stale and not isinstance(read[1], _Confirmation) else kept).append(
+                    read
+                )
         self._rounds.clear()
-        self._gathered = lost + self._gathered
-        return lost
+        self._gathered = kept + self._gathered
+        self._count -= len(stale)
+        return stale
 
 
 class _Confirmation:
