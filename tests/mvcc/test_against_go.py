@@ -73,11 +73,11 @@ class Ours:
         return self._txn(result, self._header())
 
     def Compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
-        hashed = self.store.hash_compaction(request.revision).run()
-        self.compactions[request.revision] = hashed
         compaction = self.store.compact(request.revision)
         while not compaction.step(2):
             pass
+        assert compaction.hash is not None
+        self.compactions[request.revision] = compaction.hash
         return pb.CompactionResponse(header=self._header())
 
     def HashKV(self, request: pb.HashKVRequest) -> pb.HashKVResponse:

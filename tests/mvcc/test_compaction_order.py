@@ -8,6 +8,7 @@ import pytest
 
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
+from corum.backend.thresholds import SMALL
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import TOMBSTONE, stored_key
 from corum.mvcc.store import Store
@@ -82,3 +83,48 @@ def test_a_key_put_again_during_a_compaction_leaves_no_old_put(steps: int) -> No
         store.compaction.step()
     kept = [stored_key(3, 0) + TOMBSTONE, stored_key(4, 0)]
     assert [stored for stored, _ in store.backend.range(schema.KEY)] == kept
+
+
+def churned(store: Store, rng: Random, writes: int) -> Store:
+    for _ in range(writes):
+        write, key = store.begin(), b"k%d" % rng.randrange(60)
+        if rng.random() < 0.3:
+            write.delete_range(key)
+        else:
+            write.put(key, rng.randbytes(4))
+        write.end()
+    return store
+
+
+def test_revisions_are_deleted_in_their_own_order_and_before_the_index_rows() -> None:
+    store = churned(Store(MemoryBackend()), Random(1), 300)
+    compaction, deleted = store.compact(store.revision), list[bytes]()
+    while not compaction.done:
+        found = compaction.find(store.backend.bucket, 7, 1 << 20)
+        if found.dead_keys or found.history:
+            assert len(store.backend.range(schema.KEY)) <= store.keys_total + 1
+        deleted += found.revisions
+        compaction.delete(found)
+    assert len(deleted) > 200
+    assert deleted == sorted(deleted)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_little_memory_and_writes_between_slices_change_no_hash_and_no_row(seed: int) -> None:
+    """With `SMALL`, the list of superseded revisions is collected once for each 256 revisions."""
+    calm = churned(Store(MemoryBackend()), Random(seed), 1_000)
+    busy = churned(Store(MemoryBackend(), thresholds=SMALL), Random(seed), 1_000)
+    for revision in (600, calm.revision):
+        expected, compaction = calm.compact(revision), busy.compact(revision)
+        while not expected.step():
+            pass
+        steps = 0
+        while not compaction.done:
+            found = compaction.find(busy.backend.bucket, 20, 1 << 20)
+            steps += 1
+            for store in (calm, busy):
+                churned(store, Random(steps), 2)
+            compaction.delete(found)
+        assert compaction.hash == expected.hash is not None
+        assert busy.backend.range(schema.KEY) == calm.backend.range(schema.KEY)
+        assert busy.reads.dead == calm.reads.dead

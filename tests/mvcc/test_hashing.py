@@ -37,11 +37,11 @@ def store() -> Store:
 
 def compacted(store: Store, revision: int) -> HashKv:
     """The hash that the compaction computes; it deletes the rows."""
-    found = store.hash_compaction(revision).run()
     compaction = store.compact(revision)
     while not compaction.step():
         pass
-    return found
+    assert compaction.hash is not None
+    return compaction.hash
 
 
 def test_hashes_after_a_compaction_match_go_etcd(store: Store) -> None:
@@ -61,9 +61,9 @@ def test_a_compaction_hash_starts_at_the_previous_compaction(store: Store) -> No
     assert compacted(store, 5) == HashKv(1468967122, 3, 5)
     assert compacted(store, 7) == HashKv(17794588, 5, 7)
     with pytest.raises(errors.COMPACTED):
-        store.hash_compaction(7)
+        store.compact(7)
     with pytest.raises(errors.FUTURE_REV):
-        store.hash_compaction(8)
+        store.compact(8)
 
 
 def test_a_key_deleted_and_put_in_one_revision_affects_only_the_compaction_hash() -> None:
@@ -79,7 +79,7 @@ def test_a_key_deleted_and_put_in_one_revision_affects_only_the_compaction_hash(
     write.put(b"a", b"3")
     write.end()
     assert store.hash_kv().run() == HashKv(4190683044, 3, 4)
-    assert store.hash_compaction(4).run() == HashKv(2038388287, 3, 4)
+    assert compacted(store, 4) == HashKv(2038388287, 3, 4)
 
 
 @pytest.mark.parametrize("emptied", [False, True])

@@ -105,10 +105,9 @@ def test_the_loop_sleeps_while_a_compaction_waits_for_a_slow_commit() -> None:
     for number in range(50):
         member.propose(op.PUT, put(number % 2))
     node.stores.kv.compact(50)
-    for _ in range(30):  # turns in which no worker works
-        member.now_ns += 100 * NS_PER_MS
-        node.loop.begin(member.now_ns)
-        node.loop.end()
+    node.loop.upkeep.commits.paused = True
+    for _ in range(200):
+        member.turn(10)
     assert node.stores.kv.compaction is not None
-    assert node.context.backend.pending_operations > LIMIT
+    assert 0 < node.context.backend.pending_operations <= LIMIT + 1
     assert node.loop.wait_ms(member.now_ns) > 0

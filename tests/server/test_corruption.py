@@ -102,8 +102,8 @@ def test_later_writes_do_not_change_a_compaction_hash() -> None:
     member.propose(op.COMPACTION, rpc.CompactionRequest(revision=4))
     member.propose(op.PUT, put(b"c"))
     told: list[Any] = []
-    assert member.node.applier.hashes.when_hashed(4, told.append)
-    assert not member.node.applier.hashes.when_hashed(3, told.append)
+    assert member.node.maintenance.compactions.hashes.when_hashed(4, told.append)
+    assert not member.node.maintenance.compactions.hashes.when_hashed(3, told.append)
     assert told == [before]
     assert "storing new hash" in member.lines
 
@@ -112,9 +112,9 @@ def test_a_hash_request_waits_for_a_running_compaction() -> None:
     member = Lone()
     member.propose(op.PUT, put(b"a"))
     member.propose(op.PUT, put(b"a"))
-    hashes = member.node.applier.hashes
+    hashes = member.node.maintenance.compactions.hashes
     told: list[Any] = []
-    hashes.take(3)
+    member.node.stores.kv.compact(3)
     assert hashes.when_hashed(3, told.append)
     assert told == []
     member.turn()

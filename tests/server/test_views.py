@@ -12,7 +12,6 @@ from corum.pb import rpc
 from corum.pb.codec.requests import put_of
 from corum.server.core import operations as op
 from corum.server.upkeep.snapshot_stream import STALLED
-from corum.server.writes.compaction_hashes import KEPT_MAX
 from support.lone_node import Lone
 
 DOWNLOAD = 10_000
@@ -32,16 +31,17 @@ def stall_a_download(member):
     member.turn(100)
 
 
-def test_a_burst_of_compactions_takes_few_views_and_gives_the_same_hashes():
+def test_a_burst_of_compactions_takes_no_views_and_hashes_the_first_and_the_last():
     steady, late = Lone(), Lone()
     for _ in range(50):
         overwrite(steady, 1)
         late.node.applier.put(put_of(rpc.PutRequest(key=b"k", value=b"\0")))
         late.node.applier.compaction(rpc.CompactionRequest(revision=late.node.stores.kv.revision))
-    assert late.backend.open_views == KEPT_MAX + 1
-    late.turn()
-    assert list(late.node.applier.hashes) == list(steady.node.applier.hashes)
     assert late.backend.open_views == 0
+    while late.node.stores.kv.compaction is not None:
+        late.turn(100)
+    first, last = late.node.maintenance.compactions.hashes
+    assert (first.hash_revision, last) == (2, list(steady.node.maintenance.compactions.hashes)[-1])
 
 
 def test_without_a_free_view_compactions_are_applied_and_readers_are_refused():

@@ -229,6 +229,11 @@ class Backend(Protocol):
         ...
 
     @property
+    def is_pinned(self) -> bool:
+        """Whether the file grows because an old reader keeps free pages from being reused."""
+        ...
+
+    @property
     def size_reusable(self) -> int:
         """Bytes of free pages that the next commits can fill."""
         ...

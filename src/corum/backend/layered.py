@@ -154,8 +154,8 @@ class LayeredBackend(ABC):
 
     def expire_views(self, now_ns: int, *, is_nearly_full: bool) -> None:
         if self._views.open:
-            self._views.expire(now_ns, needs_space=is_nearly_full and self._is_pinned())
+            self._views.expire(now_ns, needs_space=is_nearly_full and self.is_pinned)
 
-    def _is_pinned(self) -> bool:
-        """Whether an old reader keeps the free pages from being reused."""
+    @property
+    def is_pinned(self) -> bool:
         return False

@@ -270,9 +270,10 @@ class LmdbBackend(LayeredBackend):
 
     @property
     def size_reusable(self) -> int:
-        return 0 if self._is_pinned() else self._size - self.size_in_use
+        return 0 if self.is_pinned else self._size - self.size_in_use
 
-    def _is_pinned(self) -> bool:
+    @property
+    def is_pinned(self) -> bool:
         """Look at LMDB's table of readers, which also lists those of other processes."""
         self.env.reader_check()
         commits = [line.rpartition(" ")[2] for line in self.env.readers().splitlines()]

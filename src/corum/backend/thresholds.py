@@ -51,6 +51,8 @@ class Thresholds:
     """The total number of cached range counts at past revisions."""
     long_revision_changes: int = 2_000
     """A revision is read in parts if it exceeds a catch-up step by this many changes."""
+    superseded_bytes_max: int = 64 * MIB
+    """Memory for a sweep's list of superseded revisions, at 17 bytes each."""
 
     # ---- reads of clients
     client_answers_bytes: int = 32 * MIB
@@ -102,6 +104,7 @@ SMALL: Final = Thresholds(
     journal_keys_max=4,
     page_counts_max=5,
     long_revision_changes=1,
+    superseded_bytes_max=200,
     client_answers_bytes=130_000,
     sweep_revisions=2,
     slice_watchers_max=2,

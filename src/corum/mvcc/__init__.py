@@ -5,6 +5,6 @@ revision, changes for watchers, hashes. Invariant: two members that applied the 
 the same bytes in the `key` bucket, the same bytes as Go etcd.
 
 Read `revision` (bytes), `index` (where a key's revisions are found), `reads` and `write`, `store`
-(what the server uses), then `requests` and `txn`, `compaction`, `hashing`, `rebuild`. Watching is
-in `watch`.
+(what the server uses), then `requests` and `txn`, `sweep` and `compaction`, `hashing`, `rebuild`.
+Watching is in `watch`.
 """

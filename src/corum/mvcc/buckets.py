@@ -21,7 +21,7 @@ from corum.mvcc.index import (
     STORED,
     history_key,
 )
-from corum.mvcc.revision import MAIN, from_stored_key, is_tombstone, main_of
+from corum.mvcc.revision import MAIN, from_stored_key, is_tombstone
 from corum.pb.codec.key_values import index_fields
 
 
@@ -29,7 +29,6 @@ class Buckets:
     """A store's buckets, for use on the loop thread."""
 
     __slots__ = (
-        "_backend",
         "counts",
         "current",
         "dead",
@@ -41,7 +40,6 @@ class Buckets:
     )
 
     def __init__(self, backend: Backend, thresholds: Thresholds = DEFAULT) -> None:
-        self._backend = backend
         self.key: Bucket = backend.bucket(schema.KEY)
         self.meta: Bucket = backend.bucket(schema.META)
         self.current: Bucket = backend.bucket(schema.CURRENT)
@@ -51,20 +49,13 @@ class Buckets:
         self.index_meta: Bucket = backend.bucket(schema.INDEX_META)
         self.counts: Final = KeyCounts(thresholds)
 
-    def supersede_tombstone(self, record: bytes, main: int, compacted: int) -> None:
-        """Move a deleted key's tombstone and last put to the history, for a new put at `main`.
-
-        The last put's value is deleted if the tombstone is at or before `compacted`.
-        """
+    def supersede_tombstone(self, record: bytes, main: int) -> None:
+        """Move a deleted key's tombstone and last put to the history, for a new put at `main`."""
         stone, last = record[STONE], record[LAST_STORED]
         self.dead.pending[stone] = None
         self.history.pending[history_key(record[LAST:])] = last + stone + MAIN.pack(main)
-        # A running compaction would miss this put, because its tombstone has left the `_dead`
-        # bucket. That of a damaged backend waits, and then starts again.
-        if main_of(stone) <= compacted and self._backend.damage is None:
-            self.key.pending[last] = None
 
-    def add_revision(self, stored: bytes, kv: bytes, compacted: int = -1) -> tuple[int, int]:
+    def add_revision(self, stored: bytes, kv: bytes) -> tuple[int, int]:
         """Index the next revision. Returns the change in the numbers of live and dead keys."""
         # The empty row of Go's --bump-revision; it is kept only because HashKV covers it.
         if not kv:
@@ -80,7 +71,7 @@ class Buckets:
             birth = RECORD.unpack_from(old, LAST if old[DEAD] else 0)[-2:]
             if old[DEAD]:
                 dead_before = 1
-                self.supersede_tombstone(old, main, compacted)
+                self.supersede_tombstone(old, main)
             else:
                 live_before = 1
                 last = old

@@ -1,4 +1,4 @@
-"""Deletes superseded revisions a slice at a time, so that a compaction delays no request.
+"""Deletes superseded revisions a slice at a time, and hashes the history on the way.
 
 Whether a compaction to revision C deletes a row depends only on facts that no later write changes.
 So slices may have any size, other writes may run between them, and after a crash the compaction
@@ -10,22 +10,32 @@ starts again. The rules are:
 
 Reads below C have been refused since `Store.compact`, so no client can see the deletions.
 
-A tombstone is deleted after the revisions that it ended. Otherwise a copy of the database made in
-between (a snapshot for a member, a backup) would show a deleted key as alive. So superseded puts go
-first, then dead keys with their last puts and tombstones, then the tombstones of keys that have
-been put again since.
+Revisions are deleted in their own order (`sweep`). A commit then rewrites few pages and frees whole
+ones, which the next commits fill. A tombstone also goes after the puts that it ended; otherwise a
+copy of the database made in between (a snapshot for a member, a backup) would show a deleted key as
+alive. The index rows follow, each bucket in its own order: dead keys, then the history.
 """
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Sequence
+from itertools import chain
+from typing import Final, Protocol
 
-from corum.backend import Backend
+from corum._transport import crc32c
+from corum.backend import Backend, Reader, schema
+from corum.common.values import MIB, value
 from corum.mvcc.buckets import Buckets
-from corum.mvcc.index import ENDED, ENDED_BY, LAST_STORED, MOD, NEXT, STORED
+from corum.mvcc.hashing import HashKv
+from corum.mvcc.index import ENDED, ENDED_BY, NEXT, Row
 from corum.mvcc.reads import ReadView
-from corum.mvcc.revision import MAIN, stored_key
+from corum.mvcc.revision import MAIN, is_tombstone, stored_key
+from corum.mvcc.sweep import HISTORY_DISCOUNT, BucketOf, Sweep
 from corum.pb.codec.key_values import key_of
+
+SLICE_BYTES: Final = 4 * MIB
+_PAGE_BYTES: Final = 4_096
+_HISTORY_ROW_BYTES: Final = 128  # with its share of a half-empty page
 
 
 class Compacted(Protocol):
@@ -40,82 +50,153 @@ class Compacted(Protocol):
     def compaction_done(self, compaction: Compaction) -> None: ...
 
 
+@value
+class Deletions:
+    """The rows that one slice has found."""
+
+    effort: int
+    """The cost of the slice, in revisions."""
+    rewritten_bytes: int
+    """An estimate of the pages that a commit writes to delete these rows."""
+    revisions: Sequence[bytes] = ()
+    dead_keys: Sequence[Row] = ()
+    """The tombstone's stored key, and the user key."""
+    history: Sequence[bytes] = ()
+    is_last: bool = False
+
+
+class _Hash:
+    """The hash that Go etcd computes during a compaction (server/storage/mvcc/hash.go@v3.6).
+
+    It covers the rows after the previous compaction, and the older puts that this one keeps. If it
+    keeps no row at all, the hash covers all older puts that the previous one has left.
+    """
+
+    def __init__(self, previous: int, *, is_previous_done: bool) -> None:
+        self.previous: Final = previous
+        self._newer = stored_key(max(previous + 1, 0), 0)
+        self._crc = crc32c(schema.KEY.encode(), 0)
+        self._crc_if_none_kept = self._crc if is_previous_done else None
+        self._keeps_any = False
+
+    def add(self, rows: list[Row], gone: set[bytes]) -> None:
+        self._keeps_any |= len(gone) < len(rows)
+        if rows and rows[0][0] < self._newer:
+            rows = [row for row in rows if row[0] >= self._newer or not is_tombstone(row[0])]
+        if not self._keeps_any and self._crc_if_none_kept is not None:
+            self._crc_if_none_kept = _crc_of(rows, self._crc_if_none_kept)
+        if rows and rows[0][0] < self._newer:
+            rows = [row for row in rows if row[0] >= self._newer or row[0] not in gone]
+        self._crc = _crc_of(rows, self._crc)
+
+    @property
+    def result(self) -> int | None:
+        return self._crc if self._keeps_any else self._crc_if_none_kept
+
+
+def _crc_of(rows: list[Row], crc: int) -> int:
+    return crc32c(b"".join(chain.from_iterable(rows)), crc)
+
+
 class Compaction:
-    """The deletions of one compaction, made in steps until `done`."""
+    """One compaction. Until `done`, call `find` in any thread and then `delete` on the loop."""
 
-    __slots__ = ("_at", "_phase", "_phases", "_store", "done", "removed", "revision")
-
-    def __init__(self, store: Compacted, revision: int) -> None:
+    def __init__(self, store: Compacted, revision: int, previous: int | None = None) -> None:
+        """`previous` is the compacted revision before this one. Without it there is no hash."""
         self._store = store
-        self._at = b""
-        self._phases = (self._puts, self._dead, self._tombstones)
-        self._phase = 0
-        self.revision = revision
-        self.removed = 0
-        """Revisions deleted so far (`etcd_debugging_mvcc_db_compaction_keys_total`)."""
+        self.revision: Final = revision
         self.done = False
+        self.hash: HashKv | None = None
+        """Set at the end, unless the compaction was interrupted."""
+        self.rewind()
+        if previous is not None:
+            finished = store.buckets.meta.get(schema.FINISHED_COMPACT)
+            is_done = previous < 0 or finished == stored_key(previous, 0)
+            self._hash = _Hash(previous, is_previous_done=is_done)
 
-    def step(self, limit: int = 1_000) -> bool:
-        """Delete the superseded rows among the next `limit`; returns True when finished."""
-        if not self.done:
-            # The index on disk may lag behind the revisions on disk. Write it before deleting any
-            # revision: if a tombstone were deleted first, a crash would bring its key back to life.
-            self._store.backend.flush_own()
-            self._store.reads.retained = max(self._store.reads.retained, self.revision)
-            last = self._phases[self._phase](limit)
-            if last is not None:
-                self._at = last + b"\0"
-            elif self._phase < len(self._phases) - 1:
-                self._at = b""
-                self._phase += 1
-            else:
-                self.done = True
-                self._store.compaction_done(self)
-        return self.done
+    @property
+    def will_hash(self) -> bool:
+        """Whether the compaction ends with a hash, unless it is interrupted."""
+        return self._hash is not None and self._hash.result is not None
 
     def rewind(self) -> None:
-        """Start again with the first row."""
-        self._at, self._phase = b"", 0
+        """Start again with the first row, and give up the hash. No `find` may be running."""
+        end = stored_key(self.revision + 1, 0)
+        self._sweep = Sweep(self.revision, end, self._store.reads.thresholds)
+        self._hash: _Hash | None = None
+        self._held = Deletions(0, 0)
+        self._dead_from: bytes | None = b""
+        self._history_from = b""
 
-    def _dead(self, limit: int) -> bytes | None:
-        """Remove deleted keys' last puts, and also their tombstones if those are compacted."""
-        reads, buckets = self._store.reads, self._store.buckets
+    def step(self, limit: int = 1_000) -> bool:
+        """Find and delete the next slice on this thread; returns True when finished."""
+        if not self.done:
+            self.delete(self.find(self._store.backend.bucket, limit, SLICE_BYTES))
+        return self.done
+
+    def find(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:
+        """Read the next slice. After an error, `rewind`."""
+        if not self._sweep.done:
+            return self._revisions(bucket, rows_max, bytes_max)
+        if self._dead_from is not None:
+            rows_max = max(1, min(rows_max, bytes_max // _PAGE_BYTES))
+            return self._dead_keys(bucket(schema.DEAD), self._dead_from, rows_max)
+        rows_max = max(1, min(rows_max * HISTORY_DISCOUNT, bytes_max // _HISTORY_ROW_BYTES))
+        return self._history(bucket(schema.HISTORY), rows_max)
+
+    def _revisions(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:
+        rows, gone = self._sweep.read(bucket, rows_max, bytes_max)
         kept = stored_key(self.revision, 0)
-        rows = buckets.dead.range(self._at, stored_key(self.revision + 1, 0), limit)
-        for stone, kv in rows:
-            key = key_of(kv)
-            record = reads.index.get(key)
-            assert record is not None, f"no record of the dead key {key!r}"
-            buckets.key.delete(record[LAST_STORED])
-            if stone < kept:
+        gone.update([stored for stored, _ in rows if is_tombstone(stored) and stored < kept])
+        if self._hash is not None:
+            self._hash.add(rows, gone)
+        # A large value has pages of its own, which are not rewritten.
+        leaf_bytes = sum([min(len(kv), _PAGE_BYTES // 2) for _, kv in rows]) + 32 * len(rows)
+        rewritten = min(leaf_bytes, len(gone) * _PAGE_BYTES)
+        # LMDB also changes a page's neighbours, and a commit that changes a damaged page ends the
+        # member. So rows are deleted only when the next slice has been read.
+        held, self._held = self._held, Deletions(0, rewritten, sorted(gone))
+        if self._sweep.done:
+            both = [*held.revisions, *self._held.revisions]
+            return Deletions(len(rows), held.rewritten_bytes + rewritten, both)
+        return Deletions(self._sweep.effort, held.rewritten_bytes, held.revisions)
+
+    def _dead_keys(self, dead: Reader, start: bytes, limit: int) -> Deletions:
+        rows = dead.range(start, stored_key(self.revision, 0), limit)
+        self._dead_from = rows[-1][0] + b"\0" if len(rows) == limit else None
+        keys = [(stone, key_of(kv)) for stone, kv in rows]
+        return Deletions(len(rows), len(rows) * _PAGE_BYTES, dead_keys=keys)
+
+    def _history(self, history: Reader, limit: int) -> Deletions:
+        bound = MAIN.pack(self.revision)
+        rows = history.range(self._history_from, None, limit)
+        gone = [
+            key for key, row in rows if row[NEXT] <= bound or (row[ENDED] < bound and row[ENDED_BY])
+        ]
+        if rows:
+            self._history_from = rows[-1][0] + b"\0"
+        rewritten = min(len(rows) * _HISTORY_ROW_BYTES, len(gone) * _PAGE_BYTES)
+        effort = len(rows) // HISTORY_DISCOUNT
+        return Deletions(effort, rewritten, history=gone, is_last=len(rows) < limit)
+
+    def delete(self, found: Deletions) -> None:
+        """Delete the rows of the last slice."""
+        store = self._store
+        reads, buckets = store.reads, store.buckets
+        # The index on disk may lag behind the revisions on disk. Write it before deleting any
+        # revision: if a tombstone were deleted first, a crash would bring its key back to life.
+        store.backend.flush_own()
+        reads.retained = max(reads.retained, self.revision)
+        buckets.key.pending.update(dict.fromkeys(found.revisions))
+        tombstones = buckets.dead.get_many([stone for stone, _ in found.dead_keys])
+        for (stone, key), tombstone in zip(found.dead_keys, tombstones, strict=True):
+            if tombstone is not None:  # otherwise the key was put again after `find`
                 buckets.current.delete(key)
                 buckets.dead.delete(stone)
-                buckets.key.delete(stone)
                 reads.dead -= 1
-                self.removed += 1
-        self.removed += len(rows)
-        return rows[-1][0] if len(rows) == limit else None
-
-    def _puts(self, limit: int) -> bytes | None:
-        """Remove superseded puts. History rows that name a tombstone stay for `_tombstones`."""
-        buckets = self._store.buckets
-        bound = MAIN.pack(self.revision)
-        rows = buckets.history.range(self._at, None, limit)
-        gone = [(key, row) for key, row in rows if row[ENDED] <= bound]
-        buckets.key.pending.update(dict.fromkeys([row[STORED] for _, row in gone]))
-        done = [key for key, row in gone if not row[ENDED_BY]]
-        buckets.history.pending.update(dict.fromkeys(done))
-        self.removed += len(gone)
-        return rows[-1][0] if len(rows) == limit else None
-
-    def _tombstones(self, limit: int) -> bytes | None:
-        """Remove the tombstones of keys that were put again."""
-        buckets = self._store.buckets
-        bound = MAIN.pack(self.revision)
-        rows = buckets.history.range(self._at, None, limit)
-        ended = [(key, row[ENDED_BY], row[NEXT]) for key, row in rows if row[ENDED_BY]]
-        gone = [(key, stone) for key, stone, after in ended if stone[MOD] < bound or after <= bound]
-        buckets.history.pending.update(dict.fromkeys([key for key, _ in gone]))
-        buckets.key.pending.update(dict.fromkeys([stone for _, stone in gone]))
-        self.removed += len(gone)
-        return rows[-1][0] if len(rows) == limit else None
+        buckets.history.pending.update(dict.fromkeys(found.history))
+        if found.is_last:
+            self.done = True
+            if self._hash is not None and self._hash.result is not None:
+                self.hash = HashKv(self._hash.result, self._hash.previous, self.revision)
+            store.compaction_done(self)

@@ -43,16 +43,12 @@ class HashKvJob:
     hashes no rows.
     """
 
-    __slots__ = ("_compacts", "_reads", "_revision", "_view")
+    __slots__ = ("_reads", "_revision", "_view")
 
-    def __init__(
-        self, view: View, reads: ReadView, revision: int, *, compacts: bool = False
-    ) -> None:
-        """Prepare the job. With `compacts`, it hashes for an upcoming compaction to `revision`."""
+    def __init__(self, view: View, reads: ReadView, revision: int) -> None:
         self._view = view
         self._reads = reads
         self._revision = revision
-        self._compacts = compacts
 
     def run(self) -> HashKv:
         """Compute the hash and close the view. Runs in a worker thread."""
@@ -60,10 +56,6 @@ class HashKvJob:
             return HashKv(self._hash(), self._reads.compacted, self._revision)
         finally:
             self._view.close()
-
-    def cancel(self) -> None:
-        """Close the view of a job that will not run."""
-        self._view.close()
 
     def _hash(self) -> int:
         key = self._view.bucket(schema.KEY)
@@ -83,14 +75,11 @@ class HashKvJob:
     def _keeps_any(self) -> bool:
         """Whether etcd would keep any row in a compaction to the hashed revision.
 
-        A key deleted at exactly that revision counts only in a compaction's hash, whether or not it
-        was put again.
+        A key deleted at exactly that revision does not count, even if it was put again.
         """
         at = self._revision
         written = self._view.bucket(schema.KEY).scan(stored_key(at, 0), stored_key(at + 1, 0))
         deleted = {key_of(kv) for rows in written for key, kv in rows if is_tombstone(key)}
-        if self._compacts and deleted:
-            return True
         options = RangeOptions(revision=at, limit=len(deleted) + 1)
         alive = self._reads.range(b"\0", b"\0", options).kvs
         if any(key_of(kv) not in deleted for kv in alive):

@@ -19,6 +19,7 @@ from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.hashing import HashJob, HashKvJob
+from corum.mvcc.holds import Holds
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
 from corum.mvcc.reads import BUDGET_KEY_BYTES, KEY_COST_BYTES, ReadView, bounds, in_pieces
 from corum.mvcc.revision import MAIN, Change, main_of, stored_key
@@ -108,6 +109,7 @@ class Store:
         self.backend: Final = backend
         self.between: Final = between
         self.thresholds: Final = thresholds
+        self.holds: Final = Holds()
         self.open()
 
     def open(self) -> None:
@@ -116,7 +118,8 @@ class Store:
         assert backend.pending_operations == 0, "a store opens on what is committed"
         self.buckets = Buckets(backend, self.thresholds)
         self.compaction: Compaction | None = None
-        """The compaction whose deletions are not finished; the driver calls its `step`."""
+        """The compaction whose deletions are not finished; the driver runs its slices."""
+        self._next_compaction: Compaction | None = None
         buckets = self.buckets
         dead = buckets.dead.entries()
         live = buckets.current.entries() - dead
@@ -170,7 +173,7 @@ class Store:
         indexed = schema.from_u64(buckets.index_meta.get(INDEXED_KEY))
         for rows in buckets.key.scan(stored_key(indexed + 1, 0)):
             for stored, kv in rows:
-                live, dead = buckets.add_revision(stored, kv, reads.compacted)
+                live, dead = buckets.add_revision(stored, kv)
                 reads.live += live
                 reads.dead += dead
             buckets.index_meta.pending[INDEXED_KEY] = MAIN.pack(main_of(rows[-1][0]))
@@ -288,28 +291,29 @@ class Store:
     def compact(self, revision: int, *, retains: bool = False) -> Compaction:
         """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.
 
-        With `retains`, watchers can read the history until the first step.
-        Raises COMPACTED, FUTURE_REV.
+        An unfinished compaction goes on first, and only the newest one follows it. With `retains`,
+        watchers can read the history until the first step. Raises COMPACTED, FUTURE_REV.
         """
-        self._check_compaction(revision)
-        self.reads.compacted = revision
-        if not retains:
-            self.reads.retained = revision
-        self.buckets.meta.put(schema.SCHEDULED_COMPACT, stored_key(revision, 0))
-        self.compaction = Compaction(self, revision)
-        return self.compaction
-
-    def _check_compaction(self, revision: int) -> None:
         if revision <= self.compacted:
             raise errors.COMPACTED()
         if revision > self.revision:
             raise errors.FUTURE_REV()
+        compaction = Compaction(self, revision, previous=self.compacted)
+        self.reads.compacted = revision
+        if not (retains or self.holds.any_before(revision)):
+            self.reads.retained = revision
+        self.buckets.meta.put(schema.SCHEDULED_COMPACT, stored_key(revision, 0))
+        if self.compaction is None:
+            self.compaction = compaction
+        else:
+            self._next_compaction = compaction
+        return compaction
 
     def compaction_done(self, compaction: Compaction) -> None:
         """Record the end of a compaction; called by its last step."""
-        if self.compaction is compaction:
-            self.buckets.meta.put(schema.FINISHED_COMPACT, stored_key(compaction.revision, 0))
-            self.compaction = None
+        assert compaction is self.compaction, "not the running compaction"
+        self.buckets.meta.put(schema.FINISHED_COMPACT, stored_key(compaction.revision, 0))
+        self.compaction, self._next_compaction = self._next_compaction, None
 
     # ---- hashes
 
@@ -318,16 +322,6 @@ class Store:
         self.reads.check_revision(revision)
         view = self.backend.view()
         return HashKvJob(view, self._reads_of(view), revision or self.revision)
-
-    def hash_compaction(self, revision: int) -> HashKvJob:
-        """Prepare the HashKV job for a compaction to `revision`.
-
-        Call it before `compact`, whose errors it also raises. The hash covers all writes since the
-        previous compaction.
-        """
-        self._check_compaction(revision)
-        view = self.backend.view()
-        return HashKvJob(view, self._reads_of(view), revision, compacts=True)
 
     def hash(self) -> HashJob:
         """Prepare a job that hashes the whole backend in a worker."""

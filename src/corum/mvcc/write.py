@@ -281,7 +281,7 @@ def _put(
     birth = main_bytes + sub_bytes if old is None else old[BIRTH]
     if old is None or old[DEAD]:
         if old is not None:
-            buckets.supersede_tombstone(old, main, reads.retained)
+            buckets.supersede_tombstone(old, main)
             reads.dead -= 1
         old, create, create_bytes, version, old_lease = None, main, main_bytes, 1, 0
         reads.live += 1

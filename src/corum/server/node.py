@@ -145,7 +145,7 @@ class Node:
             disk.commit_failed,
             ports.metrics.disk.backend_commit_duration_seconds,
         )
-        self.maintenance = Maintenance(context, stores, self.applier.hashes, commits, proposals)
+        self.maintenance = Maintenance(context, stores, self.space, commits, proposals)
         installation = Installation(
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions
         )

@@ -1,6 +1,7 @@
 """Work on the whole store. Start with `each_turn`, which runs a slice of what is due.
 
-- History: `compactions` deletes old revisions, and `log_snapshots` old log entries.
+- History: `compactions` deletes old revisions, `compaction_hashes` keeps their hashes, and
+  `log_snapshots` deletes old log entries.
 - Copies: `maintenance` defragments, hashes and starts downloads, `snapshot_stream` sends one, and
   `snapshot_install` takes a leader's.
 - Space: `space_recovery` watches the quota, and `disk_space` the disk.

@@ -2,33 +2,45 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any, Final
 
 from corum import errors
-from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.mvcc.compaction import Compaction
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.mvcc.compaction import SLICE_BYTES, Compaction, Deletions
 from corum.pb import rpc
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import COMPACTION
 from corum.server.core.proposals import Proposals
+from corum.server.core.space import Space
 from corum.server.core.stores import Stores
+from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.writes.backend_commits import Commits
-from corum.server.writes.compaction_hashes import CompactionHashes
 
+ROWS_DEFAULT: Final = 1_000
+HOLDS_WAIT_NS: Final = 60 * NS_PER_S
+"""How long a compaction waits for long reads, unless a caller waits or space is short."""
+GROWTH_PARTS: Final = 500
+"""One commit may rewrite this fraction of a file without free pages.
+
+The pages that it frees can be reused two commits later, so the file grows by a few such parts.
+"""
+REUSABLE_PARTS: Final = 4
+REWRITE_BYTES_MIN: Final = MIB // 8
+REWRITE_BYTES_MAX: Final = 32 * MIB
 SUSPENDED: Final = (
     "etcdserver: compacted, but this member frees no space while its data is damaged; defragment it"
 )
 
 
 class Compactions:
-    """Deletes superseded revisions in slices while backend commits keep up (see
-    `mvcc/compaction`)."""
+    """Lets a worker find each slice's rows, and deletes them as fast as commits free pages."""
 
     def __init__(
         self,
         context: NodeContext,
         stores: Stores,
-        hashes: CompactionHashes,
+        space: Space,
         commits: Commits,
         proposals: Proposals,
     ) -> None:
@@ -37,11 +49,10 @@ class Compactions:
         self._store = stores.kv
         self._watch = stores.watch
         self._delay_ns = config.thresholds.compaction_delay_ns
-        self._delay_end_ns = 0
         self._backend = context.backend
-        self._hashes = hashes
-        self._hashes_before = 0
-        """The number of hashes that had ended when the present run of compactions began."""
+        self._space = space
+        self._jobs = context.ports.jobs
+        self.hashes: Final = CompactionHashes(stores.kv, context.ports.logger)
         self._commits = commits
         self._proposals = proposals
         self._out = context.out
@@ -50,7 +61,7 @@ class Compactions:
         self._metrics = context.ports.metrics.mvcc
         self._policy = config.auto_compaction() if config.auto_compaction else None
         self._tick_ns = config.tick_ns
-        self._rows = config.compaction_rows
+        self._rows = config.compaction_rows if config.compaction_rows > 0 else ROWS_DEFAULT
         self._pause_ns = config.compaction_pause_ns
         self._operations_max = config.batch_operations_max
         self._waiting: list[tuple[int, int, object]] = []
@@ -59,6 +70,10 @@ class Compactions:
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
         self._began_ns = 0
+        self._is_busy = False
+        """Whether a worker reads a slice, or the deletions so far wait for their commit."""
+        self._allowed_bytes = self._rewritten_bytes = 0
+        """The pages that the deletions of the next commit may rewrite, and those that they do."""
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""
@@ -72,70 +87,134 @@ class Compactions:
             self._proposals.add_own(COMPACTION, request.SerializeToString(), request)
 
     def step(self, now_ns: int) -> None:
-        """Run the next slice if it is due. Called once per turn during a compaction."""
+        """Start the next slice if it is due. Called once per turn during a compaction."""
         if now_ns < self.next_ns:
             return
-        if self._backend.pending_operations > self._operations_max:  # wait for the next commit
-            self.next_ns = now_ns + max(self._pause_ns, NS_PER_MS)
-            return
+        self.next_ns = now_ns + self._tick_ns
         compaction = self._store.compaction
         assert compaction is not None
+        if self._is_busy:
+            return
         if compaction is not self._seen:
-            if self._seen is None or self._seen.done:
-                self._hashes_before = self._hashes.finished_total
-            self._seen, self._began_ns = compaction, now_ns
+            self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
         if self._backend.damage is not None:
-            self._suspend(compaction, now_ns)
-            return
-        # The hash reads the rows that are to be deleted, so it finds damage before a commit does.
-        is_hashing = self._hashes.is_running and self._hashes.finished_total == self._hashes_before
-        if self._waits_for_watchers(now_ns) or is_hashing:
+            self._suspend(compaction, self._backend.damage)
+        elif self._must_wait(compaction, now_ns):
             self.next_ns = now_ns + max(self._pause_ns, NS_PER_MS)
+        else:
+            self._find(compaction, now_ns)
+
+    def _must_wait(self, compaction: Compaction, now_ns: int) -> bool:
+        return (
+            self._waits_for_history_readers(compaction, now_ns - self._began_ns)
+            or self._backend.pending_operations > self._operations_max
+            or self._waits_for_snapshot()
+        )
+
+    @property
+    def _is_awaited(self) -> bool:
+        return bool(self._waiting) or self.hashes.is_awaited
+
+    def _waits_for_history_readers(self, compaction: Compaction, waited_ns: int) -> bool:
+        """Whether to delay the first slice for long reads or lagging watchers.
+
+        Watchers read their events from the store, whereas etcd queues them in memory.
+        """
+        store, revision = self._store, compaction.revision
+        if store.retained >= revision:
+            return False
+        if waited_ns < self._delay_ns:
+            return store.holds.any_before(revision) or self._watch.needs_history(revision)
+        is_urgent = self._is_awaited or self._space.is_nearly_full
+        return not is_urgent and waited_ns < HOLDS_WAIT_NS and store.holds.any_before(revision)
+
+    def _waits_for_snapshot(self) -> bool:
+        """Whether to wait for an old view's end: until then, deleting rows only grows the file.
+
+        A caller that waits is worth that growth, unless it could raise NOSPACE.
+        """
+        return (not self._is_awaited or self._space.is_nearly_full) and self._backend.is_pinned
+
+    def _find(self, compaction: Compaction, now_ns: int) -> None:
+        backend = self._backend
+        try:
+            view = backend.view()
+        except errors.EtcdError:  # no view is free
             return
-        removed = compaction.removed
+        if not self._allowed_bytes:
+            parts = backend.size // GROWTH_PARTS, backend.size_reusable // REUSABLE_PARTS
+            self._allowed_bytes = min(max(REWRITE_BYTES_MIN, *parts), REWRITE_BYTES_MAX)
+        rows_max, bytes_max = self._rows, min(self._allowed_bytes // 2, SLICE_BYTES)
+
+        def find() -> Deletions:
+            with closing(view):
+                return compaction.find(view.bucket, rows_max, bytes_max)
+
+        self._is_busy = True
+        self._jobs.start(find, lambda found: self._found(compaction, found, now_ns))
+
+    def _found(self, compaction: Compaction, found: object, began_ns: int) -> None:
+        self._resume()
+        if compaction is not self._store.compaction:  # a snapshot has replaced the store
+            return
+        if isinstance(found, BaseException):
+            self._logger("warn", "failed to compact; starting again", error=str(found))
+            self._interrupt(compaction, found)
+            self.next_ns = began_ns + self._tick_ns
+            return
+        assert isinstance(found, Deletions)
+        if self._backend.damage is not None:
+            return
+        self._delete(compaction, found)
+        pause_ms = self._pause_ns * found.effort // self._rows // NS_PER_MS
+        self.next_ns = began_ns + pause_ms * NS_PER_MS
+        self._rewritten_bytes += found.rewritten_bytes
+        if compaction.done:
+            self._ended(compaction)
+        elif (
+            2 * self._rewritten_bytes > self._allowed_bytes  # the next slice may not fit
+            or self._backend.own_pending > self._operations_max
+        ):
+            self._is_busy, self._allowed_bytes, self._rewritten_bytes = True, 0, 0
+            self._commits.when_durable(self._resume)
+
+    def _resume(self) -> None:
+        self._is_busy, self.next_ns = False, 0
+
+    def _delete(self, compaction: Compaction, found: Deletions) -> None:
         began_ns = self._clock.clock_ns()
-        done = compaction.step(self._rows)
+        compaction.delete(found)
         paused_ms = (self._clock.clock_ns() - began_ns) / NS_PER_MS
         self._metrics.db_compaction_pause_duration_milliseconds.observe(paused_ms)
-        self._metrics.db_compaction_keys_total.add(compaction.removed - removed)
-        if done:
-            self._delay_end_ns = 0
-            revision = compaction.revision
-            took_ms = (now_ns - self._began_ns) / NS_PER_MS
-            self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)
-            self._metrics.db_compaction_last.set(self._clock.unix_time_ns() / NS_PER_S)
-            fields = {"compact-revision": revision}
-            self._logger("info", "finished scheduled compaction", **fields)
-            self._commits.when_durable(lambda: self.finished(revision))
-        self.next_ns = now_ns + self._pause_ns
+        self._metrics.db_compaction_keys_total.add(len(found.revisions))
 
-    def _suspend(self, compaction: Compaction, now_ns: int) -> None:
-        """Delete nothing: a commit that changes a damaged page fails, and ends the member."""
+    def _ended(self, compaction: Compaction) -> None:
+        self._rewritten_bytes = 0
+        revision = compaction.revision
+        took_ms = (self._state.now_ns - self._began_ns) / NS_PER_MS
+        self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)
+        self._metrics.db_compaction_last.set(self._clock.unix_time_ns() / NS_PER_S)
+        self._logger("info", "finished scheduled compaction", **{"compact-revision": revision})
+        self.hashes.ended(compaction.hash or errors.COMPACTED())
+        self._commits.when_durable(lambda: self.finished(revision))
+
+    def _interrupt(self, compaction: Compaction, cause: BaseException) -> None:
         compaction.rewind()
-        self.next_ns = now_ns + self._tick_ns
+        self.hashes.ended(cause)
+
+    def _suspend(self, compaction: Compaction, damage: BaseException) -> None:
+        """Delete nothing: a commit that changes a damaged page fails, and ends the member."""
+        self._interrupt(compaction, damage)
         waiting, self._waiting = self._waiting, []
         for _, call, _ in waiting:
             self._out.error(call, errors.EtcdError(errors.DATA_LOSS, SUSPENDED))
 
-    def _waits_for_watchers(self, now_ns: int) -> bool:
-        """Whether to delay the first slice for watchers that lag after a large write.
-
-        They read their events from the store, whereas etcd queues them in memory. A compaction that
-        replaces an unfinished one does not restart the delay, so the rows are eventually deleted.
-        """
-        store = self._store
-        if store.retained == store.compacted:
-            return False
-        self._delay_end_ns = self._delay_end_ns or now_ns + self._delay_ns
-        return now_ns < self._delay_end_ns and self._watch.needs_history(store.compacted)
-
     def answer(self, call: Any, result: Any) -> None:
         """Answer a physical compaction once its rows are deleted from the disk."""
-        compaction = self._store.compaction
-        if compaction is None or isinstance(result, BaseException):
+        if self._store.compaction is None or isinstance(result, BaseException):
             self._out.answer(call, result)
         else:
-            self._waiting.append((compaction.revision, call, result))
+            self._waiting.append((self._store.compacted, call, result))
 
     def finished(self, revision: int) -> None:
         """Notify the callers that wait for compactions up to `revision`."""
@@ -149,5 +228,6 @@ class Compactions:
         """Answer the waiting callers after a snapshot replaced the store, unless it is still
         compacting."""
         store = self._store
+        self.hashes.ended(errors.COMPACTED())
         if store.compaction is None:
             self.finished(store.revision)

@@ -8,16 +8,16 @@ from typing import Any, Final
 from corum import errors
 from corum.backend.backend import Backend, DefragmentJob, WriteCopy
 from corum.common.values import NS_PER_MS
-from corum.mvcc.compaction import Compaction
 from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
 from corum.server.core.ports import Jobs
 from corum.server.core.proposals import Proposals
+from corum.server.core.space import Space
 from corum.server.core.stores import Stores
+from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.server.writes.backend_commits import Commits
-from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.telemetry.prometheus import Histogram
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
@@ -46,7 +46,7 @@ class Defragmentation:
         self._store = store
         self._backend = backend
         self._copy_around_damage = copy_around_damage
-        self._reclaimed: Compaction | None = None
+        self._reclaimed_revision = -1
         self._commits = commits
         self._jobs = jobs
         self._clock_ns = clock_ns
@@ -67,10 +67,10 @@ class Defragmentation:
 
     def reclaim(self, done: Callable[[BaseException | None], None]) -> None:
         """Start once for each compaction that damage has suspended."""
-        compaction = self._store.compaction
-        is_suspended = compaction is not None and self._backend.damage is not None
-        if is_suspended and compaction is not self._reclaimed and not self.active:
-            self._reclaimed = compaction
+        store = self._store
+        is_suspended = store.compaction is not None and self._backend.damage is not None
+        if is_suspended and store.compacted != self._reclaimed_revision and not self.active:
+            self._reclaimed_revision = store.compacted
             self.start(done)
 
     def step(self) -> None:
@@ -205,16 +205,16 @@ class Maintenance:
         self,
         context: NodeContext,
         stores: Stores,
-        hashes: CompactionHashes,
+        space: Space,
         commits: Commits,
         proposals: Proposals,
     ) -> None:
         ports = context.ports
         durations = ports.metrics.disk.backend_defrag_duration_seconds
-        self.compactions = Compactions(context, stores, hashes, commits, proposals)
+        self.compactions = Compactions(context, stores, space, commits, proposals)
         copy = context.config.copy_around_damage
         self.defragmentation = Defragmentation(
             stores.kv, context.backend, commits, ports.jobs, ports.clock_ns, durations, copy
         )
-        self.hashing = Hashing(context, stores.kv, hashes)
+        self.hashing = Hashing(context, stores.kv, self.compactions.hashes)
         self.downloads = Downloads(context)

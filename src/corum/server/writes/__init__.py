@@ -2,5 +2,5 @@
 
 `committed` takes entries in order and answers their callers, `apply` changes keys, leases and
 alarms, and `backend_commits` saves the result. `skipped_entries` leaves out an entry that cannot be
-applied, `compaction_hashes` hashes the keys at each compaction, and `durations` measures.
+applied, and `durations` measures.
 """

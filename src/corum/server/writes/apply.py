@@ -30,7 +30,6 @@ from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
 from corum.server.core.key_waiters import KeyWaiter
 from corum.server.core.stores import Stores
-from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.server.writes.durations import KeyOperations
 
 MANY_MESSAGES: Final = 200
@@ -56,7 +55,6 @@ class Applier:
         self.alarms = stores.alarms
         self._clock = context.state
         self._out = context.out
-        self.hashes = CompactionHashes(stores.kv, context.ports.jobs, context.ports.logger)
         self._lease_ttls = context.ports.metrics.leases.ttl_total
         self.operations: dict[int, Callable[[Any], Result]] = {
             op.RANGE: self.range,
@@ -230,7 +228,6 @@ class Applier:
         if self.alarms.corrupt:
             return errors.CORRUPT()
         self.notify_watchers()
-        self.hashes.take(request.revision)
         try:
             self.store.compact(request.revision, retains=self.watch.needs_history(request.revision))
         except errors.EtcdError as error:

@@ -1,0 +1,157 @@
+"""Reads the `key` bucket in its own order, and tells which rows are superseded at a revision.
+
+The index knows the superseded puts, but lists them by user key. Looking each row up would cost
+random reads, so a sweep first collects them from the index. If they exceed
+`Thresholds.superseded_bytes_max`, it keeps the oldest, reads the rows up to there, and collects
+again.
+
+A sweep holds nothing between its slices, because no later write changes whether a row was
+superseded at the revision. A running compaction does not disturb it either, because that deletes a
+revision before its index rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from corum.backend import Reader, schema
+from corum.backend.thresholds import Thresholds
+from corum.mvcc.index import ENDED, ENDED_BY, LAST_STORED, NEXT, STORED, Row
+from corum.mvcc.revision import MAIN, stored_key
+from corum.pb.codec.key_values import key_of
+
+BucketOf = Callable[[str], Reader]
+"""Returns a bucket by its name: `Backend.bucket` or `View.bucket`."""
+
+HISTORY_DISCOUNT: Final = 8
+"""This many rows of the history cost as much as one revision."""
+_READ_ROWS: Final = 64
+"""Revisions read at a time. The number is small because each may hold a megabyte."""
+_STORED_BYTES: Final = STORED.stop
+_GROUP: Final = slice(0, 7)  # 256 main revisions
+_GROUP_COST_BYTES: Final = 150
+
+
+class _Superseded:
+    """The superseded revisions in [start, end), packed. `end` falls when they take too much."""
+
+    def __init__(self, start: bytes, end: bytes, bytes_max: int) -> None:
+        self._start = start
+        self.end = end
+        self._free_bytes = bytes_max
+        self._groups: dict[bytes, bytearray] = {}
+        self._unpacked: tuple[bytes, set[bytes]] = b"", set()
+
+    def add(self, revisions: list[bytes]) -> None:
+        groups, start, end = self._groups, self._start, self.end
+        inside, before = [stored for stored in revisions if start <= stored < end], len(groups)
+        for stored in inside:
+            try:
+                groups[stored[_GROUP]] += stored
+            except KeyError:
+                groups[stored[_GROUP]] = bytearray(stored)
+        self._free_bytes -= len(inside) * _STORED_BYTES + (len(groups) - before) * _GROUP_COST_BYTES
+        if self._free_bytes < 0:
+            names = sorted(groups)
+            kept = max(1, len(names) * 3 // 4)
+            for name in reversed(names[kept:]):
+                self._free_bytes += len(groups.pop(name)) + _GROUP_COST_BYTES
+                self.end = name
+
+    def among(self, rows: list[Row]) -> set[bytes]:
+        """Return the superseded ones of these rows. Rows must be asked for in ascending order."""
+        found: set[bytes] = set()
+        name, members = self._unpacked
+        for stored, _ in rows:
+            if stored[_GROUP] != name:
+                name = stored[_GROUP]
+                packed, size = bytes(self._groups.pop(name, b"")), _STORED_BYTES
+                members = {packed[at : at + size] for at in range(0, len(packed), size)}
+            if stored[STORED] in members:
+                found.add(stored)
+        self._unpacked = name, members
+        return found
+
+
+class Sweep:
+    """One pass over the revisions before the stored key `end`. One thread at a time may read.
+
+    A put is superseded if its key was put again or deleted at or before `revision`. So is a
+    tombstone whose key was put again by then.
+    """
+
+    def __init__(self, revision: int, end: bytes, thresholds: Thresholds) -> None:
+        self._revision = revision
+        self._end = end
+        self._superseded_bytes_max = thresholds.superseded_bytes_max
+        self._slices = self._run()
+        self._bucket: BucketOf | None = None
+        self._rows_max = self._bytes_max = 0
+        self.done = False
+        self.effort = 0
+        """The cost of the last slice, in revisions."""
+
+    def read(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> tuple[list[Row], set[bytes]]:
+        """Return the next rows, and the stored keys of the superseded ones among them.
+
+        There are no rows while the sweep reads the index. After an error it cannot go on.
+        """
+        self._bucket, self._rows_max, self._bytes_max = bucket, rows_max, bytes_max
+        try:
+            return next(self._slices)
+        finally:
+            self._bucket = None
+
+    def _run(self) -> Iterator[tuple[list[Row], set[bytes]]]:
+        at: bytes | None = b""
+        while at is not None:
+            superseded = _Superseded(at, self._end, self._superseded_bytes_max)
+            # Dead keys come first: one that is put again meanwhile moves to the history.
+            for collect in (self._last_puts, self._replaced):
+                rest: bytes | None = b""
+                while rest is not None:
+                    found, rest = collect(rest)
+                    superseded.add(found)
+                    self.effort = 0 if rest is None else self._rows_max
+                    yield [], set()
+            while at is not None:
+                rows, at = self._revisions(at, superseded.end)
+                self.effort = len(rows)
+                self.done = at is None and superseded.end == self._end
+                yield rows, superseded.among(rows)
+            at = None if self.done else superseded.end
+
+    def _reader(self, name: str) -> Reader:
+        assert self._bucket is not None, "only `read` may resume a sweep"
+        return self._bucket(name)
+
+    def _last_puts(self, start: bytes) -> tuple[list[bytes], bytes | None]:
+        """Return the last puts of some deleted keys, and the place to continue at."""
+        end = stored_key(self._revision + 1, 0)
+        tombstones, rest = self._reader(schema.DEAD).values(start, end, self._rows_max)
+        records = self._reader(schema.CURRENT).get_many([key_of(kv) for kv in tombstones])
+        assert None not in records, "a dead key has no record"
+        return [record[LAST_STORED] for record in records if record], rest
+
+    def _replaced(self, start: bytes) -> tuple[list[bytes], bytes | None]:
+        """Return some superseded revisions of the history, and the place to continue at."""
+        bound, limit = MAIN.pack(self._revision), self._rows_max * HISTORY_DISCOUNT
+        rows, rest = self._reader(schema.HISTORY).values(start, None, limit)
+        puts = [row[STORED] for row in rows if row[ENDED] <= bound]
+        stones = [row[ENDED_BY][STORED] for row in rows if row[ENDED_BY] and row[NEXT] <= bound]
+        return puts + stones, rest
+
+    def _revisions(self, start: bytes, end: bytes) -> tuple[list[Row], bytes | None]:
+        key = self._reader(schema.KEY)
+        rows: list[Row] = []
+        size = 0
+        while len(rows) < self._rows_max and size < self._bytes_max:
+            limit = min(_READ_ROWS, self._rows_max - len(rows))
+            part = key.range(start, end, limit)
+            rows += part
+            if len(part) < limit:
+                return rows, None
+            size += sum([len(kv) for _, kv in part])
+            start = part[-1][0] + b"\0"
+        return rows, start

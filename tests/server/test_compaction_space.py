@@ -1,0 +1,81 @@
+"""A compaction frees pages as it goes, and waits for readers only for a while."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.common.values import NS_PER_MS
+from corum.server.upkeep.compactions import HOLDS_WAIT_NS
+from support.lone_node import Lone
+
+
+def write(member: Lone, rng: Random, puts: int) -> None:
+    transaction = member.node.stores.kv.begin(listed=False)
+    for _ in range(puts):
+        value = bytes(rng.choice((300, 600, 600, 1_500, 6_000)))
+        transaction.put(b"pods/%05d" % rng.randrange(10_000), value)
+    transaction.end()
+
+
+def finish(member: Lone) -> None:
+    for _ in range(5_000):
+        member.turn(10)
+        if member.node.stores.kv.compaction is None:
+            member.turn(100)
+            return
+    raise AssertionError("the compaction does not end")
+
+
+@pytest.fixture
+def member(tmp_path: Path) -> Iterator[Lone]:
+    """A file of 50 MB without free pages. More than half of its revisions are superseded."""
+    with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
+        member, rng = Lone(backend=backend), Random(1)
+        for _ in range(20):
+            write(member, rng, 1_000)
+        backend.flush_own()
+        member.turn(100)
+        yield member
+
+
+def test_a_compaction_grows_the_file_by_less_than_two_percent(member: Lone) -> None:
+    backend, store = member.backend, member.node.stores.kv
+    before = backend.size
+    assert backend.size_reusable < before // 100
+    store.compact(store.revision)
+    finish(member)
+    assert backend.size < before * 1.02
+    assert backend.size_in_use < before * 0.6
+
+
+def test_a_compaction_waits_for_a_view_that_makes_the_file_grow(member: Lone) -> None:
+    backend, store = member.backend, member.node.stores.kv
+    before = backend.size
+    with closing(backend.view()):
+        store.compact(store.revision)
+        for _ in range(200):
+            member.turn(10)
+        assert store.compaction is not None
+    finish(member)
+    assert backend.size < before * 1.02
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+def test_a_compaction_waits_a_while_for_a_long_read(is_released: bool) -> None:
+    member = Lone()
+    store = member.node.stores.kv
+    for _ in range(2):
+        write(member, Random(1), 1)
+    store.holds.add(2)
+    store.compact(3)
+    member.turn(100)
+    member.turn(HOLDS_WAIT_NS // NS_PER_MS - 1_000)
+    assert store.retained < 2
+    if is_released:
+        store.holds.remove(2)
+    member.turn(100 if is_released else 1_000)
+    assert (store.retained, store.compaction) == (3, None)
