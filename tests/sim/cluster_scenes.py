@@ -118,7 +118,10 @@ class ClusterScene:
             machines = self.cluster.members
             if not all(each.is_up and not each.node.state.replaying for each in machines):
                 return False
-            return len({each.node.state.applied_index for each in machines}) == 1
+            nodes = [each.node for each in machines]
+            return (
+                len({(n.state.applied_index, n.stores.kv.compaction is None) for n in nodes}) == 1
+            )
 
         self.until(equal, "the members do not come together", 60)
         first, *others = [content_of(each) for each in self.cluster.members]

@@ -30,7 +30,7 @@ from corum.mvcc.hashing import HashKv
 from corum.mvcc.index import ENDED, ENDED_BY, NEXT, Row
 from corum.mvcc.reads import ReadView
 from corum.mvcc.revision import MAIN, is_tombstone, stored_key
-from corum.mvcc.sweep import HISTORY_DISCOUNT, BucketOf, Sweep
+from corum.mvcc.sweep import HISTORY_DISCOUNT, BucketOf, Sweep, after
 from corum.pb.codec.key_values import key_of
 
 SLICE_BYTES: Final = 4 * MIB
@@ -163,7 +163,7 @@ class Compaction:
 
     def _dead_keys(self, dead: Reader, start: bytes, limit: int) -> Deletions:
         rows = dead.range(start, stored_key(self.revision, 0), limit)
-        self._dead_from = rows[-1][0] + b"\0" if len(rows) == limit else None
+        self._dead_from = after(rows, limit)
         keys = [(stone, key_of(kv)) for stone, kv in rows]
         return Deletions(len(rows), len(rows) * _PAGE_BYTES, dead_keys=keys)
 

@@ -129,18 +129,18 @@ class Sweep:
     def _last_puts(self, start: bytes) -> tuple[list[bytes], bytes | None]:
         """Return the last puts of some deleted keys, and the place to continue at."""
         end = stored_key(self._revision + 1, 0)
-        tombstones, rest = self._reader(schema.DEAD).values(start, end, self._rows_max)
-        records = self._reader(schema.CURRENT).get_many([key_of(kv) for kv in tombstones])
+        rows = self._reader(schema.DEAD).range(start, end, self._rows_max)
+        records = self._reader(schema.CURRENT).get_many([key_of(kv) for _, kv in rows])
         assert None not in records, "a dead key has no record"
-        return [record[LAST_STORED] for record in records if record], rest
+        return [record[LAST_STORED] for record in records if record], after(rows, self._rows_max)
 
     def _replaced(self, start: bytes) -> tuple[list[bytes], bytes | None]:
         """Return some superseded revisions of the history, and the place to continue at."""
         bound, limit = MAIN.pack(self._revision), self._rows_max * HISTORY_DISCOUNT
-        rows, rest = self._reader(schema.HISTORY).values(start, None, limit)
-        puts = [row[STORED] for row in rows if row[ENDED] <= bound]
-        stones = [row[ENDED_BY][STORED] for row in rows if row[ENDED_BY] and row[NEXT] <= bound]
-        return puts + stones, rest
+        rows = self._reader(schema.HISTORY).range(start, None, limit)
+        ended = [row for _, row in rows if row[ENDED] <= bound]
+        stones = [row[ENDED_BY][STORED] for row in ended if row[ENDED_BY] and row[NEXT] <= bound]
+        return [row[STORED] for row in ended] + stones, after(rows, limit)
 
     def _revisions(self, start: bytes, end: bytes) -> tuple[list[Row], bytes | None]:
         key = self._reader(schema.KEY)
@@ -155,3 +155,8 @@ class Sweep:
             size += sum([len(kv) for _, kv in part])
             start = part[-1][0] + b"\0"
         return rows, start
+
+
+def after(rows: list[Row], limit: int) -> bytes | None:
+    """Return the key at which a read of `limit` rows continues, or None if it found fewer."""
+    return rows[-1][0] + b"\0" if len(rows) == limit else None
