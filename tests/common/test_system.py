@@ -70,12 +70,38 @@ def test_linux_and_portable_branches_give_the_same_results(
 
 
 @pytest.mark.skipif(not system.is_linux, reason="control groups")
-@pytest.mark.parametrize(("quota", "cores"), [("max", 8), ("250000", 3), ("9900000", 8)])
-def test_a_containers_limit_counts_as_its_cores(
-    quota: str, cores: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("quota", "cores"), [(-1, 8), (250_000, 3), (9_900_000, 8)])
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize(
+    ("group", "root", "limited"),
+    [
+        pytest.param("/", "/", "", id="container"),
+        pytest.param("/docker/1f", "/docker/1f", "", id="container in the host's namespace"),
+        pytest.param("/db.slice/etcd.service", "/", "db.slice/etcd.service", id="unit"),
+        pytest.param("/db.slice/etcd.service", "/", "db.slice", id="slice"),
+    ],
+)
+def test_the_limit_of_a_control_group_counts_as_its_cores(
+    group: str,
+    root: str,
+    limited: str,
+    version: int,
+    quota: int,
+    cores: int,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    (tmp_path / "cpu.max").write_text(f"{quota} 100000\n")
-    monkeypatch.setattr(system, "_CPU_LIMIT", tmp_path / "cpu.max")
+    folder = tmp_path / limited
+    folder.mkdir(parents=True, exist_ok=True)
+    if version == 1:
+        groups, kind = f"4:cpu,cpuacct:{group}\n3:cpuset:/other\n0::/other\n", "cgroup"
+        (folder / "cpu.cfs_quota_us").write_text(f"{quota}\n")
+        (folder / "cpu.cfs_period_us").write_text("100000\n")
+    else:
+        groups, kind = f"0::{group}\n", "cgroup2"
+        (folder / "cpu.max").write_text(f"{quota if quota > 0 else 'max'} 100000\n")
+    mounts = f"37 36 0:33 {root} {tmp_path} rw,relatime shared:9 - {kind} cgroup rw\n"
+    monkeypatch.setattr(system, "read_proc", {"self/cgroup": groups, "self/mountinfo": mounts}.get)
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(8))
     assert system.usable_cpus() == cores
 

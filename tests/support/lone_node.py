@@ -45,6 +45,11 @@ class HandJobs:
 
     start_urgent = start_log = start_copy = start_login = start
 
+    def start_slice(
+        self, share: str, run: Callable[[], object], done: Callable[[object], None]
+    ) -> None:
+        self.start(run, done)
+
     def run(self) -> int:
         """Run the queued jobs and those that they queue, and return their number."""
         count = 0

@@ -45,6 +45,7 @@ from corum.backend.bbolt_format import (
 )
 from corum.backend.bbolt_stream import MARK_AT, Span, mark_of, with_checksum
 from corum.common.files import write_file
+from corum.common.steps import Steps, complete
 
 
 class Source(NamedTuple):
@@ -58,6 +59,7 @@ class Source(NamedTuple):
 
 
 _CHUNK_BYTES: Final = 64 * 1024
+_PLAN_PAGES: Final = 64
 
 Child = tuple[bytes, int]  # smallest key, page
 
@@ -72,14 +74,26 @@ class Image:
     """Bytes that `chunks` will yield in all; a multiple of 4096."""
 
     def __init__(self, sources: Sequence[Source]) -> None:
+        complete(self._plan(sources))
+
+    @classmethod
+    def planned(cls, sources: Sequence[Source]) -> Steps[Image]:
+        """Like the constructor, with a pause after each `_PLAN_PAGES` pages."""
+        image = cls.__new__(cls)
+        yield from image._plan(sources)
+        return image
+
+    def _plan(self, sources: Sequence[Source]) -> Steps[None]:
         self._sources = sorted(sources, key=lambda source: source.name)
         assert all(a.name != b.name for a, b in pairwise(self._sources)), "two buckets of a name"
         layout = _Layout()
         spans: list[Span] = []
         for source in self._sources:
-            first = layout.next
+            first = paused_at = layout.next
             for _ in layout.pages(source):
-                pass
+                if layout.next >= paused_at + _PLAN_PAGES:
+                    paused_at = layout.next
+                    yield
             spans.append(Span(source.name, first, layout.next))
         self._layout = layout
         self._mark = mark_of(spans)

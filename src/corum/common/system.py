@@ -13,15 +13,15 @@ import signal
 import struct
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 is_linux = sys.platform == "linux"
 
 _FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length (0: all), pid
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
-_CPU_LIMIT: Final = "/sys/fs/cgroup/cpu.max"
 _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2
 _MCL_ONFAULT: Final = 4
@@ -99,14 +99,38 @@ def is_only_opener(fd: int) -> bool:
 
 
 def usable_cpus() -> int:
-    """Count the cores that this process may use, within its container's CPU limit."""
+    """Count the cores that this process may use, within the CPU limits of its control groups."""
     if not is_linux:
         return os.cpu_count() or 1
     cores = len(os.sched_getaffinity(0))
-    with suppress(OSError, ValueError), open(_CPU_LIMIT, encoding="ascii") as file:
-        quota_us, period_us = map(int, file.read().split())  # without a limit, the first is "max"
-        cores = min(cores, -(-quota_us // period_us))
+    for folder in _cpu_groups():
+        for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):  # v2, v1
+            with suppress(OSError, ValueError):
+                words = " ".join([(folder / name).read_text("ascii") for name in names]).split()
+                quota_us, period_us = map(int, words)  # without a limit, "max" or -1
+                if quota_us > 0:
+                    cores = min(cores, -(-quota_us // period_us))
     return cores
+
+
+def _cpu_groups() -> Iterator[Path]:
+    """Yield the folders of this process's control groups and of their visible ancestors.
+
+    A limit on any of them applies: systemd's `CPUQuota` may be that of the unit or of its slice.
+    The formats are in cgroups(7) and proc_pid_mountinfo(5).
+    """
+    groups: dict[str, Path] = {}
+    for line in read_proc("self/cgroup").splitlines():
+        controllers, _, path = line.partition(":")[2].partition(":")
+        if not controllers or "cpu" in controllers.split(","):
+            groups["cgroup" if controllers else "cgroup2"] = Path(path)
+    for line in read_proc("self/mountinfo").splitlines():
+        mount, _, source = line.partition(" - ")
+        group = groups.get(source.partition(" ")[0])
+        if group is not None:
+            root, mounted_at = mount.split()[3:5]
+            below = group.relative_to(root) if group.is_relative_to(root) else Path()
+            yield from [mounted_at / folder for folder in (below, *below.parents)]
 
 
 def lower_thread_priority(niceness: int) -> None:

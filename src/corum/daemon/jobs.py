@@ -5,13 +5,16 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol, TypeAlias
 
 from corum.common import system
+from corum.daemon.scheduler import Scheduler
+from corum.server.core.ports import Share
 
 WORKERS: Final = 2
-"""The general-purpose workers. Commits and the log's rotation each have another one."""
+"""The workers for short file operations. Commits and the log's rotation each have another one."""
 COPY_WORKERS_MAX: Final = 4
 LOGIN_WORKERS_MAX: Final = 32
 LOGIN_NICENESS: Final = 10
@@ -31,13 +34,16 @@ class Jobs:
     """Runs `run()` in a worker thread, then calls `done(result)` on the loop.
 
     The result reaches the loop as a `POSTED` event. If `run` raises, the exception is the result.
-    Callers limit the queued work: one commit, one snapshot, `JOBS_MAX` ranges, `COPIES_MAX` pages.
+    Callers limit the queued work: one commit, one slice of each long job, `COPIES_MAX` pages.
     """
 
     def __init__(self, transport: Poster, name: str) -> None:
         self._transport = transport
         self._name = name
-        self.login_workers = min(max(system.usable_cpus(), 2), LOGIN_WORKERS_MAX)
+        cpus = system.usable_cpus()
+        self.login_workers = min(max(cpus, 2), LOGIN_WORKERS_MAX)
+        self._copy_workers = min(max(cpus // 2, 1), COPY_WORKERS_MAX)
+        self._scheduler = Scheduler(name, cores=max(cpus - 1, 1))  # the loop needs one
         self._queue: Queue = SimpleQueue()
         self._urgent: Queue = SimpleQueue()
         self._log: Queue = SimpleQueue()
@@ -56,8 +62,14 @@ class Jobs:
             self._threads.setdefault(queue, []).append(thread)
 
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Queue `run` for the general-purpose workers."""
+        """Queue `run` for the workers that do short file operations."""
         self._queue.put((run, done))
+
+    def start_slice(
+        self, share: Share, run: Callable[[], object], done: Callable[[object], None]
+    ) -> None:
+        """Queue one slice of a long job for the scheduler."""
+        self._scheduler.add(share, partial(self._run, run, done))
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` on the thread kept for commits and received snapshots."""
@@ -70,8 +82,7 @@ class Jobs:
     def start_copy(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` for the threads that copy pages, starting them on first use."""
         if self._copies not in self._threads:
-            count = min(max(system.usable_cpus() // 2, 1), COPY_WORKERS_MAX)
-            self._add_threads(self._copies, "copy", count)
+            self._add_threads(self._copies, "copy", self._copy_workers)
         self._copies.put((run, done))
 
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
@@ -84,13 +95,15 @@ class Jobs:
         if queue is self._logins:
             system.lower_thread_priority(LOGIN_NICENESS)
         while (job := queue.get()) is not None:
-            run, done = job
-            try:
-                result = run()
-            except BaseException as error:  # the loop handles the error
-                result = error
-            self._transport.post((done, result))
-            del job, run, done, result  # an idle worker must not keep a large answer alive
+            self._run(*job)
+            del job  # an idle worker must not keep a large answer alive
+
+    def _run(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
+        try:
+            result = run()
+        except BaseException as error:  # the loop handles the error
+            result = error
+        self._transport.post((done, result))
 
     def close(self) -> None:
         """Finish running and short jobs, drop the rest, and join the threads. Idempotent."""
@@ -101,6 +114,7 @@ class Jobs:
         for queue, threads in self._threads.items():
             for _ in threads:
                 queue.put(None)
+        self._scheduler.close()
         for threads in self._threads.values():
             for thread in threads:
                 thread.join()

@@ -68,6 +68,11 @@ def _holds(reads: ReadView, compare: Compare, budget: int) -> bool:
     else:
         kv = reads.get(compare.key)
         kvs = [] if kv is None else [kv]
+    return holds_for(compare, kvs)
+
+
+def holds_for(compare: Compare, kvs: list[bytes]) -> bool:
+    """Whether the comparison holds for all these KeyValues, or else for a missing key."""
     if not kvs:
         # A missing value cannot be told from an empty one on the wire, so it is never equal.
         return compare.target != TARGET_VALUE and _compared(compare, ABSENT)

@@ -113,6 +113,7 @@ class Authorizer:
         self._committed.update(dict.fromkeys(_ADMIN, self._may_all))
         self._served: dict[Any, Callable[[Identity, Any], None]] = {
             rpc.RangeRequest: self._may_range,
+            Range: self._may_range,
             bytes: self._may_read_key,
             Plan: self._may_txn,
         }

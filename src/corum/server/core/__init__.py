@@ -8,5 +8,6 @@ Start with `context`, which leads to `ports` and `peering` (the outside), `state
 - `proposals`, `linearizable` and `deadlines` hold waiting calls; `callers` describes their clients.
 - `operations`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log entries, and
   `headers` begins each answer.
+- `slices` runs a long job in the workers.
 - `auto_compaction`, `commit_race` and `slowness` are rules about time.
 """

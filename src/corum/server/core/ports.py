@@ -10,7 +10,7 @@ import random
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeAlias
+from typing import Final, Literal, Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
@@ -24,6 +24,15 @@ from corum.server.core.peering import Peering
 from corum.telemetry.metrics import Metrics
 
 Tokens: TypeAlias = SimpleTokens | JwtTokens
+
+Share: TypeAlias = Literal["recovery", "clients", "upkeep"]
+"""A kind of long job. Each has a share of the workers that the others cannot take."""
+RECOVERY: Final = "recovery"
+"""Snapshots for members, and backups."""
+CLIENTS: Final = "clients"
+"""Large reads."""
+UPKEEP: Final = "upkeep"
+"""Compaction, hashes, usage reports, the scrub and defragmentation."""
 
 
 def _no_segment(path: Path) -> int:
@@ -149,6 +158,12 @@ class Jobs(Protocol):
     login_workers: int
     """The number of threads behind `start_login`."""
 
+    def start_slice(
+        self, share: Share, run: Callable[[], object], done: Callable[[object], None]
+    ) -> None:
+        """Like `start`, for a few milliseconds of a job that grows with the store; see `slices`."""
+        ...
+
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Like `start`, on a thread that never waits behind big reads."""
         ...
@@ -166,7 +181,7 @@ class Jobs(Protocol):
         ...
 
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Queue `run`. If it raises, `done` receives the exception as the result."""
+        """Queue a short file operation. If `run` raises, `done` receives the exception."""
         ...
 
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 from corum.backend.backend import SCRUB_START, BackendCorrupt, ScrubPlace
 from corum.common.values import KIB, NS_PER_S
 from corum.server.core.context import NodeContext
+from corum.server.core.ports import UPKEEP
 from corum.server.upkeep.damage import Damage
 from corum.wal import WalError
 
@@ -60,9 +61,9 @@ class Scrub:
         else:
             run = partial(next, self._segments, None)
         if run is not None:
-            self._ports.jobs.start(run, lambda result: self._stepped(result, now_ns))
+            self._ports.jobs.start_slice(UPKEEP, run, partial(self._stepped, now_ns))
 
-    def _stepped(self, result: Any, started_ns: int) -> None:
+    def _stepped(self, started_ns: int, result: Any) -> None:
         now_ns = self._ports.clock_ns()
         what = "the database" if self._segments is None else "the log"
         if isinstance(result, BackendCorrupt | WalError):

@@ -9,6 +9,7 @@ import bcrypt
 
 from corum._transport import POSTED
 from corum.auth.passwords import HashPassword
+from corum.server.core.ports import Share
 from corum.sim.environment.log import Machine
 
 JOB_NS: Final = 2_000_000
@@ -17,7 +18,7 @@ SALT_LETTERS: Final = "./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012
 
 
 class SimJobs:
-    """Implements `Jobs`. Urgent jobs run in order, and all others run concurrently."""
+    """Implements `Jobs`. Urgent jobs run in order, and all others, slices too, in any order."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -37,6 +38,12 @@ class SimJobs:
         self._machine.later(self._machine.world.delay(JOB_NS), lambda: self._run(run, done))
 
     start_log = start_copy = start_login = start
+
+    def start_slice(
+        self, share: Share, run: Callable[[], object], done: Callable[[object], None]
+    ) -> None:
+        """Run a slice like any job. The machine may crash between any two slices."""
+        self.start(run, done)
 
     def _run(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         machine, name = self._machine, _name_of(run)

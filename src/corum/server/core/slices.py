@@ -1,0 +1,88 @@
+"""Runs a long job in slices, so that it holds a worker for only a few milliseconds at a time.
+
+The job is a generator that yields wherever it can pause, at least once per millisecond of work.
+It returns to the loop after each slice, and queues again behind the other jobs of its share.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Generic, Protocol, TypeVar, cast
+
+from corum.common.steps import Steps
+from corum.common.values import NS_PER_MS
+from corum.server.core.ports import Clock, Jobs, Share
+
+SLICE_NS: Final = 5 * NS_PER_MS
+SLICE_STEPS: Final = 16
+"""Ends a slice even if the clock stands still, as the simulator's does."""
+
+T = TypeVar("T")
+_UNFINISHED: Final = object()
+
+
+class Workers(Clock, Protocol):
+    """The part of `Ports` that a job needs."""
+
+    @property
+    def jobs(self) -> Jobs: ...
+
+
+class Cancelled(Exception):
+    """The result of a job that was cancelled."""
+
+
+def _nothing() -> None:
+    """Do nothing between two slices."""
+
+
+class Sliced(Generic[T]):
+    """One job. The loop calls `between` after each slice but the last, and `done` exactly once.
+
+    No worker runs the job during these calls. `done` receives its result or its exception.
+    """
+
+    def __init__(
+        self,
+        workers: Workers,
+        share: Share,
+        steps: Steps[T],
+        done: Callable[[T | BaseException], None],
+        between: Callable[[], None] = _nothing,
+    ) -> None:
+        self._workers = workers
+        self._share: Share = share
+        self._steps = steps
+        self._done = done
+        self._between = between
+        self._is_cancelled = False
+
+    def start(self) -> None:
+        """Queue the next slice."""
+        self._workers.jobs.start_slice(self._share, self.run_slice, self._slice_ended)
+
+    def cancel(self) -> None:
+        """End the job at its next step, with the result `Cancelled`."""
+        self._is_cancelled = True
+
+    def run_slice(self) -> object:
+        clock_ns = self._workers.clock_ns
+        until_ns = clock_ns() + SLICE_NS
+        for _ in range(SLICE_STEPS):
+            if self._is_cancelled:
+                self._steps.close()
+                return Cancelled()
+            try:
+                next(self._steps)
+            except StopIteration as end:
+                return end.value
+            if clock_ns() >= until_ns:
+                break
+        return _UNFINISHED
+
+    def _slice_ended(self, result: object) -> None:
+        if result is _UNFINISHED:
+            self._between()
+            self.start()
+        else:
+            self._done(cast("T | BaseException", result))
