@@ -38,7 +38,7 @@ EARLIER = "earlier"
 SAMPLE_S = 0.25
 TIMEOUT_S = 200
 SHAPES = {
-    "ceiling": ("callers", {60: "-for=5s"}),
+    "ceiling": ("callers", {960: "-for=5s"}),
     "store": ("MB of data", {100: "", 1_000: ""}),
     "resume": ("watchers that resume", {2_000: "", 20_000: ""}),
     "watchers": ("watchers of distinct keys", {2_000: "", 20_000: ""}),

@@ -309,6 +309,7 @@ PRODUCTION: tuple[Scene, ...] = (
     _production("kube", "Kubernetes' updates of 4 KiB, 60 callers, three watchers", "kube"),
     _production("kube-auth", "the same as a user with a role", "kube -auth"),
     _production("kube-lone", "one caller", "kube -workers 1"),
+    _production("kube-quiet", "13 writes a second", "kube -workers 1 -pause 75ms -for 15s"),
     _production("list", "pages of 500 objects", "list -workers 6"),
     _production("bulk", "100 new keys per transaction", "bulk -workers 6 -size 256"),
     _production("locks", "15 locks with four callers each", "locks -size 16"),

@@ -17,6 +17,7 @@ import os
 import platform
 import subprocess
 import sys
+import sysconfig
 import time
 from contextlib import ExitStack
 from functools import cache
@@ -54,6 +55,9 @@ def programs(names: list[str]) -> list[servers.Program]:
 
 def machine() -> dict[str, str]:
     cpu = memory = ""
+    built = sysconfig.get_config_var("CONFIG_ARGS") or ""
+    # Debian runs the optimisation outside of `configure`.
+    is_optimised = "--enable-optimizations" in built or sys.base_prefix == "/usr"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith("model name"):
             cpu = line.split(":", 1)[1].strip()
@@ -64,7 +68,7 @@ def machine() -> dict[str, str]:
         "cpu": f"{cpu}, {os.cpu_count()} cores",
         "memory": memory,
         "kernel": platform.release(),
-        "python": platform.python_version(),
+        "python": f"{platform.python_version()} ({'optimised' if is_optimised else 'unoptimised'})",
         "date": time.strftime("%Y-%m-%d"),
     }
 

@@ -30,6 +30,7 @@ var (
 	workers   = flag.Int("workers", 60, "concurrent callers")
 	size      = flag.Int("size", 4096, "bytes of a value")
 	length    = flag.Duration("for", 6*time.Second, "measured time")
+	pause     = flag.Duration("pause", 0, "each caller's wait between two operations")
 	ctx       = context.Background()
 )
 
@@ -162,6 +163,7 @@ func main() {
 			for t := time.Now(); t.Sub(start) < *length; t = time.Now() {
 				step(clients[w%len(clients)], w)
 				times[w] = append(times[w], time.Since(t).Seconds()*1e3)
+				time.Sleep(*pause)
 			}
 		})
 	}
