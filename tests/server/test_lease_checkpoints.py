@@ -5,7 +5,7 @@ import pytest
 from corum.backend import schema
 from corum.common.values import NS_PER_S, LeaseId
 from corum.config import parse
-from corum.daemon.from_flags import settings_of
+from corum.daemon.settings import settings_of
 from corum.pb import leasepb, rpc
 from corum.server.core import operations as op
 from support.lone_node import Lone
@@ -60,7 +60,7 @@ def test_flags_enable_lease_checkpoints(flags: list[str]) -> None:
 def test_flags_enable_corruption_checks() -> None:
     """Old and new flag names work, and the default is off."""
     none = settings_of(parse([], {}))
-    assert not none.initial_corrupt_check
+    assert not none.flags.features["InitialCorruptCheck"]
     assert (none.node.corrupt_check_ns, none.node.compact_hash_check_ns) == (0, 0)
     old = [
         "--experimental-initial-corrupt-check",
@@ -75,6 +75,6 @@ def test_flags_enable_corruption_checks() -> None:
     ]
     for given in (old, new):
         settings = settings_of(parse(given, {}))
-        assert settings.initial_corrupt_check
+        assert settings.flags.features["InitialCorruptCheck"]
         assert settings.node.corrupt_check_ns == 2 * NS_PER_S
         assert settings.node.compact_hash_check_ns == 3 * NS_PER_S

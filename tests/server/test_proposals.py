@@ -4,7 +4,7 @@ import pytest
 
 from corum import config, errors
 from corum.common.values import NS_PER_S
-from corum.daemon.from_flags import node_config_of
+from corum.daemon.settings import node_config_of
 from corum.pb import raft_internal, rpc
 from corum.server.core import operations as op
 from corum.server.core import proposals

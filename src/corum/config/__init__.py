@@ -17,7 +17,7 @@ from corum.common.gotext import quote
 from corum.config import commandline, rules, unknown_settings, urls, yamlfile
 from corum.config.aliases import ALIASES, GATE_ALIASES
 from corum.config.errors import ConfigError, HelpWanted, VersionWanted
-from corum.config.kinds import GATES, IDLE_GATES, BadValue, resolve_gates
+from corum.config.kinds import GATES, GATES_WITHOUT_EFFECT, BadValue, resolve_gates
 from corum.config.model import FLAGS, PEER_URL, Config
 
 __all__ = ["FLAGS", "Config", "ConfigError", "HelpWanted", "VersionWanted", "of", "parse"]
@@ -103,7 +103,7 @@ def of(values: Mapping[str, Any], *, config_file: str = "", notes: Sequence[Note
     collected += [
         ("warn", "flag has no effect here", {"flag-name": name})
         for name, found in values.items()
-        if FLAGS[name].is_idle and found != FLAGS[name].default
+        if FLAGS[name].has_no_effect and found != FLAGS[name].default
     ]
     _complete(config, collected)
     config.notes = tuple(collected)
@@ -200,7 +200,7 @@ def _complete(config: Config, notes: list[Note]) -> None:
     config.features = resolve_gates(config.feature_gates)
     notes += [
         ("warn", "feature gate has no effect here", {"feature-gate": name})
-        for name in IDLE_GATES
+        for name in GATES_WITHOUT_EFFECT
         if config.features[name] != GATES[name][0]
     ]
     try:

@@ -149,7 +149,7 @@ GATES: Final[dict[str, tuple[bool, str]]] = {
     "PriorityRequest": (False, "ALPHA"),
 }
 """Feature gate -> (default, stage)."""
-IDLE_GATES: Final = (
+GATES_WITHOUT_EFFECT: Final = (
     *("StopGRPCServiceOnDefrag", "TxnModeWriteWithSharedBuffer", "LeaseCheckpointPersist"),
     *("FastLeaseKeepAlive", "PriorityRequest"),
 )

@@ -48,7 +48,7 @@ class Flag:
     kind: Kind
     default: Any
     help: str
-    is_idle: bool = False
+    has_no_effect: bool = False
     """The flag is accepted for compatibility with etcd and has no effect."""
 
 
@@ -60,7 +60,7 @@ class _Declared:
     kind: Kind
     default: Any
     help: str
-    is_idle: bool = False
+    has_no_effect: bool = False
 
 
 class _Group:
@@ -73,10 +73,10 @@ class _Group:
         declared: Any = _Declared(self.title, kind, default, meaning)
         return declared
 
-    def idle(self, default: T, kind: Kind, meaning: str) -> T:
+    def no_effect(self, default: T, kind: Kind, meaning: str) -> T:
         """Declare a flag that is accepted for compatibility with etcd and has no effect."""
         text = f"{meaning} No effect in corum."
-        declared: Any = _Declared(self.title, kind, default, text, is_idle=True)
+        declared: Any = _Declared(self.title, kind, default, text, has_no_effect=True)
         return declared
 
 
@@ -111,7 +111,12 @@ def _settings(cls: type[T]) -> type[T]:
             defaults[name] = default.default
             flag = name.replace("_", "-")
             FLAGS[flag] = Flag(
-                flag, default.group, default.kind, default.default, default.help, default.is_idle
+                flag,
+                default.group,
+                default.kind,
+                default.default,
+                default.help,
+                default.has_no_effect,
             )
 
     def init(self: T, **given: object) -> None:
@@ -145,7 +150,7 @@ class Config:
     max_wals: int = _member(5, UINT, "Number of Raft log files to keep; 0: all.")
     memory_mlock: bool = _member(False, BOOL, "Lock the process's memory, so that it is never swapped out.")
     quota_backend_bytes: int = _member(0, INT, "Database size in bytes from which writes are refused; 0: 2 GiB; negative: no limit.")
-    backend_bbolt_freelist_type: str = _member.idle("map", choice("array", "map", otherwise="map"), "How bbolt keeps its list of free pages.")
+    backend_bbolt_freelist_type: str = _member.no_effect("map", choice("array", "map", otherwise="map"), "How bbolt keeps its list of free pages.")
     backend_batch_interval: int = _member(0, DURATION, "Maximum time between two commits of the backend; 0: 100ms.")
     backend_batch_limit: int = _member(0, INT, "Maximum number of operations between two commits of the backend; 0: 10000.")
     max_txn_ops: int = _member(128, UINT, "Maximum number of operations in a transaction.")
@@ -197,7 +202,7 @@ class Config:
     auto_compaction_retention: str = _cluster("0", TEXT, "History to keep: a duration, a number of hours, or a number of revisions; 0: all.")
     compaction_batch_limit: int = _cluster(1_000, INT, "Maximum number of revisions deleted in one step of a compaction.")
     compaction_sleep_interval: int = _cluster(10 * NS_PER_MS, DURATION, "Pause between two steps of a compaction.")
-    downgrade_check_time: int = _cluster.idle(5 * NS_PER_S, DURATION, "Time between two checks of a downgrade's state.")
+    downgrade_check_time: int = _cluster.no_effect(5 * NS_PER_S, DURATION, "Time between two checks of a downgrade's state.")
     v2_deprecation: str = _cluster("not-yet", choice("not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"), "Stage of the v2 store's removal. The v2 API is served only with not-yet.")
     feature_gates: tuple[tuple[str, bool], ...] = _cluster((), FEATURES, "Features to turn on or off: Name=true,Name=false.")
 
@@ -205,7 +210,7 @@ class Config:
     proxy_failure_wait: int = _proxy(5_000, UINT, "Milliseconds until a failed endpoint is tried again.")
     proxy_refresh_interval: int = _proxy(30_000, UINT, "Milliseconds between refreshes of the endpoints.")
     proxy_dial_timeout: int = _proxy(1_000, UINT, "Maximum time to connect in milliseconds; 0: no limit.")
-    proxy_write_timeout: int = _proxy.idle(5_000, UINT, "Maximum time for a write in milliseconds; 0: no limit.")
+    proxy_write_timeout: int = _proxy.no_effect(5_000, UINT, "Maximum time for a write in milliseconds; 0: no limit.")
     proxy_read_timeout: int = _proxy(0, UINT, "Maximum time for a read in milliseconds; 0: no limit.")
 
     cert_file: str = _security("", TEXT, "Certificate file of the client port.")
@@ -241,11 +246,11 @@ class Config:
     enable_pprof: bool = _watching(False, BOOL, "Serve /debug/pprof/ on the client port.")
     metrics: str = _watching("basic", choice("basic", "extensive", otherwise="basic"), "basic, or extensive to add the histogram grpc_server_handling_seconds.")
     listen_metrics_urls: tuple[str, ...] = _watching((), URLS, "Additional URLs to listen on for /metrics and the health checks.")
-    enable_distributed_tracing: bool = _watching.idle(False, BOOL, "Send traces to an OpenTelemetry collector.")
-    distributed_tracing_address: str = _watching.idle("localhost:4317", TEXT, "Address of the collector.")
-    distributed_tracing_service_name: str = _watching.idle("etcd", TEXT, "The service's name in traces.")
-    distributed_tracing_instance_id: str = _watching.idle("", TEXT, "This member's name in traces.")
-    distributed_tracing_sampling_rate: int = _watching.idle(0, INT, "Number of requests to trace out of a million.")
+    enable_distributed_tracing: bool = _watching.no_effect(False, BOOL, "Send traces to an OpenTelemetry collector.")
+    distributed_tracing_address: str = _watching.no_effect("localhost:4317", TEXT, "Address of the collector.")
+    distributed_tracing_service_name: str = _watching.no_effect("etcd", TEXT, "The service's name in traces.")
+    distributed_tracing_instance_id: str = _watching.no_effect("", TEXT, "This member's name in traces.")
+    distributed_tracing_sampling_rate: int = _watching.no_effect(0, INT, "Number of requests to trace out of a million.")
 
     logger: str = _logging("zap", TEXT, "Only zap is accepted; --log-format chooses the format.")
     log_format: str = _logging("json", TEXT, "json or console.")

@@ -1,6 +1,14 @@
 """A member in a process: threads, sockets and files around a `server.Node`.
 
-`host` connects a node to its ports and `life_cycle` runs and stops it, here and in the simulator.
-`runtime` gives it the loop thread, the transport and files; `process` adds signals, the service
-manager and exit codes; `embed` starts a member inside another program.
+Read `host` (connects a node to its ports) and `life_cycle` (runs and stops it) first: the simulator
+shares them. `runtime` is the real host. `process` adds signals, the service manager and exit codes,
+and `embed` starts a member inside another program. The rest, by subject:
+
+- settings: `settings`, `tls`, `descriptors`
+- network and threads: `sockets`, `listeners`, `peer_port`, `jobs`, `host_names`, `blocking_http`
+- files: `storage` (opens them), `boot`, `log_files`, `memory_log`, `received_databases`
+- the first start: `initial_members`, `joining`, `discovery`, `discovery_v3`, `dns_srv`
+- later starts: `start_checks`, `other_cluster`, `forcing`, `successor_file`, `notes`
+- failures and damage: `failures`, `faults`, `repairs`, `salvage`
+- `corum member run` and `corum recover`: `rejoin`, `recovery`, `standing`
 """

@@ -11,11 +11,13 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
 
 from corum.client import are_greenlets
-from corum.daemon.settings import Settings
+from corum.daemon.settings import lone_settings
 from corum.server.core.ports import NodeConfig
+from corum.wal import DataDir
 
 START_TIMEOUT_S: Final = 30.0
 
@@ -40,13 +42,12 @@ class Member:
         `request_bytes_max`.
         """
         peer = "http://localhost:2380" if peer_url.endswith(":0") else peer_url
-        self._settings = Settings(
+        self._settings = lone_settings(
             NodeConfig(name=name, **options),
-            None if data_dir is None else os.fspath(data_dir),
-            {name: [peer]},
-            [peer],
-            [client_url],
-            [peer_url],
+            None if data_dir is None else DataDir(Path(data_dir)),
+            initial_advertise_peer_urls=(peer,),
+            listen_client_urls=(client_url,),
+            listen_peer_urls=(peer_url,),
         )
         self._log = log or _quiet
         self._thread: threading.Thread | None = None

@@ -1,8 +1,8 @@
-"""Ends a process that may have damaged data, and starts it again if `corum member run` began it.
+"""Handles a crash by a signal, and restarts a member that `corum member run` has started.
 
-A damaged database can crash LMDB with a signal, after which Python cannot go on. The handler
-replaces the process with this module's `main`, which takes the path of any other sign of damage: a
-note, a log line, an exit.
+A damaged database can crash LMDB with a signal, after which Python cannot go on. The handler then
+replaces the process with this module's `main`. That treats the crash like any other sign of damage:
+it writes a note for the next start, logs the error, and exits or restarts.
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ def call_former_peers(
     from corum.daemon.joining import CLUSTER_ID
 
     tls = settings.peer_tls and settings.peer_tls.client()
-    own = ",".join(settings.initial_advertise_peer_urls)
+    own = ",".join(settings.flags.initial_advertise_peer_urls)
     headers = [(CLUSTER_ID, f"{cluster:x}"), ("x-peerurls", own)]
 
     def call() -> None:

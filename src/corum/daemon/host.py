@@ -16,14 +16,14 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.api.router import Router
 from corum.backend.backend import Backend, BackendCorrupt
-from corum.common.values import NS_PER_MS
+from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.daemon import failures
 from corum.daemon.boot import Booted
 from corum.daemon.initial_members import check_version
 from corum.daemon.life_cycle import REMOVED, LifeCycle
 from corum.daemon.log_files import LogFiles
 from corum.daemon.memory_log import MemoryLog
-from corum.membership.bootstrap import FirstList, WasRemoved
+from corum.membership.bootstrap import WasRemoved
 from corum.membership.members import Member
 from corum.raft import Config as RaftConfig
 from corum.raft import Message, RawNode, Snapshot
@@ -32,6 +32,7 @@ from corum.server.core.outbox import Answers
 from corum.server.core.peering import NoPeers, Peering
 from corum.server.core.ports import Jobs, NodeConfig
 from corum.server.node import Node
+from corum.server.services.interface import Services
 from corum.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:
@@ -62,25 +63,65 @@ class PeerPort:
         return self.links
 
 
-class Host(ABC, Generic[T]):
-    """A subclass opens the attributes below, calls `_make_node` and `_serve`, then runs `life`."""
+@value
+class Stored:
+    """What a start has opened or created on the member's disk."""
 
-    transport: T
-    jobs: Jobs
     backend: Backend
     log: LogFiles | MemoryLog
-    peer_listeners: frozenset[int]
+    booted: Booted
+    received: ReceivedBackends | None = None
+    """None for a member without files, which receives no snapshot."""
+    others: Sequence[Member] = ()
+    """The other members of the running cluster that this one joins, while its log is empty."""
 
-    def __init__(self, rng: Random, secrets: Random, *, purge_ns: int) -> None:
-        """`purge_ns` is the time between two deletions of old log and snapshot files."""
-        self.rng = rng
-        self.secrets = secrets
-        self.metrics = Metrics()
+
+class Host(ABC, Generic[T]):
+    """A node that is connected to its client port and its peer port. Run it through `life`.
+
+    The constructor calls the methods of "the environment", so a subclass calls it last.
+    """
+
+    purge_ns = 30 * NS_PER_S
+    """The time between two deletions of old log and snapshot files."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        stored: Stored,
+        transport: T,
+        jobs: Jobs,
+        metrics: Metrics,
+        rng: Random,
+        secrets: Random,
+        *,
+        pre_vote: bool,
+    ) -> None:
+        """Raises BootstrapError if this member was removed or is too old."""
+        members, storage = stored.booted.members, stored.booted.storage
+        if members.local in members.removed:
+            raise WasRemoved(REMOVED)
+        check_version(members.version, config.cluster_version)
+        self._config, self._members, self._raft_storage = config, members, storage
+        self.transport, self.jobs, self.metrics = transport, jobs, metrics
+        self.backend, self.log = stored.backend, stored.log
+        self.rng, self.secrets = rng, secrets
         self.peers: Peering = NoPeers()
         self.failure: BaseException | None = None
-        self._others: Sequence[Member] = ()
-        self._purge_ns = purge_ns
-        self._next_purge_ns = 0
+        self._received, self._others = stored.received, stored.others
+        raft_config = RaftConfig(
+            id=members.local, rng=rng, election_ticks=config.election_ticks, pre_vote=pre_vote
+        )
+        raft, start_ms = RawNode(raft_config, storage), self.unix_time_ns() // NS_PER_MS
+        self.node = Node(config, self, raft, storage, members, self.backend, start_ms=start_ms)
+        self.peer_port = PeerPort(self._admit_peers(self.node), self._meet_peers)
+        self.services = services_of(self.node)
+        self.calls = Calls(self.services, metrics, self._make_audit(self.services))
+        self.http = self._make_http(self.services, self.calls)
+        router = Router(self.services, self.calls, self.http, self.peer_port)
+        self.life = LifeCycle(self, self.node, router, self.calls)
+        self._next_purge_ns = self.clock_ns() + self.purge_ns
+        self.members_changed()
 
     # ---- the environment
 
@@ -91,11 +132,13 @@ class Host(ABC, Generic[T]):
     @abstractmethod
     def logger(self, level: str, message: str, /, **fields: object) -> None: ...
     @abstractmethod
-    def _make_http(self) -> HttpRouter: ...
+    def _make_http(self, services: Services, calls: Calls) -> HttpRouter: ...
     @abstractmethod
     def _make_peers(self) -> Peers: ...
+
     @abstractmethod
-    def _received_backends(self) -> ReceivedBackends: ...
+    def _admit_peers(self, node: Node) -> frozenset[int]:
+        """Check the new node before another member can reach it. Return the peer listeners' ids."""
 
     @abstractmethod
     def _purge(self) -> Sequence[object]:
@@ -106,40 +149,8 @@ class Host(ABC, Generic[T]):
     @abstractmethod
     def has_client_calls(self) -> bool: ...
 
-    def _make_audit(self) -> Audit | None:
+    def _make_audit(self, services: Services) -> Audit | None:
         return None
-
-    # ---- start
-
-    def _join(self, first: FirstList) -> None:
-        """Register a running cluster's members, which are not in the empty log yet."""
-        self._others = [each for each in first.members if each.id != first.local]
-
-    def _make_node(self, config: NodeConfig, booted: Booted, *, pre_vote: bool) -> None:
-        """Create the node. Raises BootstrapError if this member was removed or is too old."""
-        members, storage = booted.members, booted.storage
-        if members.local in members.removed:
-            raise WasRemoved(REMOVED)
-        check_version(members.version, config.cluster_version)
-        raft_config = RaftConfig(
-            id=members.local,
-            rng=self.rng,
-            election_ticks=config.election_ticks,
-            pre_vote=pre_vote,
-        )
-        raft, start_ms = RawNode(raft_config, storage), self.unix_time_ns() // NS_PER_MS
-        self.node = Node(config, self, raft, storage, members, self.backend, start_ms=start_ms)
-
-    def _serve(self) -> None:
-        """Connect the node to the client port and the peer port."""
-        self.services = services_of(self.node)
-        self.calls = Calls(self.services, self.metrics, self._make_audit())
-        self.http = self._make_http()
-        self.peer_port = PeerPort(self.peer_listeners, self._meet_peers)
-        router = Router(self.services, self.calls, self.http, self.peer_port)
-        self.life = LifeCycle(self, self.node, router, self.calls)
-        self._next_purge_ns = self.clock_ns() + self._purge_ns
-        self.members_changed()
 
     def _meet_peers(self) -> Peers:
         self.peers = links = self._make_peers()
@@ -152,7 +163,7 @@ class Host(ABC, Generic[T]):
     def do_chores(self, now_ns: int) -> int:
         """Run the periodic tasks that are due, and return the time of the next check."""
         if now_ns >= self._next_purge_ns:
-            self._next_purge_ns = now_ns + self._purge_ns
+            self._next_purge_ns = now_ns + self.purge_ns
             self.jobs.start(self._purge, self._purged)
         return self._next_purge_ns
 
@@ -170,7 +181,7 @@ class Host(ABC, Generic[T]):
         return self.log
 
     def published(self) -> None:
-        members, config = self.node.members, self.node.context.config
+        members, config = self._members, self._config
         urls = " ".join(config.client_urls)
         fields = {
             "local-member-id": f"{members.local:x}",
@@ -196,7 +207,7 @@ class Host(ABC, Generic[T]):
     def members_changed(self) -> None:
         if self.peer_port.links is not None:
             self.peer_port.links.sync()
-        elif self._others or any(m.id != self.node.members.local for m in self.node.members):
+        elif self._others or any(m.id != self._members.local for m in self._members):
             self.peer_port.open()
 
     def leaderless(self) -> None:
@@ -210,7 +221,8 @@ class Host(ABC, Generic[T]):
         """Only a real process has connections."""
 
     def install(self, snapshot: Snapshot) -> None:
-        received = self._received_backends()
+        received = self._received
+        assert received is not None, "a member without files receives no snapshot"
         received.install(self.backend, snapshot)
         self.jobs.start(partial(received.release, snapshot.index), lambda _: None)
 

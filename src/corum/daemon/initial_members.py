@@ -1,11 +1,12 @@
 """Finds the initial member list, from flags, a discovery service, DNS or running members.
 
-A member that already has a log skips this step.
+A member whose log has entries skips this step.
 """
 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -17,18 +18,19 @@ from corum.telemetry.logger import Logger
 
 if TYPE_CHECKING:
     from corum import _transport
-    from corum.config import Config
     from corum.daemon.settings import Settings
+    from corum.membership.members import Member, Members
 
 
-def of_flags(settings: Settings, config: Config, logger: Logger) -> Settings:
+def of_flags(settings: Settings, logger: Logger) -> Settings:
     """Return `settings` with the initial cluster filled in.
 
     Discovery may wait for other members.
 
     Raises BootstrapError, ClusterFull.
     """
-    mine = list(settings.initial_advertise_peer_urls)
+    config = settings.flags
+    mine = list(config.initial_advertise_peer_urls)
     token = settings.initial_cluster_token
     joins = config.initial_cluster_state == "existing"
     if not joins and os.environ.get("CORUM_RESTORE_FROM"):
@@ -87,16 +89,47 @@ def first_list(settings: Settings, tls: _transport.ClientTls | None, logger: Log
         settings.initial_cluster,
         settings.initial_cluster_token,
         settings.node.name,
-        settings.initial_advertise_peer_urls,
+        settings.flags.initial_advertise_peer_urls,
         resolve,
     )
-    joins = settings.initial_cluster_state == "existing"
+    joins = settings.flags.initial_cluster_state == "existing"
     if joins or len(first.members) > 1:
         from corum.daemon import joining
 
         if joins:
-            return joining.join(
-                first, settings.node.cluster_version, resolve, tls, settings.local_address
-            )
-        joining.check_unknown(first, tls, settings.local_address)
+            version = settings.node.cluster_version
+            first = joining.join(first, version, resolve, tls, settings.local_address)
+        else:
+            joining.check_unknown(first, tls, settings.local_address)
+    if settings.node.is_replica:
+        _check_replica(first, settings.flags.max_learners)
     return first
+
+
+def _check_replica(first: FirstList, learners_max: int) -> None:
+    learners = [member.id for member in first.members if member.is_learner]
+    if first.local not in learners:
+        raise BootstrapError(
+            "a read replica must join a running cluster as a learner: use `corum member run`, "
+            "or `etcdctl member add --learner` and --initial-cluster-state=existing"
+        )
+    if len(learners) > learners_max:
+        raise BootstrapError(
+            f"the cluster has {len(learners)} learners: "
+            "give --max-learners the other members' value"
+        )
+
+
+def members_again(
+    settings: Settings, own: Members, tls: _transport.ClientTls | None
+) -> Sequence[Member]:
+    """Ask for the member list at a restart with an empty log. Returns () if nobody answers.
+
+    Nobody contacts a removed member. It finds out only by dialling the others.
+    """
+    from corum.daemon import joining
+
+    named = settings.initial_cluster.items()
+    urls = [url for name, its in named if name != settings.node.name for url in its]
+    answers = joining.ask_members(urls, tls, joining.JOIN_MS, settings.local_address)
+    return next((tuple(one.members) for one in answers if one.cluster == own.cluster), ())

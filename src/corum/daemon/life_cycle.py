@@ -38,6 +38,8 @@ class Process(Protocol):
 
     failure: BaseException | None
 
+    def clock_ns(self) -> int: ...
+    def logger(self, level: str, message: str, /, **fields: object) -> None: ...
     def do_chores(self, now_ns: int) -> int: ...
     def refuse_new_calls(self) -> None: ...
     def has_client_calls(self) -> bool: ...
@@ -51,14 +53,18 @@ class LifeCycle:
         self._node = node
         self._router = router
         self._calls = calls
-        self._clock_ns = node.context.ports.clock_ns
-        self._logger = node.context.ports.logger
+        self._loop = node.loop
+        self._state = node.state
+        self._context = node.context
+        self._handover = node.cluster.handover
+        self._clock_ns = process.clock_ns
+        self._logger = process.logger
         self.was_removed = self.is_stopping = self._is_handing_over = False
         self._next_chore_ns = self._exit_ns = 0
 
     def turns(self) -> Turns:
         """Run the member until it is stopped, is removed or fails."""
-        loop, state, clock_ns = self._node.loop, self._node.state, self._clock_ns
+        loop, state, clock_ns = self._loop, self._state, self._clock_ns
         process = self._process
         self._first_turn()
         while not self.is_stopping and process.failure is None:
@@ -82,7 +88,7 @@ class LifeCycle:
             node.loop.end()
 
     def _turn(self, events: list[TransportEvent]) -> None:
-        loop = self._node.loop
+        loop = self._loop
         loop.begin(self._clock_ns())
         if events:
             self._router.dispatch(events)
@@ -96,7 +102,7 @@ class LifeCycle:
             return next_ns
         if now_ns < self._exit_ns:
             return self._exit_ns
-        if self._node.cluster.handover.may_go(now_ns):
+        if self._handover.may_go(now_ns):
             self.is_stopping = True
         elif now_ns < self._exit_ns + REMOVED_NS:
             self._logger("warn", "no other member has heard of the removal yet: staying")
@@ -111,17 +117,17 @@ class LifeCycle:
         self._logger("warn", "server error", error=REMOVED)
         self._logger("warn", "data-dir used by this member must be removed")
         self.was_removed = True
-        self._exit_ns = self._next_chore_ns = self._node.state.now_ns + REMOVED_NS
+        self._exit_ns = self._next_chore_ns = self._state.now_ns + REMOVED_NS
 
     def leave(self, _: object = None) -> None:
         """Start the shutdown. A leader hands over first, unless it gets a second stop request."""
-        successor = self._node.cluster.handover.successor()
+        successor = self._handover.successor()
         if not successor or self._is_handing_over:
             self.is_stopping = True
             return
         self._is_handing_over = True
         self._logger("info", "leadership transfer starting", transferee=f"{successor:x}")
-        self._node.cluster.handover.start(successor, self._handed_over)
+        self._handover.start(successor, self._handed_over)
 
     def _handed_over(self, error: BaseException | None) -> None:
         if error is not None:
@@ -137,7 +143,7 @@ class LifeCycle:
         As in etcd, calls have one request timeout to finish. Calls that could wait for ever end
         sooner: watches and renewals at once, locks and v2 waits after `finish_ms`.
         """
-        now_ns, config = self._clock_ns, self._node.context.config
+        now_ns, config = self._clock_ns, self._context.config
         waits_end_ns = now_ns() + config.finish_ms * NS_PER_MS
         until_ns = max(waits_end_ns, now_ns() + config.timeout_ns)
         linger_ns = now_ns() + self._is_handing_over * LINGER_NS
@@ -146,9 +152,9 @@ class LifeCycle:
         while (quiet < FINISH_POLLS or now_ns() < linger_ns) and now_ns() < until_ns:
             self._calls.end_streams()
             if now_ns() >= waits_end_ns:
-                self._node.loop.end_waits()
+                self._loop.end_waits()
                 waits_end_ns = until_ns
-            self._turn((yield min(self._node.loop.wait_ms(now_ns()), FINISH_POLL_MS)))
+            self._turn((yield min(self._loop.wait_ms(now_ns()), FINISH_POLL_MS)))
             if self._process.failure is not None:
                 return
             quiet = 0 if self._process.has_client_calls() else quiet + 1
@@ -161,8 +167,8 @@ class LifeCycle:
                 if event[0] == POSTED:
                     done, result = event[1]
                     done(result)
-        backend = self._node.context.backend
+        backend = self._context.backend
         backend.flush_own()
-        batch = backend.seal(*self._node.state.backend_position)
+        batch = backend.seal(*self._state.backend_position)
         if batch is not None and batch.write() is None:
             backend.committed(batch)

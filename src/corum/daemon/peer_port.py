@@ -15,6 +15,7 @@ from corum.peer.rules import Identity
 from corum.raft import Snapshot
 from corum.server.auth.authenticator import EarlyToken
 from corum.server.core.peering import PeerDurations
+from corum.server.core.ports import Ports
 from corum.server.node import Node
 from corum.server.upkeep import corruption
 
@@ -24,16 +25,13 @@ SPARSE_FACTOR: Final = 2
 
 def local_member(node: Node) -> LocalMember:
     """Return the parts of `node` that the peer port may use."""
-    members, ports = node.members, node.context.ports
-    copies_as = (
-        node.context.backend.copies_as and f"{node.context.backend.copies_as}-{LAYOUT.decode()}"
-    )
-    observer = _Observer(node)
+    members, context = node.members, node.context
+    ports, config, backend = context.ports, context.config, context.backend
+    copies_as = backend.copies_as and f"{backend.copies_as}-{LAYOUT.decode()}"
+    observer = _Observer(node, ports)
     return LocalMember(
-        identity=Identity(
-            members.local, members.cluster, node.context.config.server_version, copies_as
-        ),
-        config=node.context.config,
+        identity=Identity(members.local, members.cluster, config.server_version, copies_as),
+        config=config,
         state=node.state,
         members=members,
         raft=node.raft,
@@ -51,13 +49,13 @@ def local_member(node: Node) -> LocalMember:
 
 
 class _Observer:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, ports: Ports) -> None:
         self._v2_guard = node.v2.guard
         self._compatibility = node.compatibility
         self._versions = node.cluster.versions
         self._handover = node.cluster.handover
-        self._on_removed = node.context.ports.removed
-        self._fatal = node.context.ports.fatal
+        self._on_removed = ports.removed
+        self._fatal = ports.fatal
         self._is_replaced = False
 
     def members_changed(self) -> None:
@@ -117,6 +115,16 @@ class _Requests:
     def __init__(self, node: Node, observer: _Observer) -> None:
         self._node = node
         self._observer = observer
+        self._state = node.state
+        self._raft = node.raft
+        self._members = node.members
+        self._stores = node.stores
+        self._auth = node.auth
+        self._reads = node.reads
+        self._damage = node.damage
+        self._skipped = node.committed_entries.skipped
+        self._reconfiguration = node.cluster.reconfiguration
+        self._hashing = node.maintenance.hashing
 
     def standing(self) -> str:
         return standing.of_node(self._node, returns=faults.COMMAND_FD in os.environ).encode()
@@ -125,24 +133,22 @@ class _Requests:
         return standing.replaced_by(self._node)
 
     def give_way(self, successor: Successor, index: int) -> bool:
-        node = self._node
-        is_unchanged = not node.state.leader and node.raft.raft.log.last_index == index
-        gives_way = is_unchanged and node.members.cluster in successor.replaces
+        is_unchanged = not self._state.leader and self._raft.status().last_index == index
+        gives_way = is_unchanged and self._members.cluster in successor.replaces
         if gives_way:
             self._observer.replaced(successor)
         return gives_way
 
     def position(self) -> object:
-        node = self._node
-        return node.committed_entries.skipped.position(node.state.backend_position[0])
+        return self._skipped.position(self._state.backend_position[0])
 
     def health(self, applied: int) -> str:
-        return self._node.damage.health(applied)
+        return self._damage.health(applied)
 
     def check_admin(
         self, token: str | None, done: Callable[[errors.EtcdError | None], None]
     ) -> None:
-        auth = self._node.auth
+        auth = self._auth
         try:
             auth.authorizer.admin((token, None, None, None, 0, None, None))
         except EarlyToken as early:
@@ -155,16 +161,15 @@ class _Requests:
     def promote(
         self, member: int, done: Callable[[BaseException | None], None], token: str | None
     ) -> None:
-        self._node.cluster.reconfiguration.promote(member, done, token)
+        self._reconfiguration.promote(member, done, token)
 
     def hash_kv(self, revision: int, done: Callable[[bytes | BaseException], None]) -> None:
-        node = self._node
-        current = node.stores.kv.revision
+        current = self._stores.kv.revision
 
         def hashed(found: Any) -> None:
             done(found if isinstance(found, BaseException) else corruption.answer(current, found))
 
-        node.maintenance.hashing.up_to(revision, hashed)
+        self._hashing.up_to(revision, hashed)
 
     def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:
-        self._node.reads.confirm(then, failed)
+        self._reads.confirm(then, failed)

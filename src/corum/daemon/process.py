@@ -13,24 +13,26 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 from traceback import format_exc
 from types import FrameType
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corum.backend import schema
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
 from corum.daemon import descriptors, failures, faults, forcing, other_cluster, successor_file, tls
-from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
-from corum.daemon.settings import Settings
+from corum.daemon.settings import Settings, data_dir_of, settings_of
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
 from corum.membership.lineage import Replaced
 from corum.telemetry import logs
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
+
+if TYPE_CHECKING:
+    from corum.backend.backend import Backend
+    from corum.server.node import Node
 
 _log = logs.get()
 PANICKED: Final = 2
@@ -54,22 +56,13 @@ def _exit_during_start(number: int, frame: FrameType | None) -> None:
     os._exit(0)
 
 
-def _data_dir(settings: Settings) -> DataDir:
-    wal_dir = Path(settings.wal_dir) if settings.wal_dir else None
-    return DataDir(Path(settings.data_dir or ""), wal_dir)
-
-
-def has_run(settings: Settings) -> bool:
-    """Whether a log exists, in which case the bootstrap flags are ignored."""
-    return _data_dir(settings).has_wal()
-
-
 class Daemon:
     """Runs one member as the main program of a process."""
 
     def __init__(self, config: Config, ready: Callable[[Config], None] | None = None) -> None:
         """`ready(config)` is called once the member serves clients."""
         self.config = config
+        self._data = data_dir_of(config)
         self._when_ready = ready
         self.signal = 0
         self.runtime: Any = None
@@ -81,7 +74,7 @@ class Daemon:
                 signal.signal(number, _exit_during_start)
         settings = settings_of(self.config)
         try:
-            was = DataDir(Path(settings.data_dir or "")).contents()
+            was = DataDir(self._data.path).contents()
             if was is Contents.BOTH:
                 raise BootstrapError("invalid datadir; both member and proxy directories exist")
             if was is Contents.PROXY:  # regardless of the present flags
@@ -104,16 +97,16 @@ class Daemon:
 
             most = descriptors.connections_max()
             settings = replace(self._secured(settings), connections_max=most)
-            successor_file.check_start(_data_dir(settings))
-            is_new = not has_run(settings)
+            successor_file.check_start(self._data)
+            is_new = not self._data.has_wal()
             if is_new:
-                settings = of_flags(settings, self.config, self._logger)
-            if settings.force_new_cluster and not forcing.is_due(_data_dir(settings), self._logger):
+                settings = of_flags(settings, self._logger)
+            if settings.force_new_cluster and not forcing.is_due(self._data, self._logger):
                 settings = replace(settings, force_new_cluster=False)
-            self.runtime = Runtime(settings, self._logger, self._ready)
-            self._settle_forcing(settings)
+            self.runtime = runtime = Runtime(settings, self._logger, self._ready)
+            self._settle_forcing(settings, runtime.node)
             if not is_new:
-                self._compare_with_flags()
+                self._compare_with_flags(runtime.node, runtime.backend)
         except ClusterFull as full:
             if self.config.discovery_fallback != "proxy":
                 _log.warn("do not reuse discovery token; generate a new one to bootstrap a cluster")
@@ -142,7 +135,7 @@ class Daemon:
         failure = self.runtime.failure
         if isinstance(failure, Replaced):
             with suppress(OSError):  # the next start hears of the successor again
-                successor_file.write(_data_dir(settings), failure.successor)
+                successor_file.write(self._data, failure.successor)
         if (failures.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
             faults.restart()
         return status
@@ -165,7 +158,7 @@ class Daemon:
             fields = {"error": str(error) or repr(error), "stacktrace": format_exc()}
             _log.log("panic", "stopped by a failure", fields)
             return PANICKED
-        _log.info("closed etcd server", name=settings.node.name, data_dir=settings.data_dir)
+        _log.info("closed etcd server", name=settings.node.name, data_dir=self.config.data_dir)
         if self.runtime.failure is not None:
             return 1
         self._die_of_signal()
@@ -183,25 +176,25 @@ class Daemon:
 
     def _secured(self, settings: Settings) -> Settings:
         """Add the certificates that the flags name or request; raises TlsError."""
-        client, peer = tls.prepare(self.config, settings.data_dir or "", self._logger)
+        client, peer = tls.prepare(self.config, self.config.data_dir, self._logger)
         for what, port in (("peer", peer), ("client", client)):
             if port is not None:
                 _log.info(f"starting with {what} TLS", tls_info=str(port))
         return replace(settings, client_tls=client, peer_tls=peer)
 
-    def _settle_forcing(self, settings: Settings) -> None:
-        data, node = _data_dir(settings), self.runtime.node
+    def _settle_forcing(self, settings: Settings, node: Node) -> None:
+        data, state = self._data, node.state
         forcing.note_start(data, has_flag=self.config.force_new_cluster)
         forcing.call_former_peers(
-            data, settings, node.members.cluster, lambda: len(node.state.conf_state.voters)
+            data, settings, node.members.cluster, lambda: len(state.conf_state.voters)
         )
 
-    def _compare_with_flags(self) -> None:
+    def _compare_with_flags(self, node: Node, backend: Backend) -> None:
         """Warn if the data directory belongs to a different member or cluster than the flags
         describe."""
-        stored = self.runtime.node.members
+        stored = node.members
         marks = (schema.RESTORED_FROM, schema.REPLACES)
-        is_restored = any(self.runtime.backend.get(schema.META, mark) for mark in marks)
+        is_restored = any(backend.get(schema.META, mark) for mark in marks)
         difference = other_cluster.conflict(stored, self.config, is_restored=is_restored)
         if difference:
             _log.warn(
@@ -252,7 +245,7 @@ class Daemon:
         _log.info("starting the v2 proxy", initial_cluster=cluster)
         config = self.config
         urls = list(config.listen_client_urls)
-        client, peer = tls.prepare(config, config.data_dir or f"{config.name}.etcd", self._logger)
+        client, peer = tls.prepare(config, config.data_dir, self._logger)
         self.runtime = ProxyRuntime(
             config,
             cluster,
@@ -271,7 +264,7 @@ class Daemon:
         cpus = os.cpu_count() or 1
         usable = usable_cpus()
         system, machine = versions.os_arch()
-        fresh = not has_run(settings)
+        fresh = not self._data.has_wal()
         _log.info(
             "starting an etcd server",
             etcd_version=node.server_version,
@@ -283,23 +276,23 @@ class Daemon:
             max_cpu_available=cpus,
             member_initialized=not fresh,
             name=node.name,
-            data_dir=settings.data_dir,
-            wal_dir=settings.wal_dir or "",
+            data_dir=self.config.data_dir,
+            wal_dir=self.config.wal_dir,
             heartbeat_interval=f"{self.config.heartbeat_interval}ms",
             election_timeout=f"{self.config.election_timeout}ms",
             snapshot_count=node.snapshot_count,
             snapshot_catchup_entries=node.snapshot_catchup_entries,
-            max_wals=settings.max_wals,
-            max_snapshots=settings.max_snapshots,
-            initial_advertise_peer_urls=list(settings.initial_advertise_peer_urls),
-            listen_peer_urls=settings.listen_peer_urls,
+            max_wals=self.config.max_wals,
+            max_snapshots=self.config.max_snapshots,
+            initial_advertise_peer_urls=list(self.config.initial_advertise_peer_urls),
+            listen_peer_urls=list(self.config.listen_peer_urls),
             advertise_client_urls=list(node.client_urls),
-            listen_client_urls=settings.listen_client_urls,
+            listen_client_urls=list(self.config.listen_client_urls),
             initial_cluster=self.config.initial_cluster if fresh else "",
             initial_cluster_state=self.config.initial_cluster_state,
             initial_cluster_token=settings.initial_cluster_token if fresh else "",
             quota_backend_bytes=node.quota_bytes,
-            pre_vote=settings.pre_vote,
+            pre_vote=self.config.pre_vote,
         )
 
     def _logger(self, level: str, message: str, **fields: Any) -> None:

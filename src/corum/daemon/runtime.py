@@ -1,4 +1,4 @@
-"""The sockets, files, threads and clocks of a running member, as a `Host`.
+"""A `Host` with real sockets (`sockets`), files (`storage`), threads and clocks.
 
 The loop waits for events without the GIL. Everything else happens in the transport's thread, the
 log's thread or a worker, and comes back as an event.
@@ -9,53 +9,46 @@ from __future__ import annotations
 import gc
 import random
 import sys
-import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corum import _transport
-from corum.api.grpc.methods import METHODS, PACED_METHODS
+from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
-from corum.backend.backend import SCRUB_START
-from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
-from corum.common import system, versions
-from corum.common.values import NS_PER_MS
+from corum.common import versions
 from corum.daemon import boot, descriptors, failures, notes, repairs
-from corum.daemon.host import Host
-from corum.daemon.host_names import belongs
-from corum.daemon.initial_members import first_list
+from corum.daemon.host import Host, Stored
+from corum.daemon.initial_members import first_list, members_again
 from corum.daemon.jobs import Jobs
-from corum.daemon.listeners import listen_all
 from corum.daemon.log_files import LogFiles
 from corum.daemon.memory_log import MemoryLog
 from corum.daemon.received_databases import Received
-from corum.daemon.settings import Settings
-from corum.membership.bootstrap import BootstrapError, FirstList
-from corum.membership.members import Members
-from corum.server.cluster.leader_connections import CONNECTIONS_USUAL
-from corum.server.core.callers import METADATA_KEYS
+from corum.daemon.settings import Settings, rules_of
+from corum.daemon.sockets import Sockets
+from corum.daemon.storage import open_data, with_files
+from corum.membership.bootstrap import FirstList
+from corum.membership.members import Member
 from corum.server.core.ports import NodeConfig
+from corum.server.node import Node
+from corum.server.services.interface import Services
 from corum.telemetry.logger import Logger
-from corum.wal import DataDir, SnapshotFiles
-from corum.wal.live_check import check_live
+from corum.telemetry.metrics import Metrics
+from corum.wal import SnapshotFiles
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
     from corum.peer.peers import Peers
 
 EVENTS_MAX: Final = 4_096
-CLIENT_THREADS_MAX: Final = 4
 GC_THRESHOLD: Final = 100_000
 SWITCH_S: Final = 0.001
 """The interpreter's thread switch interval (Python's default is 5 ms). The loop releases the GIL
 many times per put, and each time waits up to this long for a busy worker to return it."""
-PURGE_NS: Final = 30_000 * NS_PER_MS
 
 
 class Runtime(Host[_transport.Transport]):
@@ -79,16 +72,39 @@ class Runtime(Host[_transport.Transport]):
 
         Opens everything and listens; raises BootstrapError, WalError, BackendError, OSError.
         """
-        super().__init__(random.Random(), random.SystemRandom(), purge_ns=PURGE_NS)
         self.settings = settings
+        self._flags = settings.flags
+        self._data = settings.data
         self._logger = logger
-        self._embedded = embedded
-        self._received: Received | None = None
-        self._data = self._data_dir()
         self._ready = ready
-        self._cleanup: list[Callable[[], None]] = []
+        self._embedded = embedded
+        self._databases: Received | None = None
+        self._cleanup = ExitStack()
         try:
-            self._open()
+            self._sockets = sockets = Sockets(settings, self._cleanup, embedded=embedded)
+            self._descriptors = descriptors.Watch(sockets.transport, logger)
+            jobs, metrics = Jobs(sockets.transport, settings.node.name), Metrics()
+            self._cleanup.callback(jobs.close)
+            # Query the other members before listening. Any member that accepts a connection has
+            # then finished its own queries, so members that start together cannot deadlock.
+            is_restart = self._data is not None and self._data.has_wal()
+            first = None if is_restart else first_list(settings, sockets.dial_tls, logger)
+            # The corruption check is such a query too. Peers must be refused, not left waiting.
+            self._checks_hashes = is_restart and self._flags.features.get("InitialCorruptCheck")
+            self._peer_listeners = None if self._checks_hashes else sockets.listen_to_peers()
+            self.addresses, self._metrics_listeners = sockets.listen_to_clients()
+            config, stored = self._open(self._node_config(), first, jobs, metrics)
+            stored.booted.members.learners_max = self._flags.max_learners
+            super().__init__(
+                config,
+                stored,
+                sockets.transport,
+                jobs,
+                metrics,
+                random.Random(),
+                random.SystemRandom(),
+                pre_vote=self._flags.pre_vote,
+            )
         except BaseException as error:
             if isinstance(error, failures.DAMAGE):
                 self._note(error)
@@ -97,265 +113,103 @@ class Runtime(Host[_transport.Transport]):
 
     # ---- opening
 
-    def _open(self) -> None:
-        settings = self.settings
-        self.transport = self._wire()
-        self._cleanup.append(self.transport.close)
-        self.jobs = self._workers = Jobs(self.transport, settings.node.name)
-        self._cleanup.append(self._workers.close)
-        self._dial_tls = settings.peer_tls and settings.peer_tls.client()
-        # Query the other members before listening. Any member that accepts a connection has then
-        # finished its own queries, so members that start together cannot deadlock.
-        first = None if self._data is not None and self._data.has_wal() else self._first_list()
-        # The corruption check is such a query too. Peers must be refused, not left waiting.
-        checks_hashes = first is None and settings.initial_corrupt_check
-        if not checks_hashes:
-            self._listen_to_peers()
-        self._listen_to_clients()
-        booted = self._boot(first)
-        if first is None and not booted.storage.last_index():
-            self._join_again(booted.members)
-        booted.members.learners_max = settings.max_learners
-        self._make_node(self._node_config(), booted, pre_vote=settings.pre_vote)
-        if settings.node.skip_entries:
-            from corum.daemon import skip_check
+    def _node_config(self) -> NodeConfig:
+        """Complete the node's settings with what only this process knows."""
+        settings, config = self.settings, self.settings.node
+        scheme = "https" if settings.client_tls else "http"
+        return replace(
+            config,
+            client_urls=config.client_urls or tuple(f"{scheme}://{one}" for one in self.addresses),
+            recovers_space=self._flags.space_recovery != "off",
+            descriptors_max=settings.connections_max,
+        )
 
-            skip_check.check(self.node, self._dial_tls, self.settings.local_address)
-        if settings.initial_corrupt_check and self.node.state.consistent_index:
-            from corum.daemon import initial_check
+    def _open(
+        self, config: NodeConfig, first: FirstList | None, jobs: Jobs, metrics: Metrics
+    ) -> tuple[NodeConfig, Stored]:
+        """Open the backend and the log. `first` is the initial member list; None on a restart."""
+        settings, data, sockets = self.settings, self._data, self._sockets
+        if data is None:
+            assert first is not None
+            memory = MemoryBackend(thresholds=config.thresholds)
+            return config, Stored(memory, MemoryLog(), boot.in_memory(first))
+        backend, booted, received = open_data(data, settings, first, self._logger, self._cleanup)
+        assert booted.wal is not None
+        self._databases = received
+        repairs.publish(data, metrics)
+        log = LogFiles(
+            booted.wal,
+            SnapshotFiles(data.snap, metrics.disk.observe_snapshot),
+            _transport.LogWriter(sockets.transport),
+            jobs,
+            self.fatal,
+            settings.sync,
+            self.logger,
+            metrics.disk,
+        )
+        self._cleanup.callback(log.close)
+        # Stop the workers first: the backend must stay open until they have finished reading.
+        self._cleanup.callback(jobs.close)
+        members, others = booted.members, list[Member]()
+        if not booted.storage.last_index():
+            listed = first.members if first else members_again(settings, members, sockets.dial_tls)
+            others = [member for member in listed if member.id != members.local]
+        return with_files(config, data, backend, log), Stored(
+            backend, log, booted, received, others
+        )
 
-            initial_check.check(self.node, self._dial_tls, self._logger, settings.local_address)
-        if checks_hashes:
-            self._listen_to_peers()
-        self._serve()
-        self._descriptors = descriptors.Watch(self.transport, self._logger)
+    # ---- the environment of the host
 
-    def _make_http(self) -> HttpRouter:
+    def _admit_peers(self, node: Node) -> frozenset[int]:
+        settings, sockets = self.settings, self._sockets
+        checks_hashes = self._checks_hashes and node.state.consistent_index
+        if settings.node.skip_entries or checks_hashes:
+            from corum.daemon import start_checks
+
+            start_checks.check_skipped_entries(node, sockets.dial_tls, settings.local_address)
+            if checks_hashes:
+                start_checks.check_hashes(
+                    node, sockets.dial_tls, settings.local_address, self._logger
+                )
+        return sockets.listen_to_peers() if self._peer_listeners is None else self._peer_listeners
+
+    def _make_http(self, services: Services, calls: Calls) -> HttpRouter:
         return HttpRouter(
-            self.services,
-            self.calls,
+            services,
+            calls,
             self.transport,
-            versions.EMULATED[self.settings.emulate_version],
-            self.settings.http,
+            versions.EMULATED[self._flags.emulate_version],
+            rules_of(self._flags),
             self.metrics,
             self._metrics_listeners,
         )
 
-    def _make_audit(self) -> Audit | None:
-        if not self.settings.audit_log:
+    def _make_audit(self, services: Services) -> Audit | None:
+        if not self._flags.audit_log:
             return None
         from corum.api.audit import Audit
         from corum.telemetry.audit_file import AuditFile
 
-        file = AuditFile(self.settings.audit_log)
-        self._cleanup.append(file.close)
-        return Audit(self.services, file)
+        file = AuditFile(self._flags.audit_log)
+        self._cleanup.callback(file.close)
+        return Audit(services, file)
 
-    def _wire(self) -> _transport.Transport:
-        settings, spare_cpus = self.settings, system.usable_cpus() - 1  # the loop needs one
-        return _transport.Transport(
-            _transport.Settings(
-                methods=METHODS,
-                paced_methods=PACED_METHODS,
-                metadata_keys=METADATA_KEYS,
-                recv_max_bytes=settings.node.message_bytes_max,
-                streams_max=settings.streams_max,
-                connections_max=settings.connections_max,
-                client_threads=0 if self._embedded else min(spare_cpus // 2, CLIENT_THREADS_MAX),
-                high_water_bytes=1 << 20,
-                low_water_bytes=1 << 18,
-                keepalive_min_time_ms=settings.keepalive_min_time_ms,
-                # etcd limits pings on a TLS port only if HTTP has a port of its own.
-                keepalive_limits_tls=bool(settings.listen_client_http_urls),
-                keepalive_interval_ms=settings.keepalive_interval_ms,
-                keepalive_timeout_ms=settings.keepalive_timeout_ms,
-            )
-        )
+    def _make_peers(self) -> Peers:
+        from corum.daemon.peer_port import local_member
+        from corum.peer.peers import Peers
 
-    def _node_config(self) -> NodeConfig:
-        """Complete the node's settings with default client URLs and facts from the data
-        directory."""
-        settings = self.settings
-        urls = settings.node.client_urls
-        if not urls:
-            scheme = "https" if settings.client_tls else "http"
-            urls = tuple(f"{scheme}://{address}" for address in self.addresses)
-        recovers = settings.space_recovery != "off"
-        return replace(
-            settings.node,
-            wal_path=str(self._data.wal) if self._data else "",
-            backend_path=str(self._data.backend) if self._data else "",
-            check_log=self._check_log,
-            leave_segment=self._leave_segment,
-            copy_around_damage=self._copy_around_damage,
-            scrub_place=notes.scrub_place(self._data) if self._data else SCRUB_START,
-            save_scrub_place=partial(notes.save_scrub_place, self._data) if self._data else tuple,
-            v2_learners=notes.v2_learners(self._data) if self._data else frozenset(),
-            save_v2_learners=partial(notes.save_v2_learners, self._data) if self._data else tuple,
-            client_urls=urls,
-            recovers_space=recovers,
-            descriptors_max=settings.connections_max,
-        )
-
-    def _check_log(self) -> Iterator[int]:
-        if self._data is None or not isinstance(self.log, LogFiles):
-            return iter(())
-        return check_live(self._data, *self.log.synced_end)
-
-    def _copy_around_damage(self, path: Path) -> None:
-        from corum.datadir.database import copy_around_damage
-
-        assert isinstance(self.backend, LmdbBackend)
-        copy_around_damage(self.backend, path)
-
-    def _leave_segment(self, path: Path) -> int:
-        return self.log.leave_segment(path) if isinstance(self.log, LogFiles) else 0
-
-    def _listen_to_peers(self) -> None:
-        settings, peer_tls = self.settings, self.settings.peer_tls
-        peers = listen_all(
+        tls = self.settings.peer_tls
+        return Peers(
+            local_member(self.node),
             self.transport,
-            settings.listen_peer_urls,
-            peer_tls and peer_tls.server(),
-            grpc=False,
-            streaming=("/raft/snapshot",),
-            reuse_port=settings.reuse_port,
+            self._connect,
+            self._flags.initial_advertise_peer_urls,
+            self._databases,
+            self._sockets.look_up if tls is not None and tls.checks_addresses else None,
         )
-        self.peer_listeners = frozenset(listener.id for listener in peers)
-        self._cleanup += [listener.close for listener in peers]
 
-    def _listen_to_clients(self) -> None:
-        settings, client_tls = self.settings, self.settings.client_tls
-        tls = client_tls and client_tls.server()
-        listen = partial(listen_all, self.transport, reuse_port=settings.reuse_port)
-        self.transport.hold_grpc(True)  # until this member can serve
-        clients = listen(settings.listen_client_urls, tls, limited=True)
-        extra = listen(settings.listen_client_http_urls, tls, grpc=False, limited=True)
-        tls = client_tls and client_tls.server(ask_clients=settings.metrics_client_cert_auth)
-        measuring = listen(settings.listen_metrics_urls, tls, grpc=False)
-        extra += measuring
-        self._metrics_listeners = frozenset(listener.id for listener in measuring)
-        self.addresses = [listener.address for listener in clients]
-        self._cleanup += [listener.close for listener in clients + extra]
-
-    def _data_dir(self) -> DataDir | None:
-        settings = self.settings
-        if settings.data_dir is None:
-            return None
-        wal_dir = Path(settings.wal_dir) if settings.wal_dir else None
-        return DataDir(Path(settings.data_dir), wal_dir)
-
-    def _first_list(self) -> FirstList:
-        settings = self.settings
-        first = first_list(settings, self._dial_tls, self._logger)
-        is_listed_learner = any(m.id == first.local and m.is_learner for m in first.members)
-        if settings.node.is_replica and not is_listed_learner:
-            raise BootstrapError(
-                "a read replica must join a running cluster as a learner: use `corum member run`, "
-                "or `etcdctl member add --learner` and --initial-cluster-state=existing"
-            )
-        learners = sum(member.is_learner for member in first.members)
-        if settings.node.is_replica and learners > settings.max_learners:
-            raise BootstrapError(
-                f"the cluster has {learners} learners: give --max-learners the other members' value"
-            )
-        if settings.initial_cluster_state == "existing":
-            self._join(first)
-        return first
-
-    def _join_again(self, members: Members) -> None:
-        """Ask for the member list again, because the log is still empty.
-
-        Nobody contacts a removed member. It finds out only by dialling the others.
-        """
-        from corum.daemon import joining
-
-        settings = self.settings
-        named = settings.initial_cluster.items()
-        urls = [url for name, own in named if name != settings.node.name for url in own]
-        answers = joining.ask_members(urls, self._dial_tls, joining.JOIN_MS, settings.local_address)
-        if running := next((one for one in answers if one.cluster == members.cluster), None):
-            self._join(FirstList(members.cluster, members.local, tuple(running.members)))
-
-    def _boot(self, first: FirstList | None) -> boot.Booted:
-        """Open the backend and the log.
-
-        `first` is the initial member list, or None on a restart.
-        """
-        settings, data = self.settings, self._data
-        if data is None:
-            assert first is not None
-            self.backend = MemoryBackend(thresholds=settings.node.thresholds)
-            self.log = MemoryLog()
-            return boot.in_memory(first)
-        data.create()
-        data.lock()
-        self._cleanup.append(data.unlock)
-        boot.remove_leftovers(data)
-        self._received = Received(data)
-        is_suspect = first is None and notes.DAMAGED.read(data)
-        damage = repairs.check_for_start(data, self._logger) if is_suspect else None
-        if first is None:
-            self._received.take_over_etcd(self._logger)
-        self.backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
-        self.backend.damage = damage
-        self._cleanup.append(self.backend.close)
-        if first is None:
-            booted = boot.restart(
-                data, self.backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
-            )
-            if damage is None:
-                repairs.found_intact(data, self._logger)
-            # Delete received backends that the log does not record, or that are already installed.
-            self._received.forget()
-            if settings.defragment_bytes:
-                self._defragment(settings.defragment_bytes)
-        else:
-            boot.require_unused(data, self.backend)
-            booted = (boot.join if self._others else boot.create)(data, first)
-        assert booted.wal is not None
-        data.link_database()
-        repairs.publish(data, self.metrics)
-        disk = self.metrics.disk
-        self.log = LogFiles(
-            booted.wal,
-            SnapshotFiles(data.snap, disk.observe_snapshot),
-            _transport.LogWriter(self.transport),
-            self.jobs,
-            self.fatal,
-            settings.sync,
-            self.logger,
-            disk,
-        )
-        # Stop the workers first: the backend must stay open until they have finished reading.
-        self._cleanup += [self.log.close, self._workers.close]
-        return booted
-
-    def _defragment(self, threshold_bytes: int) -> None:
-        """Defragment if that frees at least --bootstrap-defrag-threshold-megabytes."""
-        backend = self.backend
-        sizes = {
-            "current-db-size-bytes": backend.size,
-            "current-db-size-in-use-bytes": backend.size_in_use,
-        }
-        if backend.size - backend.size_in_use < threshold_bytes:
-            limit = {"bootstrap-defrag-threshold-bytes": threshold_bytes}
-            self._logger("info", "Skipping defragmentation", **sizes, **limit)
-            return
-        self._logger("info", "defragmenting", **sizes)
-        job = backend.defragment()
-        assert job is not None, "nobody else has the backend yet"
-        error = job.run()
-        backend.defragmented(job)
-        job.free()
-        if error is not None:  # not fatal: the original file is still usable
-            self._logger("error", "failed to defragment", error=str(error))
-        else:
-            self._logger(
-                "info", "finished defragmenting", **{"current-db-size-bytes": backend.size}
-            )
-
-    # ---- the environment of the host
+    def _connect(self, url: str) -> _transport.Channel:
+        return self._sockets.connect(url)
 
     def logger(self, level: str, message: str, /, **fields: object) -> None:
         self._logger(level, message, **fields)
@@ -374,49 +228,6 @@ class Runtime(Host[_transport.Transport]):
     def hold_new_clients(self, is_held: bool) -> None:
         self.transport.hold_grpc(is_held)
 
-    def _received_backends(self) -> Received:
-        assert self._received is not None, "a member without files receives no snapshot"
-        return self._received
-
-    def _make_peers(self) -> Peers:
-        from corum.daemon.peer_port import local_member
-        from corum.peer.peers import Peers
-
-        tls = self.settings.peer_tls
-        return Peers(
-            local_member(self.node),
-            self.transport,
-            self._connect,
-            self.settings.initial_advertise_peer_urls,
-            self._received,
-            self._look_up if tls is not None and tls.checks_addresses else None,
-        )
-
-    def _look_up(self, address: str, names: Sequence[str], done: Callable[[str], None]) -> None:
-        """Resolve names for `peer.san_check` in a new thread, since DNS timeouts are long."""
-
-        def ask() -> None:
-            why = belongs(address, names)
-            with suppress(_transport.TransportError):  # the member was stopped in the meantime
-                self.transport.post((done, why))
-
-        threading.Thread(target=ask, name="names", daemon=True).start()
-
-    def _connect(self, url: str) -> _transport.Channel:
-        dial_ms = 1_000 + self.settings.node.election_ms
-        return self.transport.connect(
-            url,
-            _transport.ChannelSettings(
-                tls=self._dial_tls,
-                local_address=self.settings.local_address,
-                user_agent="Go-http-client/1.1",
-                connect_timeout_ms=dial_ms,
-                backoff_min_ms=50,
-                backoff_max_ms=100,
-                idle_connections_max=2 * CONNECTIONS_USUAL,  # for renewals and other queries
-            ),
-        )
-
     def do_chores(self, now_ns: int) -> int:
         next_ns = super().do_chores(now_ns)
         if self._embedded:
@@ -426,12 +237,12 @@ class Runtime(Host[_transport.Transport]):
         return min(next_ns, self._descriptors.due_ns)
 
     def _purge(self) -> list[Path]:
-        settings, data = self.settings, self._data
-        recorded = self.node.raft_storage.snapshot().index
-        return data.purge(settings.max_snapshots, settings.max_wals, recorded) if data else []
+        flags, data = self._flags, self._data
+        recorded = self._raft_storage.snapshot().index
+        return data.purge(flags.max_snapshots, flags.max_wals, recorded) if data else []
 
     def refuse_new_calls(self) -> None:
-        self.transport.drain(self.settings.node.finish_ms)
+        self.transport.drain(self._config.finish_ms)
 
     def has_client_calls(self) -> bool:
         links = self.peer_port.links
@@ -443,6 +254,7 @@ class Runtime(Host[_transport.Transport]):
     def run(self) -> None:
         """Serve until `stop`; afterwards everything is closed."""
         turns, poll = self.life.turns(), self.transport.poll
+        readiness = self.services.admission.readiness
         if not self._embedded:
             gc.freeze()  # imported modules stay in memory, so the garbage collector can skip them
             gc.set_threshold(GC_THRESHOLD, 50, 1000)
@@ -450,7 +262,7 @@ class Runtime(Host[_transport.Transport]):
             sys.setswitchinterval(SWITCH_S)
         try:
             wait_ms = next(turns)
-            while not self.node.admission.readiness.is_ready(is_local=False):
+            while not readiness.is_ready(is_local=False):
                 wait_ms = turns.send(poll(wait_ms, EVENTS_MAX))
             self.transport.hold_grpc(False)
             while True:
@@ -476,5 +288,4 @@ class Runtime(Host[_transport.Transport]):
 
     def close(self) -> None:
         """Free everything, last opened first. Idempotent."""
-        while self._cleanup:
-            self._cleanup.pop()()
+        self._cleanup.close()

@@ -20,9 +20,11 @@ from corum.backend.lmdb_salvage import DamagedFile, Gap
 from corum.common.files import write_file
 from corum.common.values import LeaseId, value
 from corum.daemon import boot
+from corum.daemon.host import Stored
+from corum.daemon.jobs import Jobs
 from corum.daemon.memory_log import MemoryLog
 from corum.daemon.runtime import Runtime
-from corum.daemon.settings import Settings
+from corum.daemon.settings import lone_settings
 from corum.datadir.intact_rows import Progress, Survey, no_progress
 from corum.lease import bucket_key
 from corum.membership.bootstrap import FirstList
@@ -36,6 +38,7 @@ from corum.raft import Entry, EntryType
 from corum.server.core import operations as op
 from corum.server.core.entries import decode
 from corum.server.core.ports import NodeConfig
+from corum.telemetry.metrics import Metrics
 from corum.wal import DataDir
 from corum.wal.salvage import entries_after
 
@@ -88,7 +91,7 @@ def salvage(
         commit(backend, *survey.position)
         with closing(_Replayer(backend, survey, lost)) as replayer:
             replayer.apply(entries)
-            store = replayer.node.stores.kv
+            store = replayer.store
             if survey.gaps or lost or doubts:
                 # An entry that misses a lost key here may have taken a revision on the member.
                 _end_history(store, lost, survey.revision + len(entries))
@@ -147,14 +150,15 @@ class _Replayer(Runtime):
         """Whether leases, permissions or alarms are lost, on which any write may depend."""
         self._is_exact = not survey.unindexed
         """Whether all entries so far have got the revisions and versions that they had."""
-        urls = ["http://localhost:2380"]
-        settings = Settings(NodeConfig(), None, {"default": urls}, urls, [], [])
-        super().__init__(settings, _quiet, embedded=True)
+        super().__init__(lone_settings(NodeConfig(), None), _quiet, embedded=True)
+        self.store = self.node.stores.kv
+        self._committed = self.node.committed_entries
 
-    def _boot(self, first: FirstList | None) -> boot.Booted:
+    def _open(
+        self, config: NodeConfig, first: FirstList | None, jobs: Jobs, metrics: Metrics
+    ) -> tuple[NodeConfig, Stored]:
         assert first is not None
-        self.backend, self.log = self._scratch, MemoryLog()
-        return boot.in_memory(first)
+        return config, Stored(self._scratch, MemoryLog(), boot.in_memory(first))
 
     def apply(self, entries: list[Entry]) -> None:
         for entry in entries:
@@ -167,7 +171,7 @@ class _Replayer(Runtime):
         _, operation, request = decode(entry)
         if operation == op.V2_REQUEST:
             return
-        store, lost = self.node.stores.kv, self._lost
+        store, lost = self.store, self._lost
         steps = list(_flattened(_step_of(request)))
         written = {key for step in steps for key in self._written(step)}
         is_unknown = self._is_blind or any(map(self._depends_on_lost, steps))
@@ -175,14 +179,14 @@ class _Replayer(Runtime):
         if is_unknown or (lost and ends_lease) or not lost.isdisjoint(written):
             self._is_exact = False
         before = store.revision
-        self.node.committed_entries.apply([entry])
+        self._committed.apply([entry])
         if is_unknown:
             lost |= written
         else:
             lost -= {key for key in lost & written if self._mod_revision(key) > before}
 
     def _mod_revision(self, key: bytes) -> int:
-        return self.node.stores.kv.reads.describe(key).mod_revision
+        return self.store.reads.describe(key).mod_revision
 
     def _written(self, step: Step) -> list[bytes]:
         """Return the keys, present or lost, that a step may change."""
@@ -191,7 +195,7 @@ class _Replayer(Runtime):
         if not isinstance(step, Delete):
             return []
         keys = _span(step.key, step.range_end)
-        rows = self.node.stores.kv.buckets.current.range(keys.start, keys.end)
+        rows = self.store.buckets.current.range(keys.start, keys.end)
         return [key for key, record in rows if not record[DEAD]] + [*filter(keys.holds, self._lost)]
 
     def _depends_on_lost(self, step: Step) -> bool:

@@ -51,7 +51,8 @@ from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX, Request
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 
 PLACEHOLDER: Final = "etcdctl-v2-backup"
-"""The only member of a backup; `--force-new-cluster` removes it."""
+"""A backup lists this stand-in instead of the real members, so that a member that starts on it
+cannot reach the original cluster. `--force-new-cluster` replaces the stand-in."""
 PLACEHOLDER_URL: Final = "http://use-flag--force-new-cluster:2080"
 _FOREIGN: Final = frozenset((schema.MEMBERS, schema.MEMBERS_REMOVED, schema.CLUSTER))
 

@@ -17,10 +17,10 @@ from corum.apps.backup.times import format_time, is_relative
 from corum.client.options import Options, Tls
 from corum.common.values import NS_PER_S, MemberId
 from corum.daemon import forcing
-from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.rejoin.admin import Admin
 from corum.daemon.rejoin.restoring import Request
+from corum.daemon.settings import settings_of
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
 from support.certificates import Authority
@@ -209,7 +209,7 @@ def test_plain_etcd_founds_no_empty_cluster_in_place_of_a_restore(
     monkeypatch.setenv("CORUM_RESTORE_FROM", "store")
     flags = machines(tmp_path)[0].config
     with pytest.raises(BootstrapError, match="corum member run"):
-        of_flags(settings_of(flags), flags, print)
+        of_flags(settings_of(flags), print)
 
 
 def test_a_spent_force_flag_does_not_keep_a_member_down(tmp_path: Path) -> None:

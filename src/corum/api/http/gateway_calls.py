@@ -94,7 +94,7 @@ class Gateway:
         end_ns = None
         if timeout_ns:
             end_ns = self._services.deadlines.set(
-                call, timeout_ns, lambda: self._late(call, method)
+                call, timeout_ns, lambda: self._fail_at_deadline(call, method)
             )
         meta = (*gateway.metadata(headers), HTTP_CONNECTION, peer, end_ns)
         self._ask(call, method, meta, request.body)
@@ -108,7 +108,7 @@ class Gateway:
             )
         return self._sockets
 
-    def _late(self, call: int, method: Method) -> None:
+    def _fail_at_deadline(self, call: int, method: Method) -> None:
         """Fail a call whose deadline has passed."""
         converter = self._out.converters.pop(call, None) or _Call(call, method, self)
         self._calls.hang_up(call)

@@ -17,11 +17,10 @@ from corum.backend.lmdb_read import LmdbFile, is_lmdb
 from corum.backend.saved import open_saved
 from corum.common.values import MIB
 from corum.config import Config
-from corum.daemon.from_flags import settings_of
 from corum.daemon.recovery.choice import Plan
 from corum.daemon.rejoin.stored import Stored, last_change_in, replaced_in, revision_in
 from corum.daemon.runtime import Runtime
-from corum.daemon.settings import Settings
+from corum.daemon.settings import lone_settings, node_config_of
 from corum.datadir.restore import TERM, write_member
 from corum.datadir.rewriting import Edit, edit_lmdb
 from corum.datadir.stopped import current_v2_store
@@ -123,18 +122,14 @@ class _Alone(Runtime):
 
 def _run_alone(data: DataDir, config: Config) -> None:
     """Run the member as a cluster of its own, without listeners, until it has applied its log."""
-    own = settings_of(config)
-    node = replace(own.node, auto_compaction=None, is_replica=False, promotes_itself=False)
-    settings = Settings(
-        node,
-        str(data.path),
-        {},
-        own.initial_advertise_peer_urls,
-        [],
-        [],
+    own = node_config_of(config)
+    settings = lone_settings(
+        replace(own, auto_compaction=None, is_replica=False, promotes_itself=False),
+        DataDir(data.path),
+        initial_advertise_peer_urls=config.initial_advertise_peer_urls,
         force_new_cluster=True,
-        max_learners=own.max_learners,
-        emulate_version=own.emulate_version,
+        max_learners=config.max_learners,
+        emulate_version=config.emulate_version,
     )
     runtime = _Alone(settings, _ignore, embedded=True)
     runtime.run()

@@ -20,7 +20,6 @@ from corum.common.files import as_owner_of, make_directories
 from corum.common.values import MemberId
 from corum.config import Config
 from corum.daemon import successor_file, tls
-from corum.daemon.from_flags import settings_of
 from corum.daemon.recovery import building
 from corum.daemon.recovery.asking import Asking
 from corum.daemon.recovery.backups import V2_KEYS, Backups
@@ -30,6 +29,7 @@ from corum.daemon.rejoin import stored
 from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.staging import Staging
 from corum.daemon.salvage import salvage
+from corum.daemon.settings import settings_of
 from corum.daemon.standing import Standing
 from corum.datadir.restore import Refused as BadSnapshot
 from corum.datadir.restore import check_snapshot

@@ -13,7 +13,6 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.config import Config
 from corum.daemon import notes, repairs, tls
-from corum.daemon.from_flags import settings_of
 from corum.daemon.rejoin.admin import NO_PLACE, POLL_S, Blocked
 from corum.daemon.rejoin.beacon import Beacon, State
 from corum.daemon.rejoin.founding import Founding
@@ -21,7 +20,7 @@ from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.network import Network
 from corum.daemon.rejoin.returning import LocalFiles, Recovered, Returning
 from corum.daemon.rejoin.start import Start
-from corum.daemon.settings import Settings
+from corum.daemon.settings import Settings, settings_of
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
 from corum.telemetry import logs

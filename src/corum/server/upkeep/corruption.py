@@ -1,7 +1,7 @@
 """Compares the members' hashes, and raises a CORRUPT alarm for a member that differs.
 
 There are three checks, as in etcd. A starting member compares itself with the others before it
-serves (`daemon/initial_check.py`). Every `--corrupt-check-time`, the leader compares hashes at the
+serves (`daemon/start_checks.py`). Every `--corrupt-check-time`, the leader compares hashes at the
 current revision. Every `--compact-hash-check-time`, it compares the hashes saved at recent
 compactions, which are exact even while keys are written.
 

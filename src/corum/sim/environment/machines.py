@@ -18,6 +18,7 @@ from corum.membership.bootstrap import FirstList, WasRemoved
 from corum.peer.peers import Peers
 from corum.raft import Entry, HardState, Message, MessageType
 from corum.server.core.ports import NodeConfig
+from corum.server.node import Node
 from corum.sim.checkers.raft import Invariants, Promises
 from corum.sim.environment import log
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, Crash, Faults, SimMember
@@ -283,9 +284,9 @@ class Machine(SimMember):
     def _open_log(self, wal: Wal) -> LogFiles:
         return CheckedLog(wal, self)
 
-    def _serve(self) -> None:
-        self.promises.kept(self.node)
-        super()._serve()
+    def _admit_peers(self, node: Node) -> frozenset[int]:
+        self.promises.kept(node)
+        return super()._admit_peers(node)
 
     def _make_peers(self) -> Peers:
         return MangledPeers(self)

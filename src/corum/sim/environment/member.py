@@ -12,19 +12,22 @@ from random import Random
 from typing import Final, cast
 
 from corum._transport import POSTED, Transport
+from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter, Rules
 from corum.backend.backend import BackendError, BackendFull
 from corum.common.values import NS_PER_MS, TransportEvent, value
 from corum.common.versions import DEFAULT, EMULATED
 from corum.daemon import boot
-from corum.daemon.host import Host
+from corum.daemon.host import Host, Stored
 from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import consistent_index
 from corum.membership.bootstrap import FirstList
-from corum.membership.members import Members
+from corum.membership.members import Member, Members
 from corum.peer.peers import Peers
 from corum.raft import Entry, MemoryStorage, Snapshot
 from corum.server.core.ports import NodeConfig
+from corum.server.node import Node
+from corum.server.services.interface import Services
 from corum.sim.environment import log
 from corum.sim.environment.calls import Network
 from corum.sim.environment.databases import Databases, MemoryFiles
@@ -33,6 +36,7 @@ from corum.sim.environment.jobs import SimJobs
 from corum.sim.environment.lmdb_databases import LmdbFiles
 from corum.sim.environment.wire import LISTENER
 from corum.sim.environment.world import Violation, World
+from corum.telemetry.metrics import Metrics
 from corum.wal import Wal
 
 NAME: Final = "sim"
@@ -41,7 +45,6 @@ WAKE_NS: Final = 20_000
 """Typical delay between an event's arrival and its turn."""
 RESTART_NS: Final = 200 * NS_PER_MS
 """Typical delay between a crash and the next boot."""
-PURGE_NS: Final = 1_000 * NS_PER_MS
 
 
 class Crash(BaseException):
@@ -67,7 +70,7 @@ NO_FAULTS: Final = Faults()
 class SimMember(Host[Network]):
     """A machine, and the member's current process on it: each boot begins a new life cycle."""
 
-    peer_listeners = frozenset((LISTENER,))
+    purge_ns = 1_000 * NS_PER_MS
 
     def __init__(
         self,
@@ -153,23 +156,24 @@ class SimMember(Host[Network]):
 
     def _boot(self) -> None:
         rng = Random(self.world.rng.getrandbits(64))
-        super().__init__(rng, rng, purge_ns=PURGE_NS)
         self.jobs = SimJobs(self)
         self._inbox: list[TransportEvent] = []
         self._turn_at_ns: int | None = None
         self._turn_number = 0
+        self.failure = None  # also if the boot crashes
         self.disk.held_from = 0
         self.backend = self.databases.files.open(self.config.thresholds)
-        booted = self._reopen() if self.disk.segments else self._create()
+        booted, others = (self._reopen(), []) if self.disk.segments else self._create()
         assert booted.wal is not None
-        self.log = self._open_log(booted.wal)
+        stored = Stored(self.backend, self._open_log(booted.wal), booted, self.databases, others)
         self._checked_index = booted.storage.snapshot().index
         booted.members.learners_max = self.learners_max
         config = replace(
             self.config, v2_learners=self._v2_learners, save_v2_learners=self._save_v2_learners
         )
-        self._make_node(config, booted, pre_vote=self.pre_vote)
-        self._serve()
+        super().__init__(
+            config, stored, self.network, self.jobs, Metrics(), rng, rng, pre_vote=self.pre_vote
+        )
 
     def _save_v2_learners(self, learners: frozenset[int]) -> None:
         self._v2_learners = learners
@@ -177,13 +181,14 @@ class SimMember(Host[Network]):
     def _open_log(self, wal: Wal) -> LogFiles:
         return LogFiles(wal, self.disk, log.SimWriter(self), self.jobs, self.fatal)
 
-    def _create(self) -> boot.Booted:
+    def _create(self) -> tuple[boot.Booted, list[Member]]:
+        """Begin a log. Also return the other members, if their cluster already runs."""
         first = self.first_list()
         wal = log.create(self, first, self.segment_bytes, joins=self.joins)
         if self.joins:
-            self._join(first)
-            return boot.Booted(Members(first.cluster, first.local), MemoryStorage(), wal, True)
-        return replace(boot.in_memory(first), wal=wal)
+            empty = boot.Booted(Members(first.cluster, first.local), MemoryStorage(), wal, True)
+            return empty, [member for member in first.members if member.id != first.local]
+        return replace(boot.in_memory(first), wal=wal), []
 
     def _reopen(self) -> boot.Booted:
         wal, snapshot = log.open_newest(self, self.segment_bytes)
@@ -333,15 +338,15 @@ class SimMember(Host[Network]):
 
     # ---- the environment of the host
 
-    def _make_http(self) -> HttpRouter:
+    def _admit_peers(self, node: Node) -> frozenset[int]:
+        return frozenset((LISTENER,))
+
+    def _make_http(self, services: Services, calls: Calls) -> HttpRouter:
         transport, emulated = cast(Transport, self.network), EMULATED[DEFAULT]
-        return HttpRouter(self.services, self.calls, transport, emulated, Rules(), self.metrics)
+        return HttpRouter(services, calls, transport, emulated, Rules(), self.metrics)
 
     def _make_peers(self) -> Peers:
         raise Violation("a lone member talks to another")
-
-    def _received_backends(self) -> Databases:
-        return self.databases
 
     def _purge(self) -> list[str]:
         self.disk.purge(3, 3)

@@ -1,8 +1,6 @@
-"""The corruption check at the start (`--feature-gates=InitialCorruptCheck=true`).
+"""Optional checks that a starting member makes with the others, before it applies, serves or votes.
 
-The member compares its hash with the others' before it serves or votes. It refuses to start if a
-hash differs at the same revision and compact revision. Unreachable and lagging members are ignored.
-The peer port opens after the check, so members that start together do not wait for each other.
+Unreachable members are ignored.
 """
 
 from __future__ import annotations
@@ -17,8 +15,11 @@ from corum.membership.members import Member
 from corum.mvcc.hashing import HashKv
 from corum.server.node import Node
 from corum.server.upkeep.corruption import PATH, parse, question
+from corum.server.writes.skipped_entries import POSITION_PATH, AlreadyApplied, has_applied
 from corum.telemetry.logger import Logger
 
+SKIP_TIMEOUT_MS: Final = 2_000
+"""A short timeout, because members that start at the same time cannot answer each other yet."""
 _REFUSALS: Final = {
     "future revision": "cannot fetch hash from slow remote peer",
     "compacted": "cannot fetch hash from remote peer; local member is behind",
@@ -26,10 +27,32 @@ _REFUSALS: Final = {
 }
 
 
-def check(
-    node: Node, tls: _transport.ClientTls | None, logger: Logger, local_address: str | None = None
+def check_skipped_entries(
+    node: Node, tls: _transport.ClientTls | None, local_address: str | None
 ) -> None:
-    """Raise BootstrapError if another member's hash differs."""
+    """Refuse `--unsafe-skip-entry`, with AlreadyApplied, if another member has applied the entry.
+
+    An unreachable member that has applied it refuses the flag itself.
+    """
+    wanted = node.committed_entries.skipped.unrecorded
+    others = [one for one in node.members if one.id != node.members.local]
+    members = {url: one.id for one in others for url in one.peer_urls}
+    if not wanted or not members:
+        return
+    for url, answer in ask_all(list(members), POSITION_PATH, SKIP_TIMEOUT_MS, tls, local_address):
+        for name in wanted:
+            if has_applied(answer.status, answer.body, name):
+                raise AlreadyApplied(name, f"member {members[url]:x}")
+
+
+def check_hashes(
+    node: Node, tls: _transport.ClientTls | None, local_address: str | None, logger: Logger
+) -> None:
+    """Raise BootstrapError if another member's hash differs (the gate `InitialCorruptCheck`).
+
+    Lagging members are ignored. The peer port opens after this check, so that members that start
+    together do not wait for each other.
+    """
     local = {"local-member-id": f"{node.members.local:x}"}
     logger("info", "starting initial corruption check", **local)
     mine = node.stores.kv.hash_kv().run()
@@ -46,7 +69,7 @@ def _differs(
     member: Member,
     tls: _transport.ClientTls | None,
     logger: Logger,
-    local_address: str | None = None,
+    local_address: str | None,
 ) -> bool:
     """Whether the member's hash differs at the same revision and compact revision."""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]

@@ -1,0 +1,108 @@
+"""Opens a member's data directory, with the checks and repairs that a start makes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from corum.backend.backend import Backend
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.daemon import boot, notes, repairs
+from corum.daemon.log_files import LogFiles
+from corum.daemon.received_databases import Received
+from corum.daemon.settings import Settings
+from corum.membership.bootstrap import FirstList
+from corum.server.core.ports import NodeConfig
+from corum.telemetry.logger import Logger
+from corum.wal import DataDir
+from corum.wal.live_check import check_live
+
+
+def open_data(
+    data: DataDir, settings: Settings, first: FirstList | None, logger: Logger, cleanup: ExitStack
+) -> tuple[LmdbBackend, boot.Booted, Received]:
+    """Lock the directory, and open the backend and the log. `cleanup` closes the first two.
+
+    `first` is the initial member list, or None on a restart.
+    """
+    flags = settings.flags
+    data.create()
+    data.lock()
+    cleanup.callback(data.unlock)
+    boot.remove_leftovers(data)
+    received = Received(data)
+    is_suspect = first is None and notes.DAMAGED.read(data)
+    damage = repairs.check_for_start(data, logger) if is_suspect else None
+    if first is None:
+        received.take_over_etcd(logger)
+    backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
+    backend.damage = damage
+    cleanup.callback(backend.close)
+    if first is None:
+        booted = boot.restart(
+            data, backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
+        )
+        if damage is None:
+            repairs.found_intact(data, logger)
+        # Delete received backends that the log does not record, or that are already installed.
+        received.forget()
+        if flags.bootstrap_defrag_threshold_megabytes:
+            _defragment(backend, flags.bootstrap_defrag_threshold_megabytes << 20, logger)
+    else:
+        boot.require_unused(data, backend)
+        joins = flags.initial_cluster_state == "existing" and len(first.members) > 1
+        booted = (boot.join if joins else boot.create)(data, first)
+    data.link_database()
+    return backend, booted, received
+
+
+def _defragment(backend: Backend, threshold_bytes: int, logger: Logger) -> None:
+    """Defragment if that frees at least --bootstrap-defrag-threshold-megabytes."""
+    sizes = {
+        "current-db-size-bytes": backend.size,
+        "current-db-size-in-use-bytes": backend.size_in_use,
+    }
+    if backend.size - backend.size_in_use < threshold_bytes:
+        limit = {"bootstrap-defrag-threshold-bytes": threshold_bytes}
+        logger("info", "Skipping defragmentation", **sizes, **limit)
+        return
+    logger("info", "defragmenting", **sizes)
+    job = backend.defragment()
+    assert job is not None, "nobody else has the backend yet"
+    error = job.run()
+    backend.defragmented(job)
+    job.free()
+    if error is not None:  # not fatal: the original file is still usable
+        logger("error", "failed to defragment", error=str(error))
+    else:
+        logger("info", "finished defragmenting", **{"current-db-size-bytes": backend.size})
+
+
+def with_files(
+    config: NodeConfig, data: DataDir, backend: LmdbBackend, log: LogFiles
+) -> NodeConfig:
+    """Give the node's upkeep its access to the files."""
+
+    def check_log() -> Iterator[int]:
+        return check_live(data, *log.synced_end)
+
+    def copy_around_damage(path: Path) -> None:
+        from corum.datadir import database
+
+        database.copy_around_damage(backend, path)
+
+    return replace(
+        config,
+        wal_path=str(data.wal),
+        backend_path=str(data.backend),
+        check_log=check_log,
+        leave_segment=log.leave_segment,
+        copy_around_damage=copy_around_damage,
+        scrub_place=notes.scrub_place(data),
+        save_scrub_place=partial(notes.save_scrub_place, data),
+        v2_learners=notes.v2_learners(data),
+        save_v2_learners=partial(notes.save_v2_learners, data),
+    )
