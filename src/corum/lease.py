@@ -3,8 +3,7 @@
 Grants, attachments and checkpointed remaining TTLs are replicated: they change only through the log
 and are equal on every member. Deadlines exist on the *primary* alone (the Raft leader), are never
 stored, and are recomputed by each new primary. The lessor never deletes a key: it reports expired
-leases, the server proposes their revocation, and applying the revocation returns the keys to
-delete.
+leases, the server proposes their revocation, and applying the revocation deletes the keys.
 """
 
 from __future__ import annotations
@@ -88,21 +87,14 @@ class Lessor:
             self._extend(lease, now_ns, 0)
         return lease.ttl_s
 
-    def revoke(self, lease_id: LeaseId) -> list[bytes]:
-        """Remove the lease and return its keys, which the caller deletes along with the lease's
-        row.
+    def revoke(self, lease_id: LeaseId) -> None:
+        """Remove the lease. The caller deletes its row and its keys, and calls `detach` for each.
 
-        The keys are sorted, so that every member assigns the same sub-revisions. Raises
-        LEASE_NOT_FOUND.
+        Raises LEASE_NOT_FOUND.
         """
-        lease = self._leases.pop(lease_id, None)
-        if lease is None:
+        if self._leases.pop(lease_id, None) is None:
             raise errors.LEASE_NOT_FOUND()
         self._renewed.pop(lease_id, None)
-        keys = sorted(lease.keys)
-        for key in keys:
-            del self._lease_of[key]
-        return keys
 
     def attach(self, lease_id: LeaseId, key: bytes) -> None:
         """Attach `key` to `lease_id`, detaching it from any other lease."""
@@ -117,9 +109,9 @@ class Lessor:
 
     def detach(self, key: bytes) -> None:
         """Detach `key` from its lease after it was deleted or put without one."""
-        before = self._lease_of.pop(key, None)
-        if before is not None:
-            self._leases[before].keys.pop(key, None)
+        lease = self._leases.get(self._lease_of.pop(key, LeaseId(0)))
+        if lease is not None:
+            lease.keys.pop(key, None)
 
     def lease_of(self, key: bytes) -> LeaseId:
         """Return the lease `key` is attached to; 0 when there is none."""

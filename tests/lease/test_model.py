@@ -53,11 +53,14 @@ class Leasing(RuleBasedStateMachine):
     @rule(lease=IDS)
     def revoke(self, lease: LeaseId) -> None:
         try:
-            keys = self.lessor.revoke(lease)
+            keys = self.lessor.keys(lease)
+            self.lessor.revoke(lease)
         except errors.EtcdError:
             assert lease not in self.model
             return
         assert keys == sorted(self.model.pop(lease).keys)
+        for key in keys:
+            self.lessor.detach(key)
 
     @rule(lease=IDS, key=KEYS)
     def attach(self, lease: LeaseId, key: bytes) -> None:

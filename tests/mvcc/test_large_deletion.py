@@ -50,7 +50,7 @@ class Twins:
                 if kind == "put":
                     seen += [write.put(key, key, lease) for key in some]
                 elif kind == "range":
-                    seen.append(write.delete_all(start, end))
+                    seen.append(write.delete_range(start, end).keys)
                 else:
                     write.delete_keys(sorted(some))
                 seen.append(write.range(b"\0", b"\0").kvs)
@@ -160,7 +160,7 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
     assert batch.write() is None
     backend.committed(batch)
     write = store.begin()
-    assert write.delete_all(b"k01", b"k30") == 30
+    assert len(write.delete_range(b"k01", b"k30").keys) == 30
     write.end()
     view = backend.view()
     file = view.open_copy()

@@ -384,20 +384,6 @@ def test_a_few_large_values_are_read_by_a_worker(options: RangeOptions) -> None:
     assert store.finish(job).count == 20
 
 
-@pytest.mark.parametrize("large_deletion_keys", [1, 100])
-def test_heartbeats_go_out_between_the_chunks_of_a_deletion(large_deletion_keys: int) -> None:
-    keys, beats = [b"k%02d" % number for number in range(30)], []
-    limits = Thresholds(chunk_keys=3, large_deletion_keys=large_deletion_keys)
-    store = Store(MemoryBackend(), lambda: beats.append(None), limits)
-    for deleted in (lambda write: write.delete_all(b"k", b"l"), lambda w: w.delete_keys(keys)):
-        put(store, *keys)
-        beats.clear()
-        write = store.begin()
-        deleted(write)
-        assert len(write.end()) == 30
-        assert len(beats) >= 9
-
-
 def test_recovery_after_a_crash_reads_a_bounded_number_of_bytes() -> None:
     disk = MemoryDisk()
     store = Store(MemoryBackend(disk, thresholds=Thresholds(unindexed_bytes_max=64_000)))

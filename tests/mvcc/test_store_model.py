@@ -17,8 +17,9 @@ from corum.backend.thresholds import SMALL
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import from_stored_key, stored_key
 from corum.mvcc.store import Page, RangeJob, Store
+from corum.mvcc.txn import execute_delete
 from corum.pb.codec.key_values import decode_kv, key_of
-from corum.pb.codec.requests import RangeOptions
+from corum.pb.codec.requests import Delete, RangeOptions
 from corum.pb.codec.responses import range_response, range_tail
 from support.ranges import plan_range
 
@@ -80,11 +81,10 @@ class StoreMachine(RuleBasedStateMachine):
                 wrote = True
             else:
                 gone = self.model.delete(main, op[1], op[2])
-                if op[0] == "delete all":
-                    assert write.delete_all(op[1], op[2]) == len(gone)
-                else:
-                    deleted = write.delete_range(op[1], op[2])
-                    assert [write.kv(record) for record in deleted] == [encoded(kv) for kv in gone]
+                request = Delete(op[1], op[2], op[0] != "delete all")
+                result = execute_delete(write, request)
+                assert result.deleted == len(gone)
+                assert result.prevs == [encoded(kv) for kv in gone if request.prev_kv]
                 expected += [(main, kv.key, None) for kv in gone]
                 wrote |= bool(gone)
             seen = write.range(op[1], b"\0").kvs

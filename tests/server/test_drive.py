@@ -70,7 +70,10 @@ class Machine:
         """Everything that is written, including snapshots, in order."""
         self.installed_behind: list[int] = []
 
-    def apply(self, entries: list[Entry]) -> None: ...
+    def add(self, entries: list[Entry]) -> bool:
+        return True
+
+    def abandon(self, error: Exception) -> None: ...
     def keep(self, snapshot: Snapshot) -> None:
         self.story.append(snapshot)
 

@@ -70,9 +70,9 @@ def test_a_compaction_in_the_same_batch_hides_no_change() -> None:
     member, changes = Lone(), []
     member.propose(op.PUT, rpc.PutRequest(key=b"lock"))
     applier = member.node.applier
-    applier.listen(b"lock", 2, changes.append)
-    applier.begin_batch()
+    applier.changes.listen(b"lock", 2, changes.append)
+    applier.changes.begin_batch()
     applier.delete_range(as_applied(rpc.DeleteRangeRequest(key=b"lock")))
     applier.compaction(rpc.CompactionRequest(revision=2))
-    applier.end_batch()
+    applier.changes.end_batch()
     assert changes == [(3, b"lock", None)]

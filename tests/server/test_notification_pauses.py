@@ -7,7 +7,7 @@ from corum.pb import rpc
 from corum.server.assembly import services_of
 from corum.server.core import operations as op
 from corum.server.services.calls import Rpc
-from corum.server.writes.apply import MANY_MESSAGES, READER_NS
+from corum.server.writes.changes import MANY_MESSAGES, READER_NS
 from support.lone_node import Lone
 
 STREAM = 77

@@ -204,7 +204,7 @@ def test_a_snapshot_wakes_the_waiters_of_locks_and_elections() -> None:
     for key in keys:
         scene.put(key, b"", at=behind)
     for key in (*keys, b"election/", b"empty/"):
-        behind.node.applier.listen(key, 4, changes.append, whole=key in keys)
+        behind.node.applier.changes.listen(key, 4, changes.append, whole=key in keys)
     scene.cut_off(behind)
     scene.ask(scene.leader, "KV/DeleteRange", rpc.DeleteRangeRequest(key=b"released"))
     for key in (b"election/b", b"election/a", *[b"changed"] * 30):

@@ -141,7 +141,7 @@ def test_names_from_before_a_restore_do_not_keep_a_skipped_entry_in_the_log() ->
     backend.put(schema.META, schema.SKIPPED_ENTRIES, b"305-00000000")
     entry = Entry(1, 22, data=b"bad")
     skipped = SkippedEntries(backend, [name_of(entry)], 20)
-    skipped.emptied([entry])
+    assert skipped.skips(entry)
     assert skipped.newest_index == 22
 
 

@@ -38,9 +38,11 @@ class Thresholds:
     gather_bytes_min: int = 64 << 10
     """A worker copies the KeyValues of a page from this size on. Each key counts 256 bytes more."""
     chunk_keys: int = 1_000
-    """Keys that are read, deleted or encoded at a time. Heartbeats go out between chunks."""
+    """Keys that are read, deleted or encoded at a time."""
+    apply_slice_keys: int = 5_000
+    """Entries, and keys of long entries, that one turn applies (about 10 ms)."""
     large_deletion_keys: int = 5_000
-    """A worker writes the rows of a deletion of at least this many keys."""
+    """From this many deleted keys on, a worker writes the rows and watchers read them in parts."""
     segment_rows: int = 128
     """Index rows in a new segment of `KeyCounts`."""
     spare_segments: int = 64
@@ -98,6 +100,7 @@ SMALL: Final = Thresholds(
     inline_keys_max=3,
     gather_bytes_min=300,
     chunk_keys=2,
+    apply_slice_keys=2,
     large_deletion_keys=1,
     segment_rows=1,
     spare_segments=2,

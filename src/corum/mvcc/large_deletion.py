@@ -6,7 +6,7 @@ tombstone holds only the key, and its record is the tombstone's stored key follo
 record. So the loop keeps the list of keys, and a worker writes the rows with the next batch
 (`backend.Overlay`).
 
-Uncommitted records take precedence over an overlay, so `write` updates those individually.
+Uncommitted records take precedence over an overlay, so a `Deletion` replaces those one by one.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ later entries are replayed from the log.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator, Iterator
 from typing import Final
 
 from corum import errors
@@ -30,10 +30,6 @@ from corum.pb.codec.results import RangeResult
 
 VIEW_PENDING_MAX: Final = 20_000
 """Pending index rows above which a view requests a commit. Each view copies them (0.4 ms)."""
-
-
-def _nothing() -> None:
-    """Do nothing; this is the default `between` callback."""
 
 
 @value
@@ -98,16 +94,8 @@ class Store:
     index: call `rebuild.rebuild_index` first.
     """
 
-    def __init__(
-        self,
-        backend: Backend,
-        between: Callable[[], None] = _nothing,
-        thresholds: Thresholds = DEFAULT,
-    ) -> None:
-        """`between()` is called between chunks of a long write, for urgent work such as
-        heartbeats. It must not use the store."""
+    def __init__(self, backend: Backend, thresholds: Thresholds = DEFAULT) -> None:
         self.backend: Final = backend
-        self.between: Final = between
         self.thresholds: Final = thresholds
         self.holds: Final = Holds()
         self.open()
@@ -286,7 +274,7 @@ class Store:
 
     def begin(self, *, listed: bool = True) -> Write:
         """Begin a write transaction. If `listed` is true, its `end` returns the changes."""
-        return Write(self, self.reads, self.buckets, listed=listed)
+        return Write(self.backend, self.reads, self.buckets, listed)
 
     def compact(self, revision: int, *, retains: bool = False) -> Compaction:
         """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.

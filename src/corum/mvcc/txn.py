@@ -196,6 +196,8 @@ def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
 
 def execute_range(write: Write, request: Range) -> RangeResult | None:
     """Execute a range. Damage must not stop the transaction, which the other members complete."""
+    if not write.is_awaited:
+        return None
     try:
         return write.range(request.key, request.range_end, request.options)
     except BackendCorrupt:
@@ -203,13 +205,13 @@ def execute_range(write: Write, request: Range) -> RangeResult | None:
         return None
 
 
-def _previous(write: Write, records: list[bytes]) -> list[bytes]:
-    """Return the replaced KeyValues for an answer; see `execute_range`."""
+def _previous(write: Write, record: bytes) -> bytes | None:
+    """Return the replaced KeyValue for an answer; see `execute_range`."""
     try:
-        return [write.kv(records[0])] if len(records) == 1 else write.kvs(records)
+        return write.kv(record) if write.is_awaited else None
     except BackendCorrupt:
         write.is_answer_lost = True
-        return []
+        return None
 
 
 def read_inputs(reads: ReadView, step: Step) -> None:
@@ -247,14 +249,16 @@ def execute_put(write: Write, request: Put) -> PutResult:
     prev = write.put(key, data, lease)
     if prev is None or not request.prev_kv:
         return PutResult(None, write.revision)
-    kvs = _previous(write, [prev])
-    return PutResult(kvs[0] if kvs else None, write.revision)
+    return PutResult(_previous(write, prev), write.revision)
 
 
 def execute_delete(write: Write, request: Delete) -> DeleteResult:
     """Execute a delete, which cannot fail."""
-    if not request.prev_kv:
-        number = write.delete_all(request.key, request.range_end)
-        return DeleteResult(number, [], write.revision)
-    deleted = write.delete_range(request.key, request.range_end)
-    return DeleteResult(len(deleted), _previous(write, deleted), write.revision)
+    if request.range_end:
+        deletion = write.delete_range(request.key, request.range_end, prev_kv=request.prev_kv)
+        return DeleteResult(len(deletion.keys), deletion.previous, write.revision)
+    record = write.delete_key(request.key)
+    if record is None:
+        return DeleteResult(0, [], write.revision)
+    kv = _previous(write, record) if request.prev_kv else None
+    return DeleteResult(1, [] if kv is None else [kv], write.revision)

@@ -6,14 +6,13 @@ rollback, so callers check a request before they write: see `txn.check_apply`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
 from itertools import repeat
-from operator import add
-from typing import Final, Protocol
+from typing import Final
 
 from corum.backend import Backend
-from corum.backend.layers import Row
+from corum.common.steps import complete
 from corum.mvcc.buckets import Buckets
+from corum.mvcc.deletion import Deletion, LeaseChange
 from corum.mvcc.index import (
     BIRTH,
     CREATE,
@@ -27,8 +26,8 @@ from corum.mvcc.index import (
     history_key,
 )
 from corum.mvcc.large_deletion import LargeDeletion
-from corum.mvcc.reads import ReadView, bounds
-from corum.mvcc.revision import Change, stored_tombstone, stored_tombstones
+from corum.mvcc.reads import ReadView
+from corum.mvcc.revision import Change, stored_tombstone
 from corum.pb.codec.key_values import encode_kv, encode_tombstones
 from corum.pb.codec.requests import EVERYTHING, RangeOptions
 from corum.pb.codec.results import RangeResult
@@ -36,71 +35,60 @@ from corum.pb.codec.results import RangeResult
 _ZERO: Final = bytes(8)
 _LIVE: Final = bytes(1)
 
-LeaseChange = tuple[bytes, int, int]
-"""(key, old lease, new lease) for a key whose lease changed. 0 means no lease."""
-
-
-class Written(Protocol):
-    """The parts of the store that a write transaction uses."""
-
-    @property
-    def backend(self) -> Backend: ...
-    @property
-    def between(self) -> Callable[[], None]: ...
-
 
 class Write:
     """One write transaction; `end` it before beginning the next."""
 
     __slots__ = (
+        "_backend",
         "_buckets",
         "_changes",
         "_listed",
         "_main",
-        "_store",
-        "_sub",
         "is_answer_lost",
+        "is_awaited",
         "lease_changes",
+        "prepared",
         "reads",
+        "runs",
+        "size",
     )
 
-    def __init__(self, store: Written, reads: ReadView, buckets: Buckets, *, listed: bool) -> None:
+    def __init__(self, backend: Backend, reads: ReadView, buckets: Buckets, listed: bool) -> None:
         """Begin a transaction. If `listed` is true, `end` returns its changes."""
-        self._store = store
+        self._backend = backend
         self._listed = listed
         self.reads = reads
         self._buckets = buckets
         self._main = reads.revision + 1
-        self._sub = 0
+        self.size = 0
+        """The number of changes so far, which is also the next sub-revision."""
         self._changes: list[Change] = []
         self.lease_changes: list[LeaseChange] = []
         """Leases to attach and detach, in the order of the writes."""
+        self.is_awaited = True
+        """Whether anybody reads the answer. If not, nothing is read for it."""
         self.is_answer_lost = False
         """Whether damage has hit a read that only the answer needs. The writes are complete."""
+        self.prepared: list[Deletion] = []
+        """The results of a `Preparation` that are not used yet, last first."""
+        self.runs: list[list[bytes]] | None = None
+        """If set, collects sorted lists of the changed keys, and `end` returns no changes."""
 
     @property
     def revision(self) -> int:
         """The store's revision as this transaction sees it: one more after its first write."""
-        return self._main if self._sub else self._main - 1
+        return self._main if self.size else self._main - 1
 
     def get(self, key: bytes) -> bytes | None:
         """Return the KeyValue of `key`, taking this transaction's writes into account."""
         return self.reads.get(key)
 
     def kv(self, record: bytes) -> bytes:
-        """Return the KeyValue of a record that `put` or `delete_range` returned."""
+        """Return the KeyValue of a record that `put` or `delete_key` returned."""
         kv = self._buckets.key.get(record[STORED])
         assert kv is not None, f"no revision {record[STORED].hex()}"
         return kv
-
-    def kvs(self, records: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of index records, calling `between` between chunks."""
-        kvs: list[bytes] = []
-        for piece in self.reads.pieces([record[STORED] for record in records]):
-            if kvs:
-                self._store.between()
-            kvs += piece
-        return kvs
 
     def range(
         self, key: bytes, end: bytes = b"", options: RangeOptions = EVERYTHING
@@ -119,134 +107,81 @@ class Write:
 
         The caller must check that the lease exists.
         """
-        main, sub = self._main, self._sub
-        self._sub = sub + 1
+        main, sub = self._main, self.size
+        self.size = sub + 1
         prev, record, kv, old_lease = _put(self.reads, self._buckets, main, sub, key, value, lease)
         if lease != old_lease:
             self.lease_changes.append((key, old_lease, lease))
-        if self._listed:
+        if self.runs is not None:
+            self.runs.append([key])
+        elif self._listed:
             self._changes.append((main, key, kv))
             if prev is not None:
                 self.reads.index.note_replaced(record, prev)
         return prev
 
-    def delete_range(self, key: bytes, end: bytes = b"") -> list[bytes]:
-        """Delete `key`, or [key, end).
+    def delete_key(self, key: bytes) -> bytes | None:
+        """Delete `key` and return its previous index record (see `kv`), or None if it is absent."""
+        buckets = self._buckets
+        record = buckets.current.get(key)
+        if record is None or record[DEAD]:
+            return None
+        stone = stored_tombstone(self._main, self.size)
+        self.size += 1
+        buckets.current.pending[key] = stone + record
+        buckets.key.pending[stone] = buckets.dead.pending[stone] = encode_tombstones([key])[0]
+        if record[LEASE_ID] != NO_LEASE:
+            buckets.leased.pending[record[STORED]] = None
+            self.lease_changes.append((key, LEASE.unpack(record[LEASE_ID])[0], 0))
+        self.reads.count_deleted([key])
+        if self.runs is not None:
+            self.runs.append([key])
+        elif self._listed:
+            self._changes.append((self._main, key, None))
+        return record
 
-        Returns the index records of the deleted keys in key order; `kv` turns them into KeyValues.
-        All tombstones share the main revision.
-        """
-        if not end:
-            record = self.reads.index.get(key)
-            if record is None or record[DEAD]:
-                return []
-            self._write_tombstones([key], [record])
-            return [record]
-        start, stop = bounds(key, end)
-        return self._delete_rows(self._live_rows(start, stop))
-
-    def delete_all(self, key: bytes, end: bytes = b"") -> int:
-        """Like `delete_range`, but returns only the number of keys, and is faster for very many."""
-        if end and self._store.backend.takes_overlay:
-            start, stop = bounds(key, end)
-            many = self.reads.thresholds.large_deletion_keys
-            if self._buckets.current.keys(start, stop, many)[1] is not None:
-                return self._delete_by_overlay(self._live_rows(start, stop))
-        return len(self.delete_range(key, end))
+    def delete_range(self, key: bytes, end: bytes = b"", *, prev_kv: bool = False) -> Deletion:
+        """Delete `key`, or [key, end). Uses the next prepared deletion, if there is one."""
+        if self.prepared:
+            deletion = self.prepared.pop()
+        else:
+            deletion = self._new_deletion()
+            complete(deletion.find_range(key, end, with_previous=prev_kv and self.is_awaited))
+        self.delete(deletion)
+        return deletion
 
     def delete_keys(self, keys: list[bytes]) -> None:
-        """Delete the sorted keys of a revoked lease; `lease_changes` does not list them."""
-        changes = len(self.lease_changes)
-        is_large = len(keys) >= self.reads.thresholds.large_deletion_keys
-        if is_large and self._store.backend.takes_overlay:
-            self._delete_by_overlay(self._live_rows_of(keys))
-        else:
-            self._delete_rows(self._live_rows_of(keys))
-        del self.lease_changes[changes:]
+        """Delete these sorted keys."""
+        deletion = self._new_deletion()
+        complete(deletion.find_keys(keys))
+        self.delete(deletion)
 
-    def _live_rows(self, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
-        """Yield the live keys of a range with their records, in chunks."""
-        size = self.reads.thresholds.chunk_keys
-        while True:
-            rows = self.reads.index.current.range(start, end, size)
-            yield [row for row in rows if not row[1][DEAD]] if self.reads.dead else rows
-            if len(rows) < size:
-                return
-            start = rows[-1][0] + b"\0"
-            self._store.between()
+    def _new_deletion(self) -> Deletion:
+        may_overlay = self._backend.takes_overlay
+        return Deletion(self.reads, self._buckets, self.size, may_overlay=may_overlay)
 
-    def _live_rows_of(self, keys: list[bytes]) -> Iterator[list[Row]]:
-        """Like `_live_rows`, for a list of keys."""
-        size = self.reads.thresholds.chunk_keys
-        for at in range(0, len(keys), size):
-            if at:
-                self._store.between()
-            chunk = keys[at : at + size]
-            rows = zip(chunk, self.reads.index.current.get_many(chunk), strict=True)
-            yield [(key, record) for key, record in rows if record and not record[DEAD]]
-
-    def _delete_rows(self, chunks: Iterator[list[Row]]) -> list[bytes]:
-        """Write the tombstones of live keys, and return their former records."""
-        # Read all first: deleting while reading would sort the pending rows again for each chunk.
-        columns = [([row[0] for row in rows], [row[1] for row in rows]) for rows in chunks if rows]
-        deleted: list[bytes] = []
-        for keys, records in columns:
-            if deleted:
-                self._store.between()
-            self._write_tombstones(keys, records)
-            deleted += records
-        return deleted
-
-    def _delete_by_overlay(self, chunks: Iterator[list[Row]]) -> int:
-        """Delete live keys with a `LargeDeletion`, and return their number."""
-        main, buckets = self._main, self._buckets
-        sealed, pending = buckets.current.layers
-        keys: list[bytes] = []
-        uncommitted: list[Row] = []  # the overlay does not cover these records
-        for rows in chunks:
-            for key, record in rows:
-                if key in pending or key in sealed:
-                    stone = stored_tombstone(main, self._sub + len(keys))
-                    uncommitted.append((key, stone + record))
-                self._end_lease(key, record)
-                if self._listed:
-                    self._changes.append((main, key, None))
-                keys.append(key)
-        if keys:
-            pending.update(uncommitted)
-            self._store.backend.overlay(LargeDeletion(main, self._sub, keys))
-            self.reads.count_deleted(keys)
-            self._sub += len(keys)
-        return len(keys)
-
-    def _end_lease(self, key: bytes, record: bytes) -> None:
-        """Detach a deleted key from its lease, if it has one."""
-        if record[LEASE_ID] != NO_LEASE:
-            self._buckets.leased.pending[record[STORED]] = None
-            self.lease_changes.append((key, LEASE.unpack(record[LEASE_ID])[0], 0))
-
-    def _write_tombstones(self, keys: list[bytes], olds: list[bytes]) -> None:
-        """Write tombstones for live `keys`, whose index records are `olds`.
-
-        For speed, shared parts are built once and each bucket is updated once.
-        """
-        main, buckets = self._main, self._buckets
-        stones = stored_tombstones(main, self._sub, len(keys))
-        self._sub += len(keys)
-        records = map(add, stones, olds)
-        buckets.current.pending.update(zip(keys, records, strict=True))
-        tombstones = dict(zip(stones, encode_tombstones(keys), strict=True))
-        buckets.key.pending.update(tombstones)
-        buckets.dead.pending.update(tombstones)
-        for key, old in zip(keys, olds, strict=True):
-            self._end_lease(key, old)
+    def delete(self, deletion: Deletion) -> None:
+        """Carry out a deletion that was prepared for this place in this transaction."""
+        main, buckets, keys = self._main, self._buckets, deletion.keys
+        assert (deletion.main, deletion.sub) == (main, self.size), "prepared for another place"
+        buckets.current.pending.update(deletion.records)
+        buckets.key.pending.update(deletion.tombstones)
+        buckets.dead.pending.update(deletion.tombstones)
+        buckets.leased.pending.update(deletion.leased)
+        if deletion.is_overlay:
+            self._backend.overlay(LargeDeletion(main, self.size, keys))
+        self.size += len(keys)
+        self.lease_changes += deletion.lease_changes
+        self.is_answer_lost |= deletion.is_answer_lost
         self.reads.count_deleted(keys)
-        if self._listed:
+        if self.runs is not None:
+            self.runs.append(keys)
+        elif self._listed:
             self._changes += zip(repeat(main), keys, repeat(None))
 
     def end(self) -> list[Change]:
         """Advance the store's revision if anything was written. Returns the changes if `listed`."""
-        if self._sub:
+        if self.size:
             _advance(self.reads, self._buckets, self._main)
         return self._changes
 

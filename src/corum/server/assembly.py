@@ -27,7 +27,7 @@ def services_of(node: Node) -> Services:
     context, stores, admission, auth = node.context, node.stores, node.admission, node.auth
     proposals, reads, applier, cluster = node.proposals, node.reads, node.applier, node.cluster
     ports, state, out = context.ports, context.state, context.out
-    steps = StepContext(context, stores, admission, auth.readers, proposals, reads, applier)
+    steps = StepContext(context, stores, admission, auth.readers, proposals, reads, applier.changes)
     compactions = node.maintenance.compactions
     meter, monitoring = Meter(context, admission, stores.watch), _monitoring(node)
     history = History(ports, ports.metrics, meter, monitoring.export)

@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from corum import errors
 from corum.common.values import MIB, NS_PER_MS
 from corum.raft import (
     APPEND_THREAD,
@@ -49,6 +50,10 @@ BACKLOG_MAX: Final = 4_096
 """Limit on batches that wait for a slow or hanging log."""
 AHEAD_BYTES_MAX: Final = 64 * MIB
 """How many bytes of entries a leader may propose ahead of its own disk."""
+UNAPPLIED_BYTES_MAX: Final = 128 * MIB
+"""A follower takes no more entries while this many bytes of them wait to be applied."""
+ENTRY_BYTES: Final = 200
+"""The memory of an entry without its data."""
 SETTLE_NS: Final = 100 * NS_PER_MS
 """How long a follower holds membership changes, so that a new leader can apply earlier entries."""
 EMPTY_WRITE: Final = 0
@@ -58,7 +63,15 @@ EMPTY_WRITE: Final = 0
 class Applies(Protocol):
     """Applies committed entries."""
 
-    def apply(self, entries: list[Entry]) -> None: ...
+    def add(self, entries: list[Entry]) -> bool:
+        """Apply entries, or queue what does not fit into this turn. Return True if none wait."""
+        ...
+
+    def resume(self) -> bool:
+        """Go on with the waiting entries. Return True if none are left."""
+        ...
+
+    def abandon(self, error: errors.EtcdError) -> None: ...
 
 
 class Installs(Protocol):
@@ -108,8 +121,10 @@ class Driver:
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
         """Writes in flight, oldest first, as (token, STORAGE_APPENDs that the write persists)."""
         self._waiting: list[Message] = []
-        """STORAGE_APPENDs queued for the next write. Raft's limits on unacknowledged and unapplied
-        entries bound the list."""
+        """STORAGE_APPENDs queued for the next write; see `backlogged`."""
+        self._applying: deque[Message] = deque()
+        """STORAGE_APPLYs whose entries are not all applied yet, oldest first."""
+        self._unapplied_bytes = 0
         self._outgoing: list[Message] = []
         """Messages that the next `_flush` sends."""
         self._token = 0
@@ -132,13 +147,14 @@ class Driver:
 
     @property
     def backlogged(self) -> bool:
-        """Whether the log's write backlog is too long to accept more entries."""
-        return len(self._waiting) + len(self._in_flight) >= BACKLOG_MAX
+        """Whether too many entries wait to be written or applied to accept more."""
+        writes = len(self._waiting) + len(self._in_flight)
+        return writes >= BACKLOG_MAX or self._unapplied_bytes >= UNAPPLIED_BYTES_MAX
 
     @property
     def wants_turn(self) -> bool:
         """Whether work is waiting for the next turn."""
-        return not self._silent and self.raft.has_ready()
+        return not self._silent and (bool(self._applying) or self.raft.has_ready())
 
     @property
     def _silent(self) -> bool:
@@ -173,9 +189,14 @@ class Driver:
                 self._propose(proposals, with_own=True)
             elif not self._silent:
                 self._propose_during_write(proposals)
+        was_applying = bool(self._applying)
         while raft.has_ready() and not self._silent:
             self._turn()
         self._flush()
+        if was_applying and not self._silent:
+            self._resume()
+        while self._applying and self._state.replaying and not self._silent:
+            self._resume()  # the start needs the members, and no client is served yet
         is_clustered = raft.raft.peers or not self._was_alone
         if self._unsaved is not None and not self._in_flight and is_clustered:
             self._note_commit()
@@ -286,10 +307,28 @@ class Driver:
         if apply:
             self._flush()
         for message in apply:
-            self._committed.apply(list(message.entries))
-            self._deliver(message)
+            if self._committed.add(list(message.entries)):
+                self._deliver(message)
+            else:
+                self._applying.append(message)
+                self._unapplied_bytes += _size_of(message)
         for state in ready.read_states:
             self._read_confirmed(state.context, state.index)
+
+    def _resume(self) -> None:
+        """Apply a slice of the waiting entries, and tell Raft which are done."""
+        self._committed.resume()
+        applying = self._applying
+        while applying and applying[0].entries[-1].index <= self._state.applied_index:
+            message = applying.popleft()
+            self._unapplied_bytes -= _size_of(message)
+            self._deliver(message)
+
+    def abandon(self, error: errors.EtcdError) -> None:
+        """Drop the entries that wait to be applied. An unfinished one's caller gets `error`."""
+        self._applying.clear()
+        self._unapplied_bytes = 0
+        self._committed.abandon(error)
 
     def _append(self, message: Message) -> None:
         """Persist a STORAGE_APPEND, then deliver its responses."""
@@ -302,6 +341,7 @@ class Driver:
             self._unsaved = state
         if message.snapshot is not None:
             assert state is not None, "a snapshot is committed, which its state has to say"
+            self.abandon(errors.TIMEOUT())
             self._snapshots.keep(message.snapshot)
             self._write([message])
         elif not message.entries and not message.responses:
@@ -397,6 +437,10 @@ class Driver:
         if self._outgoing:
             self._send(merged(self._outgoing))
             self._outgoing.clear()
+
+
+def _size_of(message: Message) -> int:
+    return sum([ENTRY_BYTES + len(entry.data) for entry in message.entries])
 
 
 def _changes_members(waits: Forwarded) -> bool:

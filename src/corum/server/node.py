@@ -15,7 +15,6 @@ from corum.server.auth.authenticator import Auth
 from corum.server.auth.authorizer import own_mark
 from corum.server.cluster.disk_health import DiskHealth
 from corum.server.cluster.first_election import FirstElection
-from corum.server.cluster.heartbeats import Heartbeats
 from corum.server.cluster.leadership import Leadership
 from corum.server.cluster.management import ClusterManagement
 from corum.server.cluster.read_replica import ReadReplica
@@ -77,7 +76,7 @@ class Node:
         self.context = context = NodeContext(
             config, ports, members, raft, backend, state, Outbox(), Streams()
         )
-        self.stores = stores = Stores(context, Heartbeats(context).keep_up)
+        self.stores = stores = Stores(context)
         self._make_queues(RequestIds(members.local, start_ms))
         proposals, reads = self.proposals, self.reads
         self.auth = auth = Auth(context, stores, proposals, reads)

@@ -84,7 +84,7 @@ class Batches:
         self._admission = admission
         self._versions = versions
         self._leases = leases
-        self._reads = reads
+        self.reads = reads
         self._commits = commits
         self._timeouts = timeouts
         self.proposals = proposals
@@ -95,7 +95,7 @@ class Batches:
             self._versions.tick(now_ns)
         self._admission.resume(now_ns)
         self._leases.step(now_ns)
-        context = self._reads.begin_round(now_ns)
+        context = self.reads.begin_round(now_ns)
         if context is not None:
             self._raft.read_index(context)
         proposals = self.proposals
@@ -107,7 +107,7 @@ class Batches:
         """Return the time at which `prepare` must run again, but no later than `latest_ns`."""
         if self._versions.due(now_ns):
             return now_ns
-        return self._leases.next_ns(self._reads.next_ns(latest_ns))
+        return self._leases.next_ns(self.reads.next_ns(latest_ns))
 
 
 class TurnLoop:
@@ -153,6 +153,8 @@ class TurnLoop:
         self.driver.pump(proposals)
         self.disk.update_flags(self.upkeep.commits)
         queued = len(proposals.queued)
+        if self.state.previewed_index > self.state.applied_index:
+            self.batches.reads.overtake(self.state.previewed_index)
         self.ranges.step()
         self.upkeep.step(now_ns)
         for call in self.out.flush(self.transport):
@@ -174,6 +176,7 @@ class TurnLoop:
         self.state.stopping = True
         for waiter in self.batches.proposals.drop_all():
             self.out.refuse(waiter.call, errors.STOPPED())
+        self.driver.abandon(errors.STOPPED())
         self.end_waits()
         self.out.flush(self.transport)
 

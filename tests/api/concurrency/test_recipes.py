@@ -115,7 +115,7 @@ def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> N
     assert late.code == "DEADLINE_EXCEEDED"
     wait_for_keys(talk, [b"n/1"])
     assert member._runtime.node.context.streams.owners == {}
-    assert not member._runtime.node.applier.listeners.waiting
+    assert not member._runtime.node.stores.listeners.waiting
 
 
 def test_revoking_the_holders_lease_releases_the_lock(talk: Talk) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from corum.backend.thresholds import SMALL, Thresholds
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.watch import WatchHub
 from support.watch_fakes import FakeStore, decode, header
 
@@ -368,13 +368,3 @@ def test_delete_and_put_in_one_transaction_count_as_a_creation(
         (True, False),
         (False, True),
     ]
-
-
-def test_heartbeats_go_out_while_many_events_are_matched_and_encoded(store: FakeStore) -> None:
-    beats = []
-    hub = WatchHub(store, header, thresholds=SMALL, between=lambda: beats.append(None))
-    hub.open(1, 0, MINUTE)
-    hub.create(1, b"k", b"l")
-    changes = store.transact(*[(b"k%d" % number, b"v") for number in range(20)])
-    (reply,) = answers(hub.notify(store.revision, changes))
-    assert len(beats) >= len(reply.events) == 20

@@ -11,7 +11,7 @@ from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc.revision import Change
 from corum.mvcc.watch.catch_up import CatchUp
 from corum.mvcc.watch.responses import Output, Responses
-from corum.mvcc.watch.states import BEHIND, SYNCED
+from corum.mvcc.watch.states import BEHIND, GATHERING, SYNCED, UNSYNCED
 from corum.mvcc.watch.streams import Group, Stream, Watcher
 from corum.mvcc.watch.watchers import History, Watchers
 from corum.mvcc.watch.wire import (
@@ -32,10 +32,6 @@ EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 
 
-def _nothing() -> None:
-    """Do nothing; this is the default `between` callback."""
-
-
 class WatchHub:
     """All watch streams of one member."""
 
@@ -46,24 +42,23 @@ class WatchHub:
         *,
         fragment_bytes: int = 2 * 1024 * 1024,
         thresholds: Thresholds = DEFAULT,
-        between: Callable[[], None] = _nothing,
     ) -> None:
         """`header(revision)` returns the encoded field 1 of a response: tag, length and
         ResponseHeader.
 
         `fragment_bytes`: maximum request size + 512 KiB; larger responses are split for watchers
-        that asked for fragments. `between()` is called during a long `notify`, to send heartbeats.
+        that asked for fragments.
         """
         self._thresholds = thresholds
-        self._between = between
         self._streams: dict[int, Stream] = {}
         self._watchers = Watchers(store)
-        self._responses = Responses(self._watchers, header, fragment_bytes, thresholds, between)
+        self._responses = Responses(self._watchers, header, fragment_bytes, thresholds)
         self._catch_up = CatchUp(self._watchers, self._responses, thresholds)
         self._bytes_left = 0  # bytes that the current notify may still send
         # streams that get a progress notification in the next step
         self._ready: dict[Stream, None] = {}
         self._timers: list[tuple[int, int]] = []  # (due, stream), stale ones included
+        self._left_behind: list[Watcher] = []  # by `leave_behind`; some may have caught up
 
     @property
     def revision(self) -> int:
@@ -243,9 +238,7 @@ class WatchHub:
             changes = [change for change in changes if change[0] > watchers.revision]
         if changes and len(watchers.synced):
             assert changes[-1][0] <= revision, f"change {changes[-1][0]} > revision {revision}"
-            matched = watchers.synced.match_in_chunks(
-                changes, self._thresholds.chunk_keys, self._between
-            )
+            matched = watchers.synced.match(changes)
             if matched:
                 self._bytes_left = self._thresholds.notify_bytes
                 self._notify_groups(matched, self._responses.batch(changes, revision), out)
@@ -253,6 +246,31 @@ class WatchHub:
         if len(watchers.future):
             watchers.wake_future()
         return out
+
+    def leave_behind(self, revision: int, concerns: Callable[[bytes, bytes | None], bool]) -> None:
+        """Like `notify` for one long revision, which the watchers read from the store in parts.
+
+        `concerns(key, end)` tells whether a watcher's range has any of its changes.
+        """
+        watchers = self._watchers
+        concerned = [
+            watcher
+            for stream in self._streams.values()
+            for watcher in stream.watchers.values()
+            if watcher.state == SYNCED and concerns(watcher.key, watcher.end)
+        ]
+        for watcher in concerned:
+            watchers.fall_behind(watcher, revision)
+        earlier = [one for one in self._left_behind if one.state in (UNSYNCED, GATHERING)]
+        self._left_behind = list(dict.fromkeys(earlier + concerned))
+        self.notify(revision, ())
+
+    def is_sending_long_revision(self) -> bool:
+        """Whether a watcher that was left behind is still catching up, and its client reads."""
+        waiting = self._left_behind
+        while waiting and waiting[-1].state not in (UNSYNCED, GATHERING):
+            waiting.pop()
+        return bool(waiting)
 
     def needs_history(self, revision: int) -> bool:
         """Whether a watcher that was synced has yet to read changes up to `revision`."""

@@ -8,7 +8,7 @@ prefixes of three lengths cost three accesses), and a logarithmic search for oth
 from __future__ import annotations
 
 from bisect import bisect_right, insort
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from corum.mvcc.revision import Change
@@ -85,19 +85,6 @@ class RangeIndex:
         else:
             del self._spans[key, end]
             self._intervals.remove(group)
-
-    def match_in_chunks(
-        self, changes: Sequence[Change], size: int, between: Callable[[], None]
-    ) -> dict[Group, list[int]]:
-        """Match like `match`, calling `between()` after each chunk of `size` changes."""
-        if len(changes) <= size:
-            return self.match(changes)
-        matched: dict[Group, list[int]] = {}
-        for first in range(0, len(changes), size):
-            for group, hits in self.match(changes[first : first + size]).items():
-                matched.setdefault(group, []).extend([first + at for at in hits])
-            between()
-        return matched
 
     def match(self, changes: Sequence[Change]) -> dict[Group, list[int]]:
         """Return the ascending positions in `changes` for each affected group."""

@@ -31,14 +31,12 @@ class Responses:
         header: Callable[[int], bytes],
         fragment_bytes: int,
         thresholds: Thresholds,
-        between: Callable[[], None],
     ) -> None:
         self.events_total = 0
         self._watchers = watchers
         self._header = header
         self._fragment_bytes = fragment_bytes
         self._thresholds = thresholds
-        self._between = between
         self._last_large = b""  # see `_shared`
 
     def plain(self, id_field: bytes, body: bytes) -> bytes:
@@ -48,17 +46,13 @@ class Responses:
     def batch(self, changes: Sequence[Change], revision: int) -> EventBatch:
         """Prepare changes for responses whose header has `revision`."""
         head, previous = self._header(revision), self._watchers.store.kv_at
-        return EventBatch(
-            changes, head, previous, self._fragment_bytes, self._thresholds, self._between
-        )
+        return EventBatch(changes, head, previous, self._fragment_bytes, self._thresholds)
 
     def deliver(
         self, watchers: list[Watcher], head: bytes, bodies: list[Body], out: Output
     ) -> None:
         """Add `bodies` to `out` for each watcher. Watchers with the same id share a response."""
-        for number, body in enumerate(bodies):
-            if number:
-                self._between()
+        for body in bodies:
             parts = [head, b"", b"".join(body)] if len(watchers) > 1 else [head, b"", *body]
             made: dict[bytes, bytes] = {}
             for watcher in watchers:

@@ -40,7 +40,7 @@ TRANSITIONS: Final[dict[int, dict[int, str]]] = {
         GONE: CANCELED,
     },
     SYNCED: {
-        UNSYNCED: "its stream is blocked, a notification is too large, or a snapshot has arrived",
+        UNSYNCED: "its stream is blocked, the changes are too many, or a snapshot has arrived",
         GONE: CANCELED,
     },
     UNSYNCED: {

@@ -33,7 +33,6 @@ class EventBatch:
     """The events of one notify or one catch-up step, each encoded at most once per kind."""
 
     __slots__ = (
-        "_between",
         "_changes",
         "_fragment_bytes",
         "_plain",
@@ -50,17 +49,14 @@ class EventBatch:
         previous: Callable[[bytes, int], bytes | None],
         fragment_bytes: int,
         thresholds: Thresholds,
-        between: Callable[[], None],
     ) -> None:
         """Create a batch.
 
         `previous(key, revision)` returns the stored KeyValue at that revision. `fragment_bytes` is
-        the longest response for watchers that asked for fragments. `between()` is called between
-        chunks of a very large batch.
+        the longest response for watchers that asked for fragments.
         """
         self.head = head
         self._thresholds = thresholds
-        self._between = between
         self._changes = changes
         self._previous = previous
         self._fragment_bytes = fragment_bytes - len(head) - ID_FIELD_MAX - len(FRAGMENT_FIELD)
@@ -73,12 +69,7 @@ class EventBatch:
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         if len(hits) == 1:
             return [[encode(hits[0])]]
-        events: list[bytes] = []
-        chunk = self._thresholds.chunk_keys
-        for first in range(0, len(hits), chunk):
-            if first:
-                self._between()
-            events += [encode(at) for at in hits[first : first + chunk]]
+        events = [encode(at) for at in hits]
         size = sum(map(len, events))
         if size <= self._thresholds.response_bytes:
             if size == 0:
@@ -87,7 +78,6 @@ class EventBatch:
                 return [events]
         bodies: list[Body] = []
         for run in self._runs(hits, events):
-            self._between()
             bodies += self.bodies_of(run, form)
         return bodies
 

@@ -53,16 +53,22 @@ def kv_fields(
     if len(kvs) == 1 and not is_streamed:
         kv = kvs[0]
         return before + tag_bytes.RANGE_RESPONSE_KVS + varint(len(kv)) + kv + behind
-    sizes = list(map(len, kvs))
-    heads = {size: tag_bytes.RANGE_RESPONSE_KVS + varint(size) for size in set(sizes)}
-    parts = [before] * (2 * len(kvs) + 3)
-    parts[0] = b""
-    parts[2:-1:2] = map(heads.__getitem__, sizes)
-    parts[3:-1:2] = kvs
-    parts[-1] = behind
+    parts = _repeated(tag_bytes.RANGE_RESPONSE_KVS, kvs, before, behind)
     if is_streamed:
         parts[0] = tag_bytes.RANGE_STREAM_RANGE_RESPONSE + varint(sum(map(len, parts)))
     return b"".join(parts)
+
+
+def _repeated(tag: bytes, values: Sequence[bytes], before: bytes, behind: bytes) -> list[bytes]:
+    """Return the parts of a repeated field between `before` and `behind`. The first is empty."""
+    sizes = list(map(len, values))
+    heads = {size: tag + varint(size) for size in set(sizes)}
+    parts = [before] * (2 * len(values) + 3)
+    parts[0] = b""
+    parts[2:-1:2] = map(heads.__getitem__, sizes)
+    parts[3:-1:2] = values
+    parts[-1] = behind
+    return parts
 
 
 def range_tail(result: RangeResult) -> bytes:
@@ -77,9 +83,9 @@ def put_body(result: PutResult) -> bytes:
 
 def delete_body(result: DeleteResult) -> bytes:
     body = optional_number(tag_bytes.DELETE_RESPONSE_DELETED, result.deleted)
-    if result.prevs:
-        body += b"".join([tag_bytes.DELETE_RESPONSE_PREV_KVS + sized(kv) for kv in result.prevs])
-    return body
+    if not result.prevs:
+        return body
+    return b"".join(_repeated(tag_bytes.DELETE_RESPONSE_PREV_KVS, result.prevs, body, b""))
 
 
 def txn_body(result: TxnResult) -> bytes:

@@ -5,6 +5,5 @@
   copies the list into the v2 store. `read_replica` decides whether this replica serves.
 - The leader: `leadership` announces a new one, `handover` transfers the role, and `disk_health`
   starts a transfer when a disk is bad. `leader_queries` asks the leader, within the limit of
-  `leader_connections`. `first_election` shortens a start, and `heartbeats` keeps the role during a
-  long write.
+  `leader_connections`. `first_election` shortens a start.
 """

@@ -1,8 +1,9 @@
 """Serves linearizable reads, with one ReadIndex round per batch (diss. §6.4).
 
 A read waits until this member has applied everything that was committed when the read arrived.
-Serializable reads never come here. At most `WAITING_MAX` reads wait, each for up to the request
-timeout. As in etcd, an unanswered round is followed by another every 500 ms.
+Renewals and probes may overtake the entries that wait behind a long one. Serializable reads never
+come here. At most `WAITING_MAX` reads wait, each for up to the request timeout. As in etcd, an
+unanswered round is followed by another every 500 ms.
 """
 
 from __future__ import annotations
@@ -43,6 +44,8 @@ class Reads:
         """(number, reads, deadline) of rounds that wait for a read index."""
         self._confirmed: deque[tuple[int, list[Read], int]] = deque()
         """(index, reads, deadline) of rounds that wait for their index to be applied."""
+        self._overtaking: deque[tuple[int, list[Read], int]] = deque()
+        """Like `_confirmed`, for the confirmations that may overtake."""
         self._count = 0
         self._round = first_round
         self._retry_at_ns = 0
@@ -59,12 +62,19 @@ class Reads:
         self._count += 1
         self._gathered.append((serve, call, request, meta))
 
-    def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:
+    def confirm(
+        self,
+        then: Callable[[], None],
+        failed: Callable[[BaseException], None],
+        *,
+        overtakes: bool = False,
+    ) -> None:
         """Call `then` once this member has applied all currently committed entries.
 
-        On a timeout, call `failed(error)` instead. Raises TOO_MANY_REQUESTS.
+        If it `overtakes`, they need only be previewed (`NodeState.previewed_index`). On a timeout,
+        call `failed(error)` instead. Raises TOO_MANY_REQUESTS.
         """
-        self.add(lambda *_: then(), _Confirmation(failed), None)
+        self.add(lambda *_: then(), _Confirmation(failed, overtakes), None)
 
     def begin_round(self, now_ns: int) -> bytes | None:
         """Return the read-index context for the queued reads, or None if none is due."""
@@ -95,16 +105,26 @@ class Reads:
         rounds, number = self._rounds, int.from_bytes(context, "big")
         while rounds and rounds[0][0] <= number <= self._round:
             _, reads, deadline_ns = rounds.popleft()
+            early = [read for read in reads if _overtakes(read)]
+            if early:
+                self._overtaking.append((index, early, deadline_ns))
+                reads = [read for read in reads if not _overtakes(read)]
             self._confirmed.append((index, reads, deadline_ns))
 
     def ready(self, applied: int) -> list[Read]:
         """Remove and return the reads whose index has been applied, in order of their rounds."""
-        confirmed = self._confirmed
-        if not confirmed or confirmed[0][0] > applied:
-            return []
+        reads = self._take(self._confirmed, applied)
+        return self._take(self._overtaking, applied) + reads if self._overtaking else reads
+
+    def overtake(self, previewed: int) -> None:
+        """Serve the confirmations that need their index only to be previewed."""
+        for serve, call, request, meta in self._take(self._overtaking, previewed):
+            serve(call, request, meta)
+
+    def _take(self, rounds: deque[tuple[int, list[Read], int]], index: int) -> list[Read]:
         reads: list[Read] = []
-        while confirmed and confirmed[0][0] <= applied:
-            reads += confirmed.popleft()[1]
+        while rounds and rounds[0][0] <= index:
+            reads += rounds.popleft()[1]
         self._count -= len(reads)
         return reads
 
@@ -120,7 +140,7 @@ class Reads:
         """Remove and return the reads that timed out. The caller must fail them."""
         late: list[Read] = []
         # Confirmed rounds time out too: nothing is applied while this member's log hangs.
-        for rounds in (self._rounds, self._confirmed):
+        for rounds in (self._rounds, self._confirmed, self._overtaking):
             while rounds and rounds[0][2] <= now_ns:
                 late += rounds.popleft()[1]
         self._count -= len(late)
@@ -146,13 +166,19 @@ class Reads:
         return stale
 
 
+def _overtakes(read: Read) -> bool:
+    call = read[1]
+    return isinstance(call, _Confirmation) and call.overtakes
+
+
 class _Confirmation:
     """Takes the place of a client's call; see `outbox.Caller`."""
 
-    __slots__ = ("_fail",)
+    __slots__ = ("_fail", "overtakes")
 
-    def __init__(self, fail: Callable[[BaseException], None]) -> None:
+    def __init__(self, fail: Callable[[BaseException], None], overtakes: bool) -> None:
         self._fail = fail
+        self.overtakes = overtakes
 
     def fail(self, error: BaseException) -> None:
         self._fail(error)

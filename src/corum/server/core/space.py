@@ -8,7 +8,7 @@ every member, but its client gets an error.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.backend import schema
@@ -43,13 +43,13 @@ def _branch_cost(steps: list[Step]) -> int:
     return cost
 
 
-def cost_of(operation: int, request: Any) -> int:
+def cost_of(operation: int, request: object) -> int:
     """Estimate the bytes that a request adds; 0 if it only deletes or reads."""
-    if operation == op.PUT:
+    if isinstance(request, Put):
         return PUT_COST + len(request.key) + len(request.value)
-    if operation == op.LEASE_GRANT:
-        return GRANT_COST
-    return plan_cost(request) if operation == op.TXN else 0
+    if isinstance(request, Plan):
+        return plan_cost(request)
+    return GRANT_COST if operation == op.LEASE_GRANT else 0
 
 
 class Alarms:
@@ -100,10 +100,6 @@ class Alarms:
         self.corrupt = CORRUPT in kinds
         self.refuses_growth = self.no_space or self.corrupt
 
-    def refusal(self) -> errors.EtcdError:
-        """Return the error for a refused put. CORRUPT takes precedence over NO_SPACE."""
-        return errors.CORRUPT() if self.corrupt else errors.NO_SPACE()
-
 
 class Space:
     """The quota of this member's backend."""
@@ -124,7 +120,7 @@ class Space:
         """
         self._backend = backend
         self.quota_bytes = QUOTA_DEFAULT if quota_bytes == 0 else max(quota_bytes, 0)
-        self._raise_alarm = raise_alarm
+        self.raise_alarm = raise_alarm
         self._reuses_pages = reuses_pages
         self._is_exempt = is_exempt
         self._reusable_bytes = 0
@@ -152,37 +148,13 @@ class Space:
         """Check the quota before a proposal; if it is exceeded, request the alarm and raise
         NO_SPACE."""
         if self.exceeded(cost_bytes):
-            self._raise_alarm()
+            self.raise_alarm()
             raise errors.NO_SPACE()
 
     def free_bytes(self) -> int:
         """Return the remaining quota in bytes, or a huge number if there is no quota."""
         quota = self.quota_bytes
         return quota - self.used_bytes - 1 if quota > 0 else 1 << 62
-
-    def guarded(
-        self, operations: dict[int, Callable[[Any], object]]
-    ) -> dict[int, Callable[[Any], object]]:
-        """Return `operations` with quota checks added, for use when the store is nearly full.
-
-        An entry that was admitted below the quota but no longer fits is carried out, as on every
-        other member, but answered with NO_SPACE, and the alarm is raised (as in etcd).
-        """
-
-        def guard(operation: int) -> Callable[[Any], object]:
-            carry_out = operations[operation]
-
-            def guarded(request: Any) -> Any:
-                over = self.exceeded(cost_of(operation, request))
-                result = carry_out(request)
-                if over and not isinstance(result, errors.EtcdError):
-                    self._raise_alarm()
-                    return errors.NO_SPACE()
-                return result
-
-            return guarded
-
-        return operations | {one: guard(one) for one in (op.PUT, op.TXN, op.LEASE_GRANT)}
 
     def exceeded(self, cost_bytes: int) -> bool:
         """Whether adding `cost_bytes` would reach the quota. A cost of 0 always fits."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Protocol
 
 from corum.backend import schema
@@ -20,6 +21,7 @@ class NodeState:
     `CommittedEntries` the applied index, and `DiskSpace` the flags for a full disk."""
 
     __slots__ = (
+        "_previewed",
         "_raft",
         "applied_index",
         "applied_term",
@@ -32,8 +34,10 @@ class NodeState:
         "is_leader",
         "leader",
         "leader_since_ns",
+        "lease_entries",
         "log_full",
         "now_ns",
+        "previewed_index",
         "published",
         "replaying",
         "role",
@@ -44,7 +48,7 @@ class NodeState:
         """`snapshot` is the newest snapshot. The log is replayed from its index."""
         self._raft = raft
         self.now_ns = 0
-        """Monotonic time at which this turn began. A long write advances it."""
+        """Monotonic time at which this turn began."""
         self.stopping = False
         self.published = False
         """Whether this member has published its attributes since it started.
@@ -67,13 +71,19 @@ class NodeState:
         self.conf_state: ConfState = snapshot.conf_state
         """The voters and learners at the applied index."""
         self.consistent_index = schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
-        """The last entry in the backend when this member started. Entries up to it are not applied
-        to the backend again."""
+        """The last entry in the backend when this member started, or a long entry whose writes
+        are done. Entries up to it are not applied to the backend again."""
         self.consistent_term = schema.from_u64(backend.get(schema.META, schema.TERM))
         self.first_commit = self.committed
         """The commit index at this start."""
         self.replaying = snapshot.index < self.first_commit
         """Entries up to `first_commit` are still being applied."""
+        self.previewed_index = 0
+        """`lease_entries` is complete up to this entry. It is ahead while entries wait."""
+        self.lease_entries: dict[int, int] = {}
+        """The last waiting entry that grants, checkpoints or revokes each lease."""
+        self._previewed: deque[tuple[int, int]] = deque()
+        """(index, lease) for all such entries, oldest first."""
 
     @property
     def committed(self) -> int:
@@ -104,7 +114,7 @@ class NodeState:
     @property
     def backend_position(self) -> tuple[int, int]:
         """Index and term of the last entry in the backend; ahead of the applied index during a
-        replay."""
+        replay, and during the last steps of a long entry."""
         if self.applied_index < self.consistent_index:
             return self.consistent_index, self.consistent_term
         return self.applied_index, self.applied_term
@@ -119,10 +129,24 @@ class NodeState:
         self.applied_index, self.applied_term = index, term
         if self.replaying and index >= self.first_commit:
             self.replaying = False
+        while self._previewed and self._previewed[0][0] <= index:
+            at, lease = self._previewed.popleft()
+            if self.lease_entries.get(lease) == at:
+                del self.lease_entries[lease]
+
+    def written(self, index: int, term: int) -> None:
+        """Record that the backend has all writes of an entry that is not finished yet."""
+        self.consistent_index, self.consistent_term = index, term
+
+    def preview(self, index: int, leases: list[int]) -> None:
+        """Record that a waiting entry grants, checkpoints or revokes these leases."""
+        for lease in leases:
+            self.lease_entries[lease] = index
+            self._previewed.append((index, lease))
 
     def restored(self, snapshot: Snapshot) -> None:
         """Reset the indexes and configuration to those of an installed snapshot."""
         self.consistent_index = snapshot.index
-        self.applied_index, self.applied_term = snapshot.index, snapshot.term
+        self.applied(snapshot.index, snapshot.term)
         self.conf_state = snapshot.conf_state
         self.replaying = snapshot.index < self.first_commit

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from corum import v2store
@@ -25,19 +24,17 @@ FRAGMENT_MARGIN_BYTES: Final = 512 * KIB
 class Stores:
     """Keys with their watchers and listeners, leases, users, alarms and the v2 store."""
 
-    def __init__(self, context: NodeContext, keep_up: Callable[[], None]) -> None:
-        """`keep_up` is called between the pieces of a long write."""
+    def __init__(self, context: NodeContext) -> None:
         config, members, backend = context.config, context.members, context.backend
         self._members = members
         self._backend = backend
         self.headers = Headers(members.cluster, members.local)
-        self.kv = Store(backend, keep_up, config.thresholds)
+        self.kv = Store(backend, config.thresholds)
         self.watch = WatchHub(
             self.kv,
             self.headers.at,
             fragment_bytes=config.request_bytes_max + FRAGMENT_MARGIN_BYTES,
             thresholds=config.thresholds,
-            between=keep_up,
         )
         self.listeners = Listeners()
         self.lessor = Lessor(config.lease_ttl_min_s)

@@ -2,8 +2,8 @@
 
 A leader's view can be stale: it may have been paused and deposed, or apply later than its
 followers. So it answers only after a read index confirms that it leads and has applied all
-committed entries (etcd: `ensureLeadership`). Its lease proposals are never forwarded to a new
-leader.
+committed entries (etcd: `ensureLeadership`). While entries wait behind a long one, it is enough
+that none of them concerns the lease. Its lease proposals are never forwarded to a new leader.
 
 A renewal that was sent in time counts, however long this member takes to handle it: see
 `LeaseClock`. An expired lease exists until its revocation is applied, and a new leader may still
@@ -39,9 +39,9 @@ GRACE_NS: Final = 3 * NS_PER_S
 class LeaseClock:
     """The time against which deadlines are judged.
 
-    It stands still while this member cannot handle renewals, because its loop is blocked or they
-    wait for a read index. More of them are then held up in sockets and at followers, so it catches
-    up only `GRACE_NS` later.
+    It stands still while this member cannot handle renewals, because its process is paused or
+    they wait for a read index. More of them are then held up in sockets and at followers, so it
+    catches up only `GRACE_NS` later.
     """
 
     def __init__(self, tick_ns: int) -> None:
@@ -126,12 +126,14 @@ class Leases:
 
         self._unconfirmed.append(arrival)
         try:
-            self._reads.confirm(confirmed, failed)
+            self._reads.confirm(confirmed, failed, overtakes=True)
         except errors.TOO_MANY_REQUESTS as error:
             failed(error)
 
     def _renew(self, lease: LeaseId, arrived_ns: int) -> int:
         lessor = self.lessor
+        if lease in self._state.lease_entries:
+            return UNDECIDED
         try:
             ttl_s = lessor.renew(lease, self._state.now_ns, arrived_ns)
         except errors.LEASE_NOT_FOUND:
@@ -153,7 +155,8 @@ class Leases:
             done(error)
 
     def _tell(self, request: Any, done: Callable[[Any], None]) -> None:
-        if not self.primary:
+        is_detaching = self._state.consistent_index > self._state.applied_index
+        if not self.primary or (request.keys and is_detaching):
             self.time_to_live(request, done)
             return
         lease, lessor, now_ns = LeaseId(request.ID), self.lessor, self._state.now_ns

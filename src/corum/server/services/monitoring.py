@@ -82,7 +82,7 @@ class Monitoring:
         elif self._context.state.is_behind:
             then(REPLICA_BEHIND)
         else:
-            self._reads.confirm(read_store, failed)
+            self._reads.confirm(read_store, failed, overtakes=self._context.state.published)
 
     def set_constants(self, emulated: Emulated, features: Mapping[str, bool]) -> None:
         node_metrics.set_constants(self._context, emulated, features)

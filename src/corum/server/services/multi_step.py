@@ -26,7 +26,7 @@ from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
 from corum.server.core.stores import Stores
 from corum.server.core.streams import Stream
-from corum.server.writes.apply import Applier
+from corum.server.writes.changes import Changes
 
 SESSION_TTL_S: Final = 60
 """TTL of the lease granted to a call that names no lease. It is never renewed."""
@@ -51,7 +51,7 @@ class StepContext:
     readers: OpenReaders
     proposals: Proposals
     reads: Reads
-    applier: Applier
+    changes: Changes
     running: set[int] = field(default_factory=set[int], init=False)
     """The ids of the calls that have not ended."""
 
@@ -133,7 +133,7 @@ class MultiStepCall(Stream):
         """Notify the recipe. A pending proposal finishes first."""
         self._gone = True
         if self._waiter is not None:
-            self.context.applier.listeners.drop(self._waiter)
+            self.context.stores.listeners.drop(self._waiter)
             self._waiter = None
         elif self._read is not None and self._read.call is not None:
             self._read.call = None
@@ -237,7 +237,7 @@ class MultiStepCall(Stream):
                 call._waiter = None
                 call.resume(change)
 
-            call._waiter = call.context.applier.listen(key, after, changed, whole=whole)
+            call._waiter = call.context.changes.listen(key, after, changed, whole=whole)
 
         return (yield listen)
 

@@ -30,7 +30,7 @@ class WatchService:
         self._rng = context.ports.rng
         self._owners = context.streams.owners
         self._hub = applier.watch
-        self._applier = applier
+        self._changes = applier.changes
         self._admission = admission
         self._auth = auth
         self._readers = auth.readers
@@ -57,7 +57,7 @@ class WatchService:
         request = call.request
         kind = request.WhichOneof("request_union")
         hub = self._hub
-        self._applier.notify_watchers()
+        self._changes.notify_watchers()
         if kind == "create_request":
             output = self._create(call.id, request.create_request, call.meta)
         elif kind == "cancel_request":

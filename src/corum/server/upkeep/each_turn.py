@@ -27,7 +27,7 @@ class Upkeep:
         self.out = context.out
         self.store = applier.store
         self.watch = applier.watch
-        self.applier = applier
+        self.changes = applier.changes
         self.commits = commits
         self.snapshotting = snapshotting
         self.defragmentation = maintenance.defragmentation
@@ -43,8 +43,8 @@ class Upkeep:
             self.installation.step()
         if self.commits.due(now_ns):
             self.commits.run(*self.state.backend_position, now_ns)
-        if self.applier.watchers_due:
-            self.applier.notify_watchers()
+        if self.changes.unsent and now_ns >= self.changes.notify_at_ns:
+            self.changes.notify_watchers()
         if self.watch.has_work:
             self.out.messages += self.watch.sync_slice()
         if self.store.compaction is not None:
@@ -58,8 +58,8 @@ class Upkeep:
         """Return the time at which `step` must run again, but no later than `latest_ns`."""
         if self.watch.has_work:
             return now_ns
-        if self.applier.has_unsent_changes:
-            latest_ns = min(latest_ns, self.applier.notify_at_ns)
+        if self.changes.unsent:
+            latest_ns = min(latest_ns, self.changes.notify_at_ns)
         if self.defragmentation.active:
             latest_ns = min(latest_ns, now_ns + DEFRAGMENT_POLL_NS)
         if self.store.compaction is not None:

@@ -2,22 +2,27 @@
 
 Each entry produces response bytes or an EtcdError. Only the member whose client is waiting sends
 that result. The replicated state never depends on a clock.
+
+An operation on a range or on a lease's keys runs `InSteps`. The first steps only read, then one
+step does all writes, and the last ones detach the keys from their leases and tell the listeners.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, TypeAlias
 
 from corum import errors
 from corum.backend import BackendCorrupt, schema
-from corum.common.values import NS_PER_MS, LeaseId
+from corum.common.steps import Steps
+from corum.common.values import LeaseId
 from corum.lease import bucket_key
-from corum.mvcc.revision import Change
-from corum.mvcc.txn import apply_put, apply_txn, execute_delete
+from corum.mvcc.deletion import Deletion, LeaseChange, sorted_keys
+from corum.mvcc.preparation import Preparation, has_ranges, operations_of
+from corum.mvcc.txn import apply_put, apply_txn, check_apply, choose, execute, execute_delete
 from corum.mvcc.write import Write, put_alone
 from corum.pb import rpc
-from corum.pb.codec.requests import Delete, Plan, Put, has_put, range_options
+from corum.pb.codec.requests import Delete, Plan, Put, range_options
 from corum.pb.codec.responses import (
     alarms_body,
     delete_body,
@@ -26,21 +31,24 @@ from corum.pb.codec.responses import (
     range_response,
     txn_body,
 )
+from corum.pb.codec.results import DeleteResult, TxnResult
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
-from corum.server.core.key_waiters import KeyWaiter
 from corum.server.core.stores import Stores
+from corum.server.writes.changes import Changes
 from corum.server.writes.durations import KeyOperations
 
-MANY_MESSAGES: Final = 200
-"""A notification pass that sends at least this many messages is followed by a pause."""
-READER_NS: Final = 10_000
-"""Time that a watching client needs for one message (measured with Go's client on a busy
-machine)."""
-NOTIFY_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
+Result: TypeAlias = object
+"""Response bytes, an error, or `InSteps`."""
+Operation: TypeAlias = Callable[[Any], Result]
+Operations: TypeAlias = dict[int, Operation]
 
-Result = object
-"""Response bytes or an EtcdError."""
+
+class InSteps:
+    """Stands for the result of an operation that may take several turns."""
+
+    def __init__(self, steps: Steps[Result]) -> None:
+        self.steps = steps
 
 
 class Applier:
@@ -54,9 +62,9 @@ class Applier:
         self.headers = stores.headers
         self.alarms = stores.alarms
         self._clock = context.state
-        self._out = context.out
+        self.changes = Changes(context, stores)
         self._lease_ttls = context.ports.metrics.leases.ttl_total
-        self.operations: dict[int, Callable[[Any], Result]] = {
+        self.operations: Operations = {
             op.RANGE: self.range,
             op.PUT: self.put,
             op.DELETE_RANGE: self.delete_range,
@@ -69,18 +77,10 @@ class Applier:
             op.REFUSED_NAME: lambda request: errors.INVALID_AUTH_MGMT(),
             op.DOWNGRADE_VERSION_TEST: lambda request: b"",  # etcd's own tests write it
         }
-        self.listeners = stores.listeners
         self.is_awaited = True
         """Whether the entry's caller waits at this member. If not, its answer may be left empty."""
-        self._watched = False
-        self._changes: list[Change] = []
-        """Applied changes that watchers have not received yet."""
-        self._reported = 0
-        """The number of items in `_changes` that the listeners have received."""
-        self._unreported: list[Change] = []
-        """Changes that watchers got in the middle of a batch, and listeners get at its end."""
-        self.notify_at_ns = 0
-        """The earliest time of the next notification."""
+        self.written_total = 0
+        """Keys written by requests other than plain puts."""
         self.granted_total = 0
         self.revoked_total = 0
         self.counted = KeyOperations()
@@ -97,8 +97,6 @@ class Applier:
 
     def put(self, put: Put) -> Result:
         """Put one key at a new revision."""
-        if self.alarms.refuses_growth:
-            return self.alarms.refusal()
         if put.key and not (put.lease or put.prev_kv or put.ignore_value or put.ignore_lease):
             revision = self._put_alone(put.key, put.value)
             return self.headers.at(revision) if self.is_awaited else b""
@@ -119,32 +117,59 @@ class Applier:
         self.counted.put(key, value)
         if lease:
             self.lessor.detach(key)
-        if self._watched:
-            self._changes.append(change)
+        if self.changes.is_watched:
+            self.changes.unsent.append(change)
         return change[0]
 
-    def delete_range(self, deletion: Delete) -> Result:
+    def delete_range(self, request: Delete) -> Result:
         """Delete a key or a range; deleting nothing leaves the revision as it is."""
-        if self.alarms.corrupt:
-            return errors.CORRUPT()
+        if request.range_end:
+            return InSteps(self._delete_in_steps(request))
         write = self._begin()
-        result = execute_delete(write, deletion)
+        result = execute_delete(write, request)
         self._finish(write)
-        self.counted.request(deletion)
+        return self._deleted(write, request, result)
+
+    def _delete_in_steps(self, request: Delete) -> Steps[Result]:
+        prepared = Preparation(self.store, is_awaited=self.is_awaited)
+        yield from prepared.prepare([request])
+        write = self._begin_prepared(prepared.deletions)
+        result = execute_delete(write, request)
+        yield from self._finish_in_steps(write)
+        return self._deleted(write, request, result)
+
+    def _deleted(self, write: Write, request: Delete, result: DeleteResult) -> Result:
+        self.counted.request(request)
         if write.is_answer_lost:
             return _answer_lost()
         return self.headers.at(self.store.revision) + delete_body(result)
 
     def txn(self, plan: Plan) -> Result:
         """Apply a transaction at one revision. It is validated before anything is written."""
-        if self.alarms.corrupt or (self.alarms.no_space and has_put(plan)):
-            return self.alarms.refusal()
+        if has_ranges(plan):
+            return InSteps(self._txn_in_steps(plan))
         write = self._begin()
         try:
             result = apply_txn(write, plan, self._lease_exists)
         except errors.EtcdError as error:
             return error
         self._finish(write)
+        return self._transacted(write, plan, result)
+
+    def _txn_in_steps(self, plan: Plan) -> Steps[Result]:
+        path = choose(self.store.reads, plan)
+        try:
+            check_apply(self.store.reads, plan, path, self._lease_exists)
+        except errors.EtcdError as error:
+            return error
+        prepared = Preparation(self.store, is_awaited=self.is_awaited)
+        yield from prepared.prepare(operations_of(plan, iter(path)))
+        write = self._begin_prepared(prepared.deletions)
+        result = execute(write, plan, iter(path))
+        yield from self._finish_in_steps(write)
+        return self._transacted(write, plan, result)
+
+    def _transacted(self, write: Write, plan: Plan, result: TxnResult) -> Result:
         if write.is_answer_lost:
             return _answer_lost()
         self.counted.txn(plan, result)
@@ -154,93 +179,66 @@ class Applier:
         return LeaseId(lease) in self.lessor
 
     def _begin(self) -> Write:
-        return self.store.begin(listed=self._watched)
+        write = self.store.begin(listed=self.changes.is_watched)
+        write.is_awaited = self.is_awaited
+        return write
+
+    def _begin_prepared(self, deletions: list[Deletion]) -> Write:
+        write = self._begin()
+        write.prepared = deletions[::-1]
+        if sum([len(one.keys) for one in deletions]) >= self.store.thresholds.large_deletion_keys:
+            self.changes.before_long_revision()
+            write.runs = []
+        return write
 
     def _finish(self, write: Write) -> None:
         """Update leases and watchers after a transaction's writes."""
-        self._changes += write.end()
-        for done, (key, _, lease) in enumerate(write.lease_changes):
-            if done and done % self.store.thresholds.chunk_keys == 0:
-                self.store.between()
+        self.changes.unsent += write.end()
+        self.written_total += write.size
+        if write.lease_changes:
+            self._move_keys(write.lease_changes)
+
+    def _finish_in_steps(self, write: Write) -> Steps[None]:
+        if write.runs is None:
+            self._finish(write)
+            return
+        write.end()
+        self.changes.announce_long_revision(write.runs)
+        size = self.store.thresholds.chunk_keys
+        for at in range(0, len(write.lease_changes), size):
+            yield
+            self._move_keys(write.lease_changes[at : at + size])
+        yield from self.changes.report_long_revision()
+
+    def _move_keys(self, lease_changes: list[LeaseChange]) -> None:
+        for key, _, lease in lease_changes:
             if lease:
                 self.lessor.attach(LeaseId(lease), key)
             else:
                 self.lessor.detach(key)
 
-    def begin_batch(self) -> None:
-        """Prepare for a batch of entries.
-
-        Listeners may be added during it, but watchers may not.
-        """
-        self._watched = self.listeners.waiting or not self.watch.idle
-
-    def listen(
-        self, key: bytes, after: int, on_change: Callable[[Change], None], *, whole: bool = True
-    ) -> KeyWaiter:
-        """Like `Listeners.listen`, including the changes of the current batch."""
-        self._watched = True
-        return self.listeners.listen(key, after, on_change, whole=whole)
-
-    def end_batch(self) -> None:
-        """Report the changes of the batch to watchers and listeners."""
-        if not self._changes and not self._unreported:
-            return
-        fresh, self._unreported = self._unreported + self._changes[self._reported :], []
-        self._reported = len(self._changes)
-        if self.watchers_due:
-            self.notify_watchers()
-        if self.listeners.waiting:
-            chunk = self.store.thresholds.chunk_keys
-            for first in range(0, len(fresh), chunk):
-                if first:
-                    self.store.between()
-                self.listeners.notify(fresh[first : first + chunk])
-
-    @property
-    def has_unsent_changes(self) -> bool:
-        """Whether changes wait for the notification at `notify_at_ns`."""
-        return bool(self._changes)
-
-    @property
-    def watchers_due(self) -> bool:
-        """Whether watchers must be notified now."""
-        return bool(self._changes) and self._clock.now_ns >= self.notify_at_ns
-
-    def notify_watchers(self) -> None:
-        """Send all pending changes to watchers in one pass, which is cheaper than one each.
-
-        After many messages, the next pass waits about as long as clients need to read them. Each
-        then gets the accumulated changes in one message and can keep up. Call this before adding or
-        removing a watcher.
-        """
-        if self._changes:
-            self._unreported += self._changes[self._reported :]
-            changes, self._changes, self._reported = self._changes, [], 0
-            responses = self.watch.notify(self.store.revision, changes)
-            self._out.messages += responses
-            if len(responses) >= MANY_MESSAGES:
-                self.notify_at_ns = self._clock.now_ns + min(
-                    len(responses) * READER_NS, NOTIFY_PAUSE_MAX_NS
-                )
-
     def compaction(self, request: Any) -> Result:
         """Refuse reads below the revision at once. The rows are deleted incrementally."""
-        if self.alarms.corrupt:
-            return errors.CORRUPT()
-        self.notify_watchers()
+        if self.watch.is_sending_long_revision():
+            return InSteps(self._compact_later(request))
+        self.changes.notify_watchers()
         try:
             self.store.compact(request.revision, retains=self.watch.needs_history(request.revision))
         except errors.EtcdError as error:
             return error
         return self.headers.at(self.store.revision)
 
+    def _compact_later(self, request: Any) -> Steps[Result]:
+        """Wait for the watchers that were up to date before a long revision, and keep reading."""
+        while self.watch.is_sending_long_revision():
+            yield
+        return self.compaction(request)
+
     # ---- leases
 
     def lease_grant(self, request: Any) -> Result:
         """Grant a lease with the id that the proposing member chose."""
         lease = LeaseId(request.ID)
-        if self.alarms.refuses_growth:
-            return self.alarms.refusal()
         try:
             ttl_s = self.lessor.grant(lease, request.TTL, self._clock.now_ns)
         except errors.EtcdError as error:
@@ -252,21 +250,24 @@ class Applier:
 
     def lease_revoke(self, request: Any) -> Result:
         """Forget the lease, delete its keys in one revision, in key order."""
-        if self.alarms.corrupt:
-            return errors.CORRUPT()
         lease = LeaseId(request.ID)
-        try:
-            keys = self.lessor.revoke(lease)
-        except errors.EtcdError as error:
-            return error
-        self.revoked_total += 1
+        if lease not in self.lessor:
+            return errors.LEASE_NOT_FOUND()
+        return InSteps(self._revoke_in_steps(lease))
+
+    def _revoke_in_steps(self, lease: LeaseId) -> Steps[Result]:
+        store = self.store
+        keys = yield from sorted_keys(self.lessor.attached(lease), store.thresholds.chunk_keys)
+        deletion = Deletion(store.reads, store.buckets, 0, may_overlay=self.backend.takes_overlay)
+        yield from deletion.find_keys(keys)
+        write = self._begin_prepared([deletion])
+        write.delete(deletion)
+        self.lessor.revoke(lease)
         self.backend.delete(schema.LEASE, bucket_key(lease))
-        if keys:
-            write = self._begin()
-            write.delete_keys(keys)
-            self._finish(write)
-            self.counted.revocation(len(keys))
-        return self.headers.at(self.store.revision)
+        self.revoked_total += 1
+        self.counted.revocation(len(keys))
+        yield from self._finish_in_steps(write)
+        return self.headers.at(store.revision)
 
     def lease_checkpoint(self, request: Any) -> Result:
         """Store the remaining TTLs that the leader recorded."""

@@ -1,27 +1,48 @@
-"""Applies committed entries in order, and answers the callers that wait for them."""
+"""Applies committed entries in order, and answers the callers that wait for them.
+
+A turn applies a slice: entries and steps of entries, up to `Thresholds.apply_slice_keys`. What is
+left waits for the next turn, and so does every later entry. Renewals and health checks do not wait
+for it; see `_preview`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections import deque
+from contextlib import suppress
 
+from corum import errors
 from corum.backend import BackendError
+from corum.pb import rpc
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import Auth
 from corum.server.cluster.management import ClusterManagement
+from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
-from corum.server.core.entries import decode
-from corum.server.core.operations import V2_REQUEST
+from corum.server.core.entries import UnknownRequest, decode
 from corum.server.core.proposals import Proposals, Waiter
 from corum.server.core.slowness import Slowness
 from corum.server.core.space import PUT_COST, Space
 from corum.server.v2.store import V2
-from corum.server.writes.apply import Applier
+from corum.server.writes.apply import Applier, InSteps, Operations
 from corum.server.writes.durations import ApplyDurations
+from corum.server.writes.guards import with_alarms, with_quota
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
 
 
+class Unfinished:
+    """An entry that is applied in steps. It stays the first of the queue until the last one."""
+
+    def __init__(self, work: InSteps, operation: int, waiter: Waiter | None, revision: int) -> None:
+        self.steps = work.steps
+        self.operation = operation
+        self.waiter = waiter
+        self.revision = revision
+        """The store's revision before the entry."""
+
+
 class CommittedEntries:
+    """The queue of committed entries."""
+
     def __init__(
         self,
         context: NodeContext,
@@ -33,99 +54,191 @@ class CommittedEntries:
         proposals: Proposals,
         slowness: Slowness,
     ) -> None:
-        self.operations: dict[int, Callable[[Any], object]] = {
+        self.operations: Operations = {
             **applier.operations,
             **cluster.info.operations,
             **auth.operations,
-            V2_REQUEST: v2.apply,
+            op.V2_REQUEST: v2.apply,
         }
-        """The apply function of each operation. It returns response bytes or an error."""
-        self.state = context.state
-        self.out = context.out
-        self.logger = context.ports.logger
-        self.clock_ns = context.ports.clock_ns
-        self.applier = applier
-        self.reconfiguration = cluster.reconfiguration
-        self.auth = auth
-        self.v2 = v2
-        self.space = space
-        self.proposals = proposals
-        self.slowness = slowness
-        self.durations = ApplyDurations(context.ports.metrics.server)
+        self._state = context.state
+        self._out = context.out
+        self._logger = context.ports.logger
+        self._clock_ns = context.ports.clock_ns
+        self._slice_keys = context.config.thresholds.apply_slice_keys
+        self._step_keys = context.config.thresholds.chunk_keys
+        self._applier = applier
+        self._changes = applier.changes
+        self._store = applier.store
+        self._alarms = applier.alarms
+        self._reconfiguration = cluster.reconfiguration
+        self._auth = auth
+        self._v2 = v2
+        self._space = space
+        self._proposals = proposals
+        self._slowness = slowness
+        self._durations = ApplyDurations(context.ports.metrics.server)
         self.skipped = SkippedEntries(
             context.backend, context.config.skip_entries, context.state.consistent_index
         )
+        self._queue: deque[Entry] = deque()
+        self._unfinished: Unfinished | None = None
+        self._guarded = self.operations
+        self._oldest: Waiter | None = None
+        """The first caller that was answered since the last measurement."""
+        self._done = 0
+        """The number of entries that were applied since then."""
+        self._began_ns = 0
+
+    def add(self, entries: list[Entry]) -> bool:
+        """Queue committed entries, and apply a slice unless others wait. Return True if none do."""
+        was_waiting = bool(self._queue)
+        self._queue.extend(entries)
+        if was_waiting:
+            self._preview(entries)
+        elif not self.resume():
+            self._preview(list(self._queue))
+        return not self._queue
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply committed entries in order and answer their callers.
+        """Apply entries to the end, on a node that has no watchers."""
+        is_done = self.add(entries)
+        while not is_done:
+            is_done = self.resume()
 
-        An exception ends the member before any effect of this batch is on its disk.
+    def resume(self) -> bool:
+        """Apply the next slice. Return True if no entry is left.
+
+        An exception ends the member before any effect of this slice is on its disk.
         """
-        entries = self.skipped.emptied(entries)
-        operations = self.operations
-        # A member that is catching up applies old entries faster than it compacts them. It must not
-        # raise an alarm, which would stop writes in a cluster that has enough space.
-        is_near_quota = self.space.free_bytes() < self.proposals.request_bytes_max + PUT_COST
-        if is_near_quota and self.state.published:
-            operations = self.space.guarded(operations)
-        waiting, answers = self.proposals.waiting, self.out.answers
-        consistent, durations = self.state.consistent_index, self.durations
-        users = self.auth.store
-        oldest: object = None
-        start_ns = self.clock_ns()
-        self.applier.begin_batch()
-        entry = entries[0]
+        queue = self._queue
+        if self._unfinished is None:
+            self._began_ns = self._clock_ns()
+        self._guard()
+        self._changes.begin_batch()
+        applier = self._applier
+        limit = applier.written_total + self._slice_keys
+        last: Entry | None = None
         try:
-            for entry in entries:
-                waiter: Any = entry.request
-                if waiter is not None:  # proposed by this member: `waiter` has the decoded request
-                    entry.request = None
-                    operation, request = waiter.operation, waiter.request
-                    waiter = waiting.pop(waiter.request_id, None)
-                elif entry.type != EntryType.NORMAL:
-                    self.reconfiguration.apply(entry)
-                    continue
-                elif not entry.data:
-                    continue
+            while queue and applier.written_total < limit:
+                if self._unfinished is not None:
+                    limit -= self._step(self._unfinished, queue[0])
                 else:
-                    request_id, operation, request = decode(entry)
-                    waiter = waiting.pop(request_id, None)
-                if entry.index <= consistent:
-                    self.v2.replay(operation, request)
-                    continue
-                refusal = self.auth.refusal(entry, operation, request) if users.enabled else None
-                self.applier.is_awaited = waiter is not None
-                result = operations[operation](request) if refusal is None else refusal
-                failed = type(result) is not bytes and isinstance(result, BaseException)
-                durations.count(operation, failed=failed, answered=self.applier.is_awaited)
-                if waiter is None:
-                    continue
-                if oldest is None:
-                    oldest = waiter
-                if waiter.answer is None and type(result) is bytes:
-                    answers.append((waiter.call, result))
-                else:
-                    self._answer(waiter, result)
+                    limit -= 1
+                    self._begin(queue[0])
+                if self._unfinished is None:
+                    last = queue.popleft()
+                    self._done += 1
         except (OSError, BackendError):  # a disk error must not be blamed on the entry
             raise
         except Exception as error:
-            self.logger("error", "failed to apply an entry", **failure_fields(entry, error))
+            self._logger("error", "failed to apply an entry", **failure_fields(queue[0], error))
             raise
-        self.applier.end_batch()
-        self._measure(len(entries), start_ns, oldest)
-        self.state.applied(entries[-1].index, entries[-1].term)
+        self._changes.end_batch()
+        if last is not None:
+            self._measure()
+            self._state.applied(last.index, last.term)
+        return not queue
+
+    def abandon(self, error: errors.EtcdError) -> None:
+        """Forget the queued entries, because a snapshot replaces them or the member stops."""
+        unfinished, self._unfinished = self._unfinished, None
+        self._queue.clear()
+        self._state.previewed_index = 0
+        if unfinished is not None and unfinished.waiter is not None:
+            self._answer(unfinished.waiter, error)
+
+    def _guard(self) -> None:
+        """Choose the table of operations, according to the alarms and the free space."""
+        operations = self.operations
+        # A member that is catching up applies old entries faster than it compacts them. It must not
+        # raise an alarm, which would stop writes in a cluster that has enough space.
+        is_near_quota = self._space.free_bytes() < self._proposals.request_bytes_max + PUT_COST
+        if is_near_quota and self._state.published:
+            operations = with_quota(operations, self._space)
+        if self._alarms.refuses_growth:
+            operations = with_alarms(operations, self._alarms)
+        self._guarded = operations
+
+    def _begin(self, entry: Entry) -> None:
+        """Apply an entry, or make it the unfinished one."""
+        if entry.index <= self.skipped.last_index and self.skipped.skips(entry):
+            return
+        own = entry.request
+        if isinstance(own, Waiter):  # proposed by this member, which has the decoded request
+            entry.request = None
+            request_id, operation, request = own.request_id, own.operation, own.request
+        elif entry.type != EntryType.NORMAL:
+            self._reconfiguration.apply(entry)
+            return
+        elif not entry.data:
+            return
+        else:
+            request_id, operation, request = decode(entry)
+        waiter = self._proposals.waiting.pop(request_id, None)
+        if entry.index <= self._state.consistent_index:
+            self._v2.replay(operation, request)
+            return
+        auth = self._auth
+        refusal = auth.refusal(entry, operation, request) if auth.store.enabled else None
+        self._applier.is_awaited = waiter is not None
+        result = self._guarded[operation](request) if refusal is None else refusal
+        if isinstance(result, InSteps):
+            self._unfinished = Unfinished(result, operation, waiter, self._store.revision)
+            return
+        self._end(operation, waiter, result)
+        if operation == op.ALARM:
+            self._guard()
+
+    def _step(self, unfinished: Unfinished, entry: Entry) -> int:
+        """Run one step of the unfinished entry, and return its cost in keys."""
+        try:
+            next(unfinished.steps)
+        except StopIteration as end:
+            self._unfinished = None
+            self._end(unfinished.operation, unfinished.waiter, end.value)
+            return 0
+        if self._store.revision != unfinished.revision:
+            self._state.written(entry.index, entry.term)
+        return self._step_keys
+
+    def _end(self, operation: int, waiter: Waiter | None, result: object) -> None:
+        failed = not isinstance(result, bytes) and isinstance(result, BaseException)
+        self._durations.count(operation, failed=failed, answered=waiter is not None)
+        if waiter is not None:
+            if self._oldest is None:
+                self._oldest = waiter
+            self._answer(waiter, result)
 
     def _answer(self, waiter: Waiter, result: object) -> None:
         if waiter.answer is not None:
             waiter.answer(waiter.call, result)
+        elif isinstance(result, bytes):
+            self._out.answers.append((waiter.call, result))
         else:
-            self.out.answer(waiter.call, result)
+            self._out.answer(waiter.call, result)
 
-    def _measure(self, entries: int, start_ns: int, oldest: object) -> None:
-        """Record a batch's duration. `oldest` is its first waiter, if it has any."""
-        took_ns, waited_ns = self.clock_ns() - start_ns, 0
-        if isinstance(oldest, Waiter):
-            asked_ns = oldest.deadline_ns - self.proposals.timeout_ns
-            waited_ns = start_ns - asked_ns if asked_ns else 0
-        self.durations.batch(entries, took_ns, waited_ns)
-        self.slowness.applied(entries, took_ns)
+    def _measure(self) -> None:
+        """Record the duration of the entries that were finished since the last call."""
+        now_ns, waited_ns = self._clock_ns(), 0
+        if self._oldest is not None:
+            asked_ns = self._oldest.deadline_ns - self._proposals.timeout_ns
+            waited_ns = self._began_ns - asked_ns if asked_ns else 0
+        self._durations.batch(self._done, now_ns - self._began_ns, waited_ns)
+        self._slowness.applied(self._done, now_ns - self._began_ns)
+        self._oldest, self._done, self._began_ns = None, 0, now_ns
+
+    def _preview(self, entries: list[Entry]) -> None:
+        """Note the leases that waiting entries concern. All others may be renewed meanwhile."""
+        for entry in entries:
+            if entry.type == EntryType.NORMAL and entry.data:
+                with suppress(UnknownRequest):  # applying it will report that
+                    self._state.preview(entry.index, _leases_of(decode(entry)[2]))
+        self._state.previewed_index = entries[-1].index
+
+
+def _leases_of(request: object) -> list[int]:
+    if isinstance(request, rpc.LeaseGrantRequest | rpc.LeaseRevokeRequest):
+        return [request.ID]
+    if isinstance(request, rpc.LeaseCheckpointRequest):
+        return [checkpoint.ID for checkpoint in request.checkpoints]
+    return []

@@ -61,7 +61,7 @@ def failure_fields(entry: Entry, error: Exception) -> dict[str, object]:
 
 
 class SkippedEntries:
-    """Replaces the entries that an operator chose to skip with empty ones."""
+    """Recognises the entries that an operator chose to skip."""
 
     def __init__(self, backend: Backend, wanted: Sequence[str], consistent_index: int) -> None:
         """`wanted` holds the entry names from the flag. Raises AlreadyApplied."""
@@ -71,7 +71,8 @@ class SkippedEntries:
             if name not in known and _index_in(name) <= consistent_index:
                 raise AlreadyApplied(name, "this member")
         self._names = frozenset((*known, *wanted))
-        self._last = max(map(_index_in, self._names), default=0)
+        self.last_index = max(map(_index_in, self._names), default=0)
+        """No later entry is skipped."""
         # A restored backend also holds the names of the earlier cluster's log.
         passed = [index for index in map(_index_in, known) if index <= consistent_index]
         self.newest_index = max(passed, default=0)
@@ -91,24 +92,17 @@ class SkippedEntries:
         """Return the response body for `POSITION_PATH`."""
         return {"applied": applied_index, "skipped": self.recorded}
 
-    def emptied(self, entries: list[Entry]) -> list[Entry]:
-        """Return `entries` with the skipped ones replaced by empty entries."""
-        if entries[0].index > self._last:
-            return entries
-        return [self._emptied(entry) for entry in entries]
-
-    def _emptied(self, entry: Entry) -> Entry:
-        if entry.type != EntryType.NORMAL or entry.index > self._last:
-            return entry
+    def skips(self, entry: Entry) -> bool:
+        """Return whether the entry is to be skipped, and record it if so."""
         name = name_of(entry)
-        if name not in self._names:
-            return entry
+        if entry.type != EntryType.NORMAL or name not in self._names:
+            return False
         recorded = self.recorded
         if name not in recorded:
             names = " ".join((*recorded, name)).encode()
             self._backend.put(schema.META, schema.SKIPPED_ENTRIES, names)
         self.newest_index = max(self.newest_index, entry.index)
-        return Entry(entry.term, entry.index)
+        return True
 
 
 def has_applied(status: int, body: bytes, name: str) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from corum import errors
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.sim.checkers.kv_model import within
 from corum.sim.environment.calls import Calls
 from corum.sim.environment.member import SimMember
 from corum.sim.environment.world import World
@@ -270,8 +271,14 @@ class Workload:
         return "KV/Txn", request
 
     def _fill(self, branch: Any, keys: list[bytes]) -> None:
+        start, end = self.bounds()
+        deletes_range = self.world.chance(0.2)
         for key in keys[: self.world.between(0, 3)]:
             match self.world.between(0, 3):
+                case _ if deletes_range and within(key, start, end):
+                    branch.add().request_delete_range.CopyFrom(
+                        rpc.DeleteRangeRequest(key=start, range_end=end, prev_kv=True)
+                    )
                 case 0 | 1:
                     branch.add().request_put.CopyFrom(
                         rpc.PutRequest(key=key, value=self.value(), prev_kv=True)

@@ -1,0 +1,113 @@
+"""Takes the changes of applied entries to watchers, and to the listeners of locks and elections."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from corum.common.steps import Steps
+from corum.common.values import NS_PER_MS
+from corum.mvcc.revision import Change
+from corum.server.core.context import NodeContext
+from corum.server.core.key_waiters import KeyWaiter
+from corum.server.core.stores import Stores
+
+MANY_MESSAGES: Final = 200
+"""A notification pass that sends at least this many messages is followed by a pause."""
+READER_NS: Final = 10_000
+"""Time that a watching client needs for one message (measured with Go's client on a busy
+machine)."""
+NOTIFY_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
+
+
+class Changes:
+    """Collects the changes of a batch of entries, if anybody waits for them."""
+
+    def __init__(self, context: NodeContext, stores: Stores) -> None:
+        self._store = stores.kv
+        self._watch = stores.watch
+        self._listeners = stores.listeners
+        self._state = context.state
+        self._out = context.out
+        self.is_watched = False
+        self.unsent: list[Change] = []
+        """Applied changes that watchers have not received yet."""
+        self._reported = 0
+        """The number of items in `unsent` that the listeners have received."""
+        self._unreported: list[Change] = []
+        """Changes that watchers got in the middle of a batch, and listeners get at its end."""
+        self.notify_at_ns = 0
+        """The earliest time of the next notification."""
+
+    def begin_batch(self) -> None:
+        """Prepare for a batch of entries. Listeners may be added during it, but no watchers."""
+        self.is_watched = self._listeners.waiting or not self._watch.idle
+
+    def listen(
+        self, key: bytes, after: int, on_change: Callable[[Change], None], *, whole: bool = True
+    ) -> KeyWaiter:
+        """Like `Listeners.listen`, including the changes of the current batch."""
+        self.is_watched = True
+        return self._listeners.listen(key, after, on_change, whole=whole)
+
+    def end_batch(self) -> None:
+        """Report the changes of the batch to watchers and listeners."""
+        if not self.unsent and not self._unreported:
+            return
+        fresh, self._unreported = self._unreported + self.unsent[self._reported :], []
+        self._reported = len(self.unsent)
+        if self._state.now_ns >= self.notify_at_ns:
+            self.notify_watchers()
+        if self._listeners.waiting:
+            self._listeners.notify(fresh)
+
+    def notify_watchers(self) -> None:
+        """Send all pending changes to watchers in one pass, which is cheaper than one each.
+
+        After many messages, the next pass waits about as long as clients need to read them. Each
+        then gets the accumulated changes in one message and can keep up. Call this before adding or
+        removing a watcher.
+        """
+        if self.unsent:
+            self._unreported += self.unsent[self._reported :]
+            changes, self.unsent, self._reported = self.unsent, [], 0
+            responses = self._watch.notify(self._store.revision, changes)
+            self._out.messages += responses
+            if len(responses) >= MANY_MESSAGES:
+                self.notify_at_ns = self._state.now_ns + min(
+                    len(responses) * READER_NS, NOTIFY_PAUSE_MAX_NS
+                )
+
+    # ---- a revision with very many changes
+
+    def before_long_revision(self) -> None:
+        """Report all earlier changes, so that the order is kept."""
+        self.end_batch()
+        self.notify_watchers()
+
+    def announce_long_revision(self, runs: list[list[bytes]]) -> None:
+        """Have watchers read the newest revision from the store. `runs` has its sorted keys."""
+        singles = sorted([keys[0] for keys in runs if len(keys) == 1])
+        runs = [singles, *[keys for keys in runs if len(keys) > 1]]
+        self._watch.leave_behind(self._store.revision, partial(_has_key, runs))
+
+    def report_long_revision(self) -> Steps[None]:
+        """Report the newest revision to the listeners."""
+        store, position = self._store, b""
+        while self._listeners.waiting:
+            part, position = store.changes_of(store.revision, position, store.thresholds.chunk_keys)
+            self._listeners.notify(part)
+            if not position:
+                return
+            yield
+
+
+def _has_key(runs: list[list[bytes]], start: bytes, end: bytes | None) -> bool:
+    """Whether a watcher's range has any of the keys. Its `end` is None for one key, or empty."""
+    for keys in runs:
+        at = bisect_left(keys, start)
+        if at < len(keys) and (keys[at] == start if end is None else not end or keys[at] < end):
+            return True
+    return False

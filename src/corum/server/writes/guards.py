@@ -1,0 +1,64 @@
+"""Wraps the table of operations while an alarm is active or the quota is near, as etcd does."""
+
+from __future__ import annotations
+
+from corum import errors
+from corum.common.steps import Steps
+from corum.pb.codec.requests import Plan, has_put
+from corum.server.core import operations as op
+from corum.server.core.space import Alarms, Space, cost_of
+from corum.server.writes.apply import InSteps, Operation, Operations
+
+GROWING = (op.PUT, op.TXN, op.LEASE_GRANT)
+CHANGING = (*GROWING, op.DELETE_RANGE, op.COMPACTION, op.LEASE_REVOKE)
+
+
+def with_alarms(operations: Operations, alarms: Alarms) -> Operations:
+    """Return `operations` without those that the active alarms forbid. CORRUPT takes precedence."""
+    if alarms.corrupt:
+        return operations | dict.fromkeys(CHANGING, _corrupt)
+    if not alarms.no_space:
+        return operations
+    txn = operations[op.TXN]
+
+    def txn_without_puts(plan: Plan) -> object:
+        return errors.NO_SPACE() if has_put(plan) else txn(plan)
+
+    return operations | dict.fromkeys(GROWING, _no_space) | {op.TXN: txn_without_puts}
+
+
+def _corrupt(request: object) -> errors.EtcdError:
+    return errors.CORRUPT()
+
+
+def _no_space(request: object) -> errors.EtcdError:
+    return errors.NO_SPACE()
+
+
+def with_quota(operations: Operations, space: Space) -> Operations:
+    """Return `operations` with a check of this member's quota.
+
+    An entry that was admitted below the quota but no longer fits is carried out, as on every other
+    member, but answered with NO_SPACE, and the alarm is raised.
+    """
+
+    def refused(result: object) -> object:
+        if isinstance(result, InSteps):
+            return InSteps(refused_later(result))
+        if isinstance(result, errors.EtcdError):
+            return result
+        space.raise_alarm()
+        return errors.NO_SPACE()
+
+    def refused_later(result: InSteps) -> Steps[object]:
+        return refused((yield from result.steps))
+
+    def guard(operation: int) -> Operation:
+        def guarded(request: object) -> object:
+            is_over = space.exceeded(cost_of(operation, request))
+            result = operations[operation](request)
+            return refused(result) if is_over else result
+
+        return guarded
+
+    return operations | {one: guard(one) for one in GROWING}
