@@ -7,10 +7,9 @@ import pytest
 
 from corum import errors
 from corum.backend import schema
-from corum.common.values import NS_PER_MS, NS_PER_S, MemberId
+from corum.common.values import NS_PER_S, MemberId
 from corum.membership.members import Member
 from corum.pb import raftpb
-from corum.raft import MessageType
 from corum.server.cluster.reconfiguration import conf_state_json
 from corum.server.core.peering import NoPeers
 from support.lone_node import PEER, Lone
@@ -191,28 +190,3 @@ def test_the_conf_state_is_stored_in_gos_format() -> None:
     wanted = b'{"voters":[%d],"learners":[%d],"auto_leave":false}' % (me, OTHER.id)
     assert conf_state_json(lone.node.state.conf_state) == wanted
     assert lone.backend.get(schema.META, schema.CONF_STATE) == wanted
-
-
-def test_a_leader_keeps_sending_heartbeats_during_a_long_deletion() -> None:
-    """Deleting 10,000 keys takes 40 ms per thousand, and heartbeats go out every 100 ms."""
-    lone = Lone()
-    assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None
-    store = lone.node.stores.kv
-    write = store.begin()
-    for number in range(10_000):
-        write.put(b"%d" % number, b"")
-    write.end()
-
-    def later() -> int:
-        lone.now_ns += 40 * NS_PER_MS
-        return lone.now_ns
-
-    lone.sent.clear()
-    lone.clock_ns = later
-    write = store.begin()
-    write.delete_range(b"0", b"\0")
-    write.end()
-    assert store.keys_total == 0
-    assert {message.type for message in lone.sent} == {MessageType.HEARTBEAT}
-    assert {message.to for message in lone.sent} == {OTHER.id}
-    assert len(lone.sent) == 7

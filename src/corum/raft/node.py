@@ -156,29 +156,6 @@ class RawNode:
                 raise MessageInvalid(f"{msg.type.name} without a term")
         self.raft.step(msg)
 
-    def heartbeats(self) -> list[Message]:
-        """Return the messages that prevent elections while this member is busy. Changes no state.
-
-        A follower's answer has no context, so it passes the quorum check but confirms no read.
-        """
-        raft = self.raft
-        if not self.is_leader:
-            answer = Message(
-                MessageType.HEARTBEAT_RESP, to=raft.leader, sender=raft.id, term=raft.term
-            )
-            return [answer] if raft.leader else []
-        committed, send = raft.log.committed, MessageType.HEARTBEAT
-        return [
-            Message(
-                send,
-                to=member,
-                sender=raft.id,
-                term=raft.term,
-                commit=min(raft.progress[member].match, committed),
-            )
-            for member in raft.peers
-        ]
-
     def campaign(self) -> None:
         """Start an election, unless this member is the leader or is not eligible."""
         self.raft.step(Message(MessageType.HUP))
