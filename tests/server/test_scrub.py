@@ -49,6 +49,9 @@ class Machine:
     def logger(self, *words: object, **fields: object) -> None:
         pass
 
+    def start_slice(self, share, run, done) -> None:
+        self.start(run, done)
+
     def start(self, run, done) -> None:
         self.started_ns.append(self.now_ns)
         self.now_ns += STEP_NS
