@@ -38,7 +38,7 @@ def commit(backend: Backend, index: int) -> None:
 
 def write_failing(backend: LmdbBackend, batch, *failures: lmdb.Error) -> BackendError | None:
     """Write the batch while LMDB's next transactions fail with these errors."""
-    env, left = backend.env, list(failures)
+    env, left = backend.file.env, list(failures)
 
     class Failing:
         reader_check = env.reader_check
@@ -48,11 +48,11 @@ def write_failing(backend: LmdbBackend, batch, *failures: lmdb.Error) -> Backend
                 raise left.pop(0)
             return env.begin(write=write)
 
-    backend.env = Failing()
+    backend.file.env = Failing()
     try:
         return batch.write()
     finally:
-        backend.env = env
+        backend.file.env = env
 
 
 def test_a_write_is_visible_in_every_stage_of_its_commit(backend: Backend) -> None:
@@ -157,8 +157,8 @@ def test_defragmentation_shrinks_the_file(backend: Backend) -> None:
     backend.put(schema.AUTH, b"pending", b"kept")
     job = backend.defragment()
     assert job is not None
-    assert backend.seal(3, 1) is None, "no commit may come between the copy and its use"
     assert job.run() is None
+    assert backend.seal(3, 1) is None, "no commit may come between the copy and its use"
     backend.defragmented(job)
     job.free()
     assert backend.size < full // 4
@@ -243,14 +243,14 @@ def test_uncommitted_data_is_gone_after_a_crash(tmp_path: Path) -> None:
 def test_a_non_durable_backend_syncs_only_on_close(tmp_path: Path) -> None:
     """Commits do not wait for the disk, but all data is there after closing."""
     backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)
-    assert not backend.env.flags()["sync"]
+    assert not backend.file.env.flags()["sync"]
     for index in range(1, 4):
         backend.put(schema.AUTH, b"%d" % index, b"v")
         commit(backend, index)
     backend.close()
     again = LmdbBackend(tmp_path / "db.lmdb")
     assert [key for key, _ in again.range(schema.AUTH)] == [b"1", b"2", b"3"]
-    assert again.env.flags()["sync"]
+    assert again.file.env.flags()["sync"]
     again.close()
 
 

@@ -20,6 +20,7 @@ from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_checksums import CATALOG, FREE_LIST, SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
+from corum.backend.lmdb_writer import Writer, finish_copy
 from corum.pb.wire import bytes_field
 from support.waiting import WAIT_S
 
@@ -165,7 +166,7 @@ def test_a_gathered_row_is_checked(path: Path) -> None:
 def test_a_gather_outlives_commits_and_a_defragmentation(
     backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("corum.backend.lmdb_backend._JOB_WAIT_S", 0)
+    monkeypatch.setattr("corum.backend.lmdb_rewrite._JOB_WAIT_S", 0)
     rows = backend.range(schema.KEY)
     random.Random(1).shuffle(rows)
     keys, size = [key for key, _ in rows], sum(len(value) for _, value in rows)
@@ -184,23 +185,23 @@ def test_a_gather_outlives_commits_and_a_defragmentation(
 def test_the_old_file_is_freed_in_steps_although_a_gather_was_running(
     backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    freed: list[int] = []
-    monkeypatch.setattr("corum.backend.paced_files.free", freed.append)
-    monkeypatch.setattr("corum.backend.lmdb_backend._JOB_WAIT_S", WAIT_S)
+    monkeypatch.setattr("corum.backend.lmdb_rewrite.FREE_BYTES", PAGE)
+    monkeypatch.setattr("corum.backend.lmdb_rewrite._JOB_WAIT_S", WAIT_S)
     gather = backend.gather(schema.KEY, [backend.range(schema.KEY)[0][0]], FRAME, 1 << 20)
     job = backend.defragment()
     assert job.run() is None
     backend.defragmented(job)
     with ThreadPoolExecutor(1) as pool:
-        pool.submit(job.free)
+        is_done = pool.submit(job.free, in_part=True)
         assert gather() is not None
-    assert len(freed) == 1
+    assert not is_done.result()
+    assert job.free()
 
 
 def test_rows_are_read_as_lmdb_reads_them(backend: LmdbBackend) -> None:
-    with backend.env.begin() as txn:
+    with backend.file.env.begin() as txn:
         for name in NAMES:
-            assert backend.range(name) == list(txn.cursor(backend.databases[name]))
+            assert backend.range(name) == list(txn.cursor(backend.file.databases[name]))
 
 
 def test_a_damaged_key_is_not_reported_as_absent(path: Path, backend: LmdbBackend) -> None:
@@ -300,18 +301,14 @@ def test_a_compacted_copy_that_differs_is_not_used(
 ) -> None:
     """The damage comes after the check of the original."""
 
-    def alter(copy: Path) -> None:
+    def alter(copy: Path, digests: dict[str, int]) -> None:
         copy.write_bytes(copy.read_bytes().replace(b"value of lease", b"value of leasd"))
+        finish_copy(copy, digests)
 
-    before = content(backend)
-    monkeypatch.setattr("corum.backend.lmdb_backend.check_mappable", alter)
-    job = backend.defragment()
-    error = job.run()
-    backend.defragmented(job)
-    job.free()
-    assert type(error) is BackendError
-    assert content(backend) == before
-    assert sorted(one.name for one in path.parent.iterdir()) == ["db.lmdb", "db.lmdb-lock"]
+    backend.close()
+    monkeypatch.setattr("corum.backend.lmdb_read.finish_copy", alter)
+    with LmdbFile(path) as saved, pytest.raises(BackendError, match="differs from the database"):
+        saved.copy_to(path.with_name("backup"))
 
 
 def test_a_crash_between_the_two_commits_keeps_the_rows_and_the_older_checksums(
@@ -319,7 +316,7 @@ def test_a_crash_between_the_two_commits_keeps_the_rows_and_the_older_checksums(
 ) -> None:
     _, offset = damage(path, schema.KEY)
     toggle(path, offset)
-    backend.commit_rows([(schema.AUTH, {b"k": b"v"})])
+    backend.file.commit_rows([(schema.AUTH, {b"k": b"v"})])
     backend.close()
     crashed = shutil.copy(path, path.with_name("crashed"))
     assert read(path)[schema.AUTH] == [(b"k", b"v")]
@@ -339,12 +336,14 @@ def test_a_power_failure_may_lose_the_last_meta_page_while_the_next_batch_is_wri
     backend.bucket(schema.LEASE).pending.update({b"row %03d" % n: b"new" for n in range(400)})
     batch, synced = backend.seal(2, 1), []
     with pytest.MonkeyPatch.context() as patch:
-        save = backend.save_checksums
-        patch.setattr(backend, "save_checksums", lambda: (synced.append(path.read_bytes()), save()))
+        save = backend.file.save_checksums
+        patch.setattr(
+            backend.file, "save_checksums", lambda: (synced.append(path.read_bytes()), save())
+        )
         assert batch.write() is None
     backend.committed(batch)
     expected = content(backend)
-    backend.commit_rows([(schema.AUTH, {b"%d" % n: bytes(1_000) for n in range(2_000)})])
+    backend.file.commit_rows([(schema.AUTH, {b"%d" % n: bytes(1_000) for n in range(2_000)})])
     after = path.with_name("after")
     after.write_bytes(synced[0][: 2 * PAGE] + path.read_bytes()[2 * PAGE :])
     check_database(after)
@@ -354,13 +353,13 @@ def test_a_power_failure_may_lose_the_last_meta_page_while_the_next_batch_is_wri
 def test_a_disk_that_fills_between_the_two_commits_loses_nothing(
     path: Path, backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(self: LmdbBackend) -> None:
+    def full(self: Writer) -> None:
         raise lmdb.MapFullError("full")
 
     backend.put(schema.AUTH, b"k", b"v")
     batch = backend.seal(2, 1)
     with monkeypatch.context() as patch:
-        patch.setattr(LmdbBackend, "save_checksums", full)
+        patch.setattr(Writer, "save_checksums", full)
         assert isinstance(batch.write(), BackendFull)
         restarted = LmdbBackend(shutil.copy(path, path.with_name("restarted")), durable=False)
     assert batch.write() is None
@@ -455,7 +454,7 @@ def test_the_pages_of_other_machines_are_read_and_checked(
     fill(path)
     fill(tmp_path / "usual")
     with closing(LmdbBackend(path, durable=False)) as backend:
-        assert backend.checksums.pages.page_bytes == page_bytes
+        assert backend.file.checksums.pages.page_bytes == page_bytes
         assert backend.scrub(SCRUB_START, 1 << 30)()[0] is None
     assert read(path) == read(tmp_path / "usual")
     damage(path, schema.LEASE)

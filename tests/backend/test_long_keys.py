@@ -75,8 +75,8 @@ def test_long_index_keys_keep_data_format_1(tmp_path):
         expected = {birth: backend.get(schema.CURRENT, key) + key}
         assert dict(backend.view()._above())["_long"] == expected
         commit(backend, 1, 1)
-        with backend.env.begin() as txn:
-            assert dict(txn.cursor(backend.databases["_long"])) == expected
+        with backend.file.env.begin() as txn:
+            assert dict(txn.cursor(backend.file.databases["_long"])) == expected
 
 
 def test_no_module_outside_the_backend_knows_a_limit_of_lmdb():

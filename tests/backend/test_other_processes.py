@@ -85,4 +85,4 @@ def test_defragmentation_under_an_address_limit_works_or_is_refused(tmp_path, gi
 
 
 def test_the_map_holds_a_quota_above_64_gib(backend):
-    assert backend.env.info()["map_size"] > 500 * GIB
+    assert backend.file.env.info()["map_size"] > 500 * GIB

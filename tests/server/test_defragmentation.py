@@ -1,49 +1,77 @@
-"""The steps of a defragmentation that run in workers."""
+"""A defragmentation runs in slices, and the member goes on committing between them."""
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
-from corum.backend import schema
+import pytest
+
+from corum.backend import BackendFull, schema
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.thresholds import Thresholds
+from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
-from corum.server.upkeep.maintenance import Defragmentation
-from corum.server.writes.backend_commits import Commits
-from corum.telemetry.prometheus import Histogram
+from support.lone_node import Lone
 
 
-class Jobs:
-    """Jobs that run when the test wants them to."""
+@pytest.fixture
+def member(tmp_path: Path) -> Iterator[Lone]:
+    thresholds = Thresholds(rewrite_bytes=10_000)
+    with closing(LmdbBackend(tmp_path / "db", thresholds=thresholds, durable=False)) as backend:
+        member = Lone(backend=backend)
+        for number in range(2_000):
+            put(member.node.stores.kv, b"old %d" % number)
+        member.turn(100)
+        yield member
 
-    def __init__(self) -> None:
-        self.waiting: list = []
 
-    def start(self, run, done) -> None:
-        self.waiting.append((run, done))
+def put(store: Store, key: bytes) -> None:
+    write = store.begin()
+    write.put(key, bytes(100))
+    write.end()
 
-    start_urgent = start
 
-    def run_next(self) -> str:
-        run, done = self.waiting.pop(0)
+def one_turn(member: Lone) -> None:
+    """Run the jobs that wait, but not those that follow from them."""
+    member.now_ns += 100 * NS_PER_MS
+    member.node.loop.begin(member.now_ns)
+    member.node.loop.end()
+    waiting, member.jobs.queue = member.jobs.queue, deque()
+    for run, done in waiting:
         done(run())
-        return run.__name__
 
 
-def test_the_old_file_is_freed_by_a_worker(tmp_path: Path) -> None:
-    """Commits resume before the file is freed, and the client is answered afterwards."""
-    backend, jobs = LmdbBackend(tmp_path / "db"), Jobs()
-    times = Histogram((1.0,))
-    commits = Commits(backend, jobs, 1, 1, lambda _: None, times)
-    defragmentation = Defragmentation(Store(backend), backend, commits, jobs, lambda: 0, times)
+def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
+    store, backend, commits = member.node.stores.kv, member.backend, member.node.loop.upkeep.commits
     answers: list[BaseException | None] = []
-    defragmentation.start(answers.append)
-    defragmentation.step()
-    commits.run(1, 1, 0)
-    assert jobs.run_next() == "write"
-    assert jobs.run_next() == "run"
-    assert not commits.paused
-    assert not answers
-    assert jobs.run_next() == "free"
+    old_file, before = backend.path.stat().st_ino, commits.finished_total
+    member.node.maintenance.defragmentation.start(answers.append)
+    turns = 0
+    while not answers:
+        turns += 1
+        put(store, b"old %d" % turns)
+        one_turn(member)
     assert answers == [None]
-    assert backend.get(schema.META, schema.CONSISTENT_INDEX) == schema.u64(1)
-    backend.close()
+    assert backend.path.stat().st_ino != old_file
+    assert commits.finished_total - before >= turns - 2 > 10
+    member.turn(100)
+    assert backend.bucket(schema.KEY).entries() == 2_000 + turns
+    assert not commits.paused
+
+
+def test_the_copy_is_given_up_if_a_commit_needs_its_space(
+    member: Lone, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers: list[BaseException | None] = []
+    member.node.maintenance.defragmentation.start(answers.append)
+    for _ in range(3):
+        one_turn(member)
+    monkeypatch.setattr("corum.backend.lmdb_backend._Batch.write", lambda _: BackendFull("full"))
+    put(member.node.stores.kv, b"new")
+    while not answers:
+        one_turn(member)
+    assert isinstance(answers[0], BackendFull)
+    assert sorted(one.name for one in member.backend.path.parent.iterdir()) == ["db", "db-lock"]

@@ -116,14 +116,23 @@ class View(Protocol):
 class DefragmentJob(Protocol):
     """A job that rewrites the file without its free pages.
 
-    Call `run` in a worker, then `Backend.defragmented` on the loop, and finally `free` in a worker,
-    even after a failure.
+    Run each `next_slice` in a worker, while commits go on. Then stop committing, and call `run` in
+    a worker. Even after a failure, call `Backend.defragmented` on the loop, and `free` in a worker.
     """
 
-    def run(self) -> BackendError | None: ...
+    is_complete: bool
+    """Whether `run` has succeeded."""
 
-    def free(self) -> None:
-        """Free the old file's disk blocks. This is slow for a large file."""
+    def next_slice(self) -> Callable[[], BackendError | None] | None:
+        """Return a job that copies a part, or None if little is left. Call it on the loop."""
+        ...
+
+    def run(self) -> BackendError | None:
+        """Copy all that is left."""
+        ...
+
+    def free(self, *, in_part: bool = False) -> bool:
+        """Free the unused file's disk blocks, or a slice of them. Return whether all are free."""
         ...
 
 
@@ -197,7 +206,7 @@ class Backend(Protocol):
     def seal(self, consistent_index: int, term: int) -> Batch | None:
         """Return all pending writes as a batch that records this index and term.
 
-        Returns None if nothing has changed, a batch is in flight, or the file is being rewritten;
+        Returns None if nothing has changed, a batch is in flight, or a rewrite is complete;
         try again later. Call `flush_own` before the final batch, so that the next start has nothing
         to reindex.
         """

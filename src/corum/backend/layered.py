@@ -72,6 +72,7 @@ class LayeredBackend(ABC):
         return len(self._sealed_overlays) + len(self._overlays) < OVERLAYS_MAX
 
     def overlay(self, overlay: Overlay) -> None:
+        assert self.takes_overlay, "too many uncommitted overlays"
         self._overlays.append(overlay)
         self.flush_own()  # commit the overlay to all its buckets atomically
         for name in overlay.buckets:
@@ -95,7 +96,7 @@ class LayeredBackend(ABC):
         return pending_rows(self.buckets, schema.OWN_BUCKETS)
 
     def seal(self, consistent_index: int, term: int) -> Batch | None:
-        if self._is_busy:
+        if self._in_flight is not None or (self._defragmenting and self._defragmenting.is_complete):
             return None
         index = (consistent_index, term)
         own_pending = self.own_pending
@@ -108,6 +109,7 @@ class LayeredBackend(ABC):
         assert index >= self._committed_index, f"index {index} < {self._committed_index}"
         self.put(schema.META, schema.CONSISTENT_INDEX, schema.u64(consistent_index))
         self.put(schema.META, schema.TERM, schema.u64(term))
+        assert not self._sealed_overlays, "the last batch has left its overlays behind"
         self._committed_index = index
         names = schema.BUCKETS if own else schema.ETCD_BUCKETS
         buckets = self.buckets

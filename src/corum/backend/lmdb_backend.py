@@ -10,21 +10,17 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
 from pathlib import Path
-from stat import S_IMODE
 from threading import Lock
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import lmdb
 
-from corum.backend import paced_files, schema
+from corum.backend import schema
 from corum.backend.backend import (
     Backend,
-    BackendCorrupt,
     BackendError,
-    BackendFull,
     Batch,
     DefragmentJob,
     Frame,
@@ -39,33 +35,29 @@ from corum.backend.layers import (
     Bucket,
     Data,
     Overlay,
-    Row,
     rows_of,
 )
-from corum.backend.lmdb_checksums import FORMAT, SUMS, Checksums
+from corum.backend.lmdb_checksums import FORMAT
 from corum.backend.lmdb_errors import as_error, is_broken
-from corum.backend.lmdb_long_keys import DATABASES, SIDE_DATABASES, LongKeys
-from corum.backend.lmdb_map import MAP_BYTES, check_mappable, lock_of, open_mapped
+from corum.backend.lmdb_long_keys import SIDE_DATABASES, LongKeys
+from corum.backend.lmdb_map import MAP_BYTES
+from corum.backend.lmdb_rewrite import Rewrite
 from corum.backend.lmdb_view import Committed, LmdbView
+from corum.backend.lmdb_writer import Writer, remove_database, replace_database
 from corum.backend.thresholds import DEFAULT, Thresholds
-from corum.common.files import is_same_file, link_file, sync_directory
 from corum.common.values import MIB
-
-if TYPE_CHECKING:
-    from lmdb import Environment, Transaction
 
 COPIES_AS: Final = f"lmdb-format{FORMAT}-{sys.byteorder}-{sys.maxsize:x}"
 """The format name for copies. It includes the platform, because LMDB files are not portable."""
 _PINNING_COMMITS: Final = 8
 """If the file grows while a reader is this many commits behind, that reader is the cause. A batch
 takes two commits."""
-_JOB_WAIT_S: Final = 1.0
 
 T = TypeVar("T")
 
 
 class _Batch:
-    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "long_keys")
+    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "long_keys", "written")
 
     def __init__(
         self, backend: LmdbBackend, data: Mapping[str, Data], overlays: Sequence[Overlay]
@@ -76,19 +68,21 @@ class _Batch:
         self._is_written = False
         self.long_keys = backend.long_keys
         """The long keys as of this batch."""
+        self.written: dict[str, list[bytes]] | None = {} if backend.is_rewriting else None
+        """The keys of the batch by database, if a rewrite needs them."""
 
     def write(self) -> BackendError | None:
-        backend = self._backend
+        backend, file = self._backend, self._backend.file
         started = perf_counter_ns()
         try:
-            backend.env.reader_check()  # a reader that was killed would pin its pages for ever
+            file.env.reader_check()  # a reader that was killed would pin its pages for ever
             if not self._is_written:
                 self.long_keys = backend.long_keys.copy()
-                backend.commit_rows(self._rows())
+                file.commit_rows(self._noted(self._rows()))
                 self._is_written = True
-            backend.save_checksums()
+            file.save_checksums()
         except lmdb.Error as error:
-            if is_broken(backend.env):
+            if is_broken(file.env):
                 return BackendError(f"{backend.path}: {error}")
             return as_error(error, backend.path, MIB + self._bytes())
         except BackendError as error:
@@ -106,59 +100,14 @@ class _Batch:
         for name, data in self._data.items():
             yield from self.long_keys.store(name, data)
 
+    def _noted(self, rows: Iterator[tuple[str, Data]]) -> Iterator[tuple[str, Data]]:
+        for name, data in rows:
+            if self.written is not None:
+                self.written.setdefault(name, []).extend(data)
+            yield name, data
+
     def _bytes(self) -> int:
         return sum(len(k) + len(v or b"") for data in self._data.values() for k, v in data.items())
-
-
-class _DefragmentJob:
-    def __init__(
-        self, env: Environment, checksums: Checksums, copy: Path, write_copy: WriteCopy | None
-    ) -> None:
-        self._write_copy = write_copy
-        self._env = env
-        self._checksums = checksums
-        self._old: int | None = None
-        """Keeps the old file open, so that its blocks are freed by `free` and not on the loop."""
-        self.copy = copy
-        self.copied = False
-        self.is_old_unused = False
-        self.readers: list[Lock] = []
-        """The short jobs on the old file. One that outlasts `free` would free it all at once."""
-
-    def run(self) -> BackendError | None:
-        try:
-            self._old = os.open(self._env.path(), os.O_RDWR | os.O_CLOEXEC)
-            self.copy.unlink(missing_ok=True)
-            (self._write_copy or self._compact)(self.copy)
-            self.copy.chmod(S_IMODE(os.fstat(self._old).st_mode))
-        except BackendError as error:
-            return error
-        except lmdb.Error as error:
-            return as_error(error, self.copy)
-        except OSError as error:
-            return BackendError(f"{self.copy}: {error}")
-        self.copied = True
-        return None
-
-    def _compact(self, copy: Path) -> None:
-        digests = self._checksums.check_all(self._checksums.trees)
-        fd = os.open(copy, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        try:
-            paced_files.write_synced(fd, lambda pipe: self._env.copyfd(pipe, compact=True))
-        finally:
-            os.close(fd)
-        check_mappable(copy)
-        finish_copy(copy, digests)
-
-    def free(self) -> None:
-        if self._old is not None:
-            if self.is_old_unused and all(one.acquire(timeout=_JOB_WAIT_S) for one in self.readers):
-                self._env.close()
-                self._checksums.pages.close()
-                with suppress(OSError):  # closing the file frees any remaining blocks
-                    paced_files.free(self._old)
-            os.close(self._old)
-            self._old = None
 
 
 class LmdbBackend(LayeredBackend):
@@ -180,15 +129,13 @@ class LmdbBackend(LayeredBackend):
         """
         super().__init__(thresholds)
         self.path: Final = Path(path)
-        self.databases: dict[str, Any] = {}
         self.buckets = {}
         self._jobs: set[Lock] = set()
         """A lock for each job that reads the file. It is held until the job has run."""
         self._map_bytes = map_bytes
         self._durable = durable
-        self._copy = self.path.with_name(self.path.name + ".tmp")
-        self._copy.unlink(missing_ok=True)  # a rewrite that a crash interrupted
-        self._open()
+        remove_database(self.path.with_name(self.path.name + ".tmp"))  # an interrupted rewrite
+        self._use(self.open_writer(self.path))
 
     # ---- commits
 
@@ -200,26 +147,25 @@ class LmdbBackend(LayeredBackend):
         self._finish_batch(batch)
         self.long_keys = batch.long_keys
         self._committed.release(self)
-        self._committed = Committed(self.env, self.checksums, self)
+        before, self._committed = (
+            self._committed,
+            Committed(self.file.env, self.file.checksums, self),
+        )
+        assert self._committed.meta.commit > before.meta.commit, "the batch was not written"
+        if isinstance(self._defragmenting, Rewrite):
+            assert batch.written is not None, "the batch is older than the rewrite"
+            self._defragmenting.note(batch.written)
         size = self._measure()
         if size > self._size:
             self._size, self._grown_at = size, self._committed.meta.commit
         self._rebase()
 
-    def commit_rows(self, rows: Iterable[tuple[str, Data]]) -> None:
-        """Commit rows by database. They are durable after `save_checksums`."""
-        with self.checksums.committing(self.env, self.databases[SUMS]) as txn:
-            for database, data in rows:
-                _write_rows(txn, self.databases[database], data)
-
-    def save_checksums(self) -> None:
-        self.checksums.save(self.env, self.databases[SUMS])
-
     def write_stored(self, rows: Iterable[tuple[str, Data]]) -> None:
         """Commit the uncommitted rows of another member's copy. Raises BackendError."""
+        assert not (self._is_busy or self.pending_operations), "the backend is in use"
         try:
-            self.commit_rows(rows)
-            self.save_checksums()
+            self.file.commit_rows(rows)
+            self.file.save_checksums()
         except lmdb.Error as error:
             raise as_error(error, self.path) from error
         self._committed.release(self)
@@ -239,7 +185,7 @@ class LmdbBackend(LayeredBackend):
 
     def gather(self, bucket: str, keys: list[bytes], frame: Frame, bytes_max: int) -> Gather:
         table, known = self._committed.tables[bucket], self.buckets[bucket].uncommitted(keys)
-        return self._holding(lambda _: table.gather(keys, known, frame, bytes_max))
+        return self.holding(lambda _: table.gather(keys, known, frame, bytes_max))
 
     def scrub(
         self, place: ScrubPlace, bytes_max: int
@@ -249,9 +195,9 @@ class LmdbBackend(LayeredBackend):
                 raise self._findings.add(self.path, "the file was deleted while it was in use")
             return committed.scrub(place, bytes_max)
 
-        return self._holding(run)
+        return self.holding(run)
 
-    def _holding(self, read: Callable[[Committed], T]) -> Callable[[], T]:
+    def holding(self, read: Callable[[Committed], T]) -> Callable[[], T]:
         """Return `read` as a job that holds the last commit until it has run."""
         committed, holder = self._committed, Lock()
         holder.acquire()
@@ -275,8 +221,8 @@ class LmdbBackend(LayeredBackend):
     @property
     def is_pinned(self) -> bool:
         """Look at LMDB's table of readers, which also lists those of other processes."""
-        self.env.reader_check()
-        commits = [line.rpartition(" ")[2] for line in self.env.readers().splitlines()]
+        self.file.env.reader_check()
+        commits = [line.rpartition(" ")[2] for line in self.file.env.readers().splitlines()]
         return any(int(at) + _PINNING_COMMITS <= self._grown_at for at in commits if at.isdecimal())
 
     @property
@@ -286,36 +232,44 @@ class LmdbBackend(LayeredBackend):
     @property
     def size_in_use(self) -> int:
         pages = 2 + sum(table.pages() for table in self._committed.tables.values())  # 2 meta pages
-        return min(pages * self.checksums.pages.page_bytes, self.size)
+        return min(pages * self.file.checksums.pages.page_bytes, self.size)
+
+    @property
+    def is_rewriting(self) -> bool:
+        return self._defragmenting is not None
 
     def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
         if self._is_busy:
             return None
-        self._defragmenting = _DefragmentJob(self.env, self.checksums, self._copy, write_copy)
+        self._defragmenting = Rewrite(self, self.file, self._thresholds, write_copy)
         return self._defragmenting
 
     def defragmented(self, job: DefragmentJob) -> None:
         assert job is self._defragmenting, "not the rewrite in progress"
-        assert isinstance(job, _DefragmentJob)
-        if job.copied:
-            job.is_old_unused, job.readers = not self._views.open, list(self._jobs)
-            self._replace(job.copy)
-            self._open()
-        else:
-            with suppress(OSError):
-                job.copy.unlink(missing_ok=True)
-                lock_of(job.copy).unlink(missing_ok=True)
+        assert isinstance(job, Rewrite)
         self._defragmenting = None
+        if not job.is_complete:
+            job.abandon()
+            return
+        assert job.new is not None
+        assert self._in_flight is None, "a batch is being written to the old file"
+        job.is_old_unused, job.readers = not self._views.open, list(self._jobs)
+        self._replace(job.path)
+        job.new.checksums.path = self.path
+        self._use(job.new)
+        job.new = None
+        stored = self._committed.tables[schema.META].get(schema.CONSISTENT_INDEX)
+        assert schema.from_u64(stored) == self._committed_index[0], "the copy is of another commit"
 
     def adopt(self, path: Path) -> None:
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"
-        old = None if self._views.open or self._jobs else self.env
+        old = None if self._views.open or self._jobs else self.file
         self._replace(path)
         if old is not None:
-            old.close()
+            old.env.close()
         self._forget_pending()
-        self._open()
+        self._use(self.open_writer(self.path))
         self._read_index()
 
     def _replace(self, path: Path) -> None:
@@ -328,60 +282,32 @@ class LmdbBackend(LayeredBackend):
 
     def close(self) -> None:
         self._views.close_all()
+        if isinstance(self._defragmenting, Rewrite):
+            self._defragmenting.close()
+            self._defragmenting = None
         if not self._durable:
-            try:
-                self.env.sync(True)
-            except lmdb.Error as error:
-                raise as_error(error, self.path) from error
+            self.file.sync()
         self._committed.release(self)
-        self.env.close()
-        self.checksums.pages.close()
+        self.file.close()
 
     # ---- the file
 
-    def _open(self) -> None:
-        is_new = not self.path.exists() or not self.path.stat().st_size
-        if is_new:
-            open_mapped(self.path, self._map_bytes, durable=self._durable).close()
-        else:
-            _make_writable(self.path)
-        # LMDB gets the file only after the check of everything that it reads at the start.
-        self.checksums = checksums = Checksums(self.path)
-        self._findings = checksums.findings
-        checksums.load(checksums.meta)
-        if checksums.is_saved:
-            checksums.check_free_list()
-        self.adopted = checksums.digests
-        """If the file had no valid checksums: a checksum of the rows of each table."""
-        self.env = open_mapped(self.path, self._map_bytes, durable=self._durable)
+    def open_writer(self, path: Path, expected_bytes: int = 0) -> Writer:
+        """Open a file with this backend's settings."""
+        return Writer(path, self._map_bytes, durable=self._durable, expected_bytes=expected_bytes)
+
+    def _use(self, file: Writer) -> None:
+        self.file = file
+        self._findings = file.checksums.findings
         try:
-            self._open_tables()
-            if is_new:
-                sync_directory(self.path.parent)
             self._load()
         except BaseException:
-            self.env.close()
+            file.env.close()
             raise
-
-    def _open_tables(self) -> None:
-        try:
-            with self.env.begin(write=True) as txn:
-                for name in (*DATABASES, SUMS):
-                    self.databases[name] = self.env.open_db(name.encode(), txn=txn)
-            self.checksums.follow()
-        except lmdb.Error as error:
-            raise as_error(error, self.path) from error
-        try:
-            self.env.sync()  # the last process may have left its last meta page unsynced
-            self.save_checksums()
-        except lmdb.Error as error:
-            failure = as_error(error, self.path, MIB)
-            if not isinstance(failure, BackendFull):  # on a full disk, the first batch saves them
-                raise failure from error
 
     def _load(self) -> None:
         """Point the buckets at the last commit."""
-        self._committed = Committed(self.env, self.checksums, self)
+        self._committed = Committed(self.file.env, self.file.checksums, self)
         self._size = self._measure()
         self._grown_at = 0
         """The number of the last commit that made the file grow."""
@@ -396,73 +322,11 @@ class LmdbBackend(LayeredBackend):
             self._read_index()
 
     def _measure(self) -> int:
-        return (self._committed.meta.last_page + 1) * self.checksums.pages.page_bytes
+        return (self._committed.meta.last_page + 1) * self.file.checksums.pages.page_bytes
 
     def _rebase(self) -> None:
         for name, bucket in self.buckets.items():
             bucket.committed(self._overlaid(name, self.base(name)))
-
-
-def finish_copy(path: Path, digests: Mapping[str, int]) -> None:
-    """Give checksums to a compacted copy, whose pages LMDB has read and renumbered unchecked.
-
-    `digests` are the checksums of the original's rows. The copy keeps its lock file, so that it can
-    be opened on a full disk. Raises BackendError, OSError.
-    """
-    try:
-        with closing(LmdbBackend(path)) as copy:
-            is_same = all(copy.adopted.get(name, 0) == digests[name] for name in DATABASES)
-    except BackendCorrupt:
-        is_same = False
-    if not is_same:
-        raise BackendError(f"{path} differs from the database that it is a copy of")
-
-
-def replace_database(new: Path, path: Path) -> None:
-    """Rename `new` over `path`, durably. A link without the suffix follows. Raises OSError."""
-    link = path.with_suffix("")
-    is_linked = link != path and is_same_file(link, path)
-    os.replace(new, path)
-    if is_linked:
-        _link_again(path, link)
-    # The old file's lock table must not be shared with the new one.
-    try:
-        os.replace(lock_of(new), lock_of(path))
-    except FileNotFoundError:
-        lock_of(path).unlink(missing_ok=True)
-    sync_directory(path.parent)
-
-
-def _make_writable(path: Path) -> None:
-    """Open the file for writing once. overlayfs then copies it, which breaks a hard link."""
-    link = path.with_suffix("")
-    is_linked = link != path and is_same_file(link, path)
-    path.open("r+b").close()
-    if is_linked and not is_same_file(link, path):
-        _link_again(path, link)
-        sync_directory(path.parent)
-
-
-def _link_again(path: Path, link: Path) -> None:
-    try:
-        link_file(path, link)
-    except OSError:  # no link is better than one to outdated data; the next start makes one
-        link.unlink()
-
-
-def _write_rows(txn: Transaction, db: Any, data: Data) -> None:
-    """Write rows in key order, for page locality. Appends if all come after the last key."""
-    keys = sorted(data)  # takes a third of the time of sorting the items
-    if None in data.values():
-        for key in keys:
-            if data[key] is None:
-                txn.delete(key, db=db)
-        keys = [key for key in keys if data[key] is not None]
-    if keys:
-        # Not a list: a batch is too large for the processor's caches, so each pass over it is slow.
-        rows = cast("Iterator[Row]", zip(keys, map(data.__getitem__, keys), strict=True))
-        with txn.cursor(db) as cursor:
-            cursor.putmulti(rows, append=not cursor.last() or bytes(cursor.key()) < keys[0])
 
 
 if TYPE_CHECKING:

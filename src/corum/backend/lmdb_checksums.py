@@ -98,7 +98,8 @@ class Checksums:
 
     def __init__(self, path: Path) -> None:
         """Open the file; `load` comes next. Raises BackendCorrupt, OSError."""
-        self.path: Final = path
+        self.path = path
+        """The present name of the file."""
         self.findings: Final = Findings()
         with self._reading("header"):
             self.pages: Final = Pages(path, getattr(os, "O_DIRECT", 0))

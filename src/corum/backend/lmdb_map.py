@@ -34,9 +34,11 @@ _SHARE_OF_LIMIT: Final = 3
 _REMEDY: Final = "not enough address space to map it; raise `ulimit -v` (systemd: LimitAS)"
 
 
-def open_mapped(path: Path, wanted_bytes: int, *, durable: bool) -> Environment:
-    """Open or create the file. Raises BackendError."""
-    file_bytes = path.stat().st_size if path.exists() else 0
+def open_mapped(
+    path: Path, wanted_bytes: int, *, durable: bool, expected_bytes: int = 0
+) -> Environment:
+    """Open or create a file that is about to grow to `expected_bytes`. Raises BackendError."""
+    file_bytes = max(path.stat().st_size if path.exists() else 0, expected_bytes)
     size = _map_bytes(file_bytes, wanted_bytes)
     create_lock(path)
     while True:
@@ -83,10 +85,10 @@ def create_lock(path: Path) -> None:
         raise kind(f"{lock}: {error.strerror}") from error
 
 
-def check_mappable(path: Path) -> None:
-    """Raise BackendFull unless the file can be mapped now, with space to grow."""
+def check_mappable(path: Path, file_bytes: int) -> None:
+    """Raise BackendFull unless a file of this size can be mapped now, with space to grow."""
     space = _address_space()
-    if space is not None and space[1] < path.stat().st_size + _GROWTH_BYTES_MIN:
+    if space is not None and space[1] < file_bytes + _GROWTH_BYTES_MIN:
         raise BackendFull(f"{path}: {_REMEDY}")
 
 

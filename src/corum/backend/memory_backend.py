@@ -6,7 +6,7 @@ dicts. To simulate a crash, create a new `MemoryBackend` on the old one's `Memor
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -32,6 +32,7 @@ from corum.pb.codec.responses import framed
 _PAGE: Final = 4_096
 _PAGES_EMPTY: Final = 5  # the page count of an empty file, so that sizes resemble those on disk
 _ROW_OVERHEAD: Final = 32
+_DEFRAGMENT_SLICES: Final = 3
 
 
 class MemoryDisk:
@@ -79,11 +80,22 @@ class _Batch:
 
 
 class _DefragmentJob:
+    """Has nothing to copy, but takes a few slices, between which other work can happen."""
+
+    def __init__(self) -> None:
+        self.is_complete = False
+        self._slices = _DEFRAGMENT_SLICES
+
+    def next_slice(self) -> Callable[[], BackendError | None] | None:
+        self._slices -= 1
+        return None if self._slices < 0 else lambda: None
+
     def run(self) -> BackendError | None:
+        self.is_complete = True
         return None
 
-    def free(self) -> None:
-        pass
+    def free(self, *, in_part: bool = False) -> bool:
+        return True
 
 
 class MemoryBackend(LayeredBackend):
@@ -150,7 +162,8 @@ class MemoryBackend(LayeredBackend):
     def defragmented(self, job: DefragmentJob) -> None:
         assert job is self._defragmenting, "not the rewrite in progress"
         self._defragmenting = None
-        self._size = self.size_in_use
+        if job.is_complete:
+            self._size = self.size_in_use
 
     def adopt(self, path: Path) -> None:
         raise BackendError(f"{path}: a backend in memory cannot take a file")

@@ -25,6 +25,10 @@ class Thresholds:
 
     After a crash, the next start reads all of them again.
     """
+    rewrite_bytes: int = 4 * MIB
+    """Bytes that one slice of a defragmentation copies and syncs. The log's syncs wait for it."""
+    rewrite_changes_max: int = 250_000
+    """Changed keys of one table that may wait for the next slice of a defragmentation."""
     views_max: int = 256
     """Views that may be open at once."""
     view_idle_ns: int = 600 * NS_PER_S
@@ -97,6 +101,8 @@ DEFAULT: Final = Thresholds()
 SMALL: Final = Thresholds(
     own_pending_max=40,
     unindexed_bytes_max=2_000,
+    rewrite_bytes=2_000,
+    rewrite_changes_max=10,
     inline_keys_max=3,
     gather_bytes_min=300,
     chunk_keys=2,

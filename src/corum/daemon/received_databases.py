@@ -35,8 +35,9 @@ from corum.backend.bbolt import (
 )
 from corum.backend.copying import MARK, Copy
 from corum.backend.layers import Data
-from corum.backend.lmdb_backend import LmdbBackend, replace_database
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import is_lmdb
+from corum.backend.lmdb_writer import replace_database
 from corum.backend.saved import open_saved, value_in
 from corum.common import system
 from corum.common.files import is_same_file, sync_directory

@@ -15,9 +15,10 @@ from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, Row
 from corum.backend.bbolt import Database, load
 from corum.backend.layers import Data
-from corum.backend.lmdb_backend import LmdbBackend, replace_database
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.lmdb_salvage import DamagedFile, Gap
+from corum.backend.lmdb_writer import replace_database
 from corum.backend.saved import Saved, open_saved
 from corum.common.values import MIB, value
 from corum.datadir.intact_rows import Survey
@@ -88,7 +89,9 @@ def copy_around_damage(backend: LmdbBackend, path: Path) -> None:
     error = BackendCorrupt(backend.path, "the damage has hit data that is not compacted")
     with closing(DamagedFile(backend.path)) as file:
         survey = Survey(file)
-        is_last_commit = all(file.trees.get(n) == backend.checksums.trees[n] for n in file.names)
+        is_last_commit = all(
+            file.trees.get(n) == backend.file.checksums.trees[n] for n in file.names
+        )
         if not is_last_commit or (survey.gaps and not survey.is_harmless):
             raise error
         with closing(LmdbBackend(path)) as copy:

@@ -2,9 +2,10 @@
 
 - History: `compactions` deletes old revisions, `compaction_hashes` keeps their hashes, and
   `log_snapshots` deletes old log entries.
-- Copies: `maintenance` defragments, hashes and starts downloads, `snapshot_stream` sends one, and
+- Copies: `maintenance` hashes and starts downloads, `snapshot_stream` sends one, and
   `snapshot_install` takes a leader's.
-- Space: `space_recovery` watches the quota, and `disk_space` the disk.
+- Space: `space_recovery` watches the quota, `disk_space` the disk, and `defragmentation` shrinks
+  the file.
 - Damage: `scrub` checks this member's disk, and `corruption` compares it with the other members.
   `damage` decides whether a member that has found some goes on or leaves, and `log_renewal` lets
   one that goes on do without a damaged log file.

@@ -4,8 +4,9 @@ work."""
 from __future__ import annotations
 
 from corum.server.core.context import NodeContext
+from corum.server.upkeep.defragmentation import DEFRAGMENT_POLL_NS
 from corum.server.upkeep.log_snapshots import Snapshotting
-from corum.server.upkeep.maintenance import DEFRAGMENT_POLL_NS, Maintenance
+from corum.server.upkeep.maintenance import Maintenance
 from corum.server.upkeep.snapshot_install import Installation
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits

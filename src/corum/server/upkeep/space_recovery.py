@@ -12,7 +12,7 @@ from corum.common.values import NS_PER_S
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
 from corum.server.core.space import NEARLY_FULL_PERCENT, NOSPACE, Alarms, Space
-from corum.server.upkeep.maintenance import Defragmentation
+from corum.server.upkeep.defragmentation import Defragmentation
 from corum.server.writes.backend_commits import Commits
 
 WARNINGS: Final = (90, 80)

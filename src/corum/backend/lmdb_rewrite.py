@@ -1,0 +1,234 @@
+"""Copies an LMDB file's rows into a new file in slices, while commits to the old one go on.
+
+Each slice reads the newest commit and holds it only for that slice. It goes on in each table where
+the last slice stopped, and it reads those earlier rows again that commits have changed since. So
+the new file always equals some commit up to each table's place. When a slice has reached the end of
+all tables, commits pause for one last slice, and the new file takes the old one's place.
+
+Only the keys of changed rows wait in memory. If a stalled disk lets them exceed
+`Thresholds.rewrite_changes_max`, their table is copied again from its start.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from stat import S_IMODE
+from threading import Lock
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+
+import lmdb
+
+from corum.backend import schema
+from corum.backend.backend import BackendCorrupt, BackendError, WriteCopy
+from corum.backend.layers import Data
+from corum.backend.lmdb_errors import as_error
+from corum.backend.lmdb_long_keys import DATABASES
+from corum.backend.lmdb_map import check_mappable
+from corum.backend.lmdb_view import Committed
+from corum.backend.lmdb_writer import Writer, remove_database
+from corum.backend.thresholds import Thresholds
+from corum.common import progress, system
+from corum.common.values import MIB
+
+if TYPE_CHECKING:
+    from corum._transport import Table
+
+FREE_BYTES: Final = 16 * MIB
+"""The old file is freed in steps of this size, because the log's syncs wait for each."""
+_JOB_WAIT_S: Final = 1.0
+_ROW_COST_BYTES: Final = 128
+_READ_ROWS: Final = 64
+"""Rows read at a time. The number is small because each may hold a megabyte."""
+_ORDER: Final = sorted(DATABASES, key=lambda name: name != schema.KEY)
+"""The revisions come first, because they take longest and commits seldom change earlier ones."""
+
+T = TypeVar("T")
+
+
+class Source(Protocol):
+    """The backend whose file is rewritten."""
+
+    @property
+    def size_in_use(self) -> int: ...
+    def holding(self, read: Callable[[Committed], T]) -> Callable[[], T]: ...
+    def open_writer(self, path: Path, expected_bytes: int) -> Writer: ...
+
+
+class _Changes:
+    """The keys that commits have written since a slice began, by database."""
+
+    def __init__(self) -> None:
+        self.keys: dict[str, list[bytes]] = {}
+        self.incomplete: set[str] = set()
+        """The databases of which `keys` has lost all but the smallest."""
+
+    def add(self, name: str, keys: list[bytes], keys_max: int) -> None:
+        known = self.keys.setdefault(name, [])
+        known += keys
+        if len(known) > keys_max:
+            self.keys[name] = [min(known)]
+            self.incomplete.add(name)
+
+
+class Rewrite:
+    """The `DefragmentJob` of an LMDB file."""
+
+    def __init__(
+        self, source: Source, old: Writer, thresholds: Thresholds, write_copy: WriteCopy | None
+    ) -> None:
+        self._source = source
+        self._old = old
+        self._thresholds = thresholds
+        self._write_copy = write_copy
+        self._expected_bytes = source.size_in_use
+        self._changes = _Changes()
+        self._places = dict.fromkeys(_ORDER, b"")
+        """The first key of each database that is not copied yet."""
+        self._is_caught_up = False
+        self._copied_rows = 0
+        self._old_fd: int | None = None
+        """Keeps the old file open, so that its blocks are freed by `free` and not on the loop."""
+        self._old_bytes: int | None = None
+        self.path: Final = old.path.with_name(old.path.name + ".tmp")
+        self.new: Writer | None = None
+        self.is_complete = False
+        self.is_old_unused = False
+        self.readers: list[Lock] = []
+        """The short jobs on the old file. One that outlasts `free` would free it all at once."""
+
+    def note(self, written: Mapping[str, list[bytes]]) -> None:
+        """Take the keys that a commit has written, on the loop."""
+        assert not self.is_complete, "a commit came after the last slice"
+        for name, keys in written.items():
+            self._changes.add(name, keys, self._thresholds.rewrite_changes_max)
+
+    def next_slice(self) -> Callable[[], BackendError | None] | None:
+        if self._is_caught_up or self._write_copy is not None:
+            return None
+        return self._slice()
+
+    def _slice(self) -> Callable[[], BackendError | None]:
+        changes, self._changes = self._changes, _Changes()
+        copy = self._source.holding(lambda committed: self._copy(committed, changes))
+        return lambda: self._guarded(copy)
+
+    def run(self) -> BackendError | None:
+        self._is_caught_up = self._write_copy is not None
+        while not self._is_caught_up:
+            if (error := self._slice()()) is not None:
+                return error
+        return self._guarded(self._source.holding(self._finish))
+
+    def _guarded(self, work: Callable[[], None]) -> BackendError | None:
+        try:
+            work()
+            return None
+        except lmdb.Error as error:
+            failure = as_error(error, self.path, MIB + self._thresholds.rewrite_bytes)
+        except BackendError as error:
+            failure = error
+        except OSError as error:
+            return BackendError(f"{self.path}: {error}")
+        # Damage in the copy says nothing about the member's database.
+        is_in_copy = isinstance(failure, BackendCorrupt) and failure.path == self.path
+        return BackendError(str(failure)) if is_in_copy else failure
+
+    def _target(self) -> Writer:
+        if self.new is None:
+            self._old_fd = os.open(self._old.path, os.O_RDWR | os.O_CLOEXEC)
+            remove_database(self.path)
+            check_mappable(self.path, self._expected_bytes)
+            if self._write_copy is not None:
+                self._write_copy(self.path)
+            self.new = self._source.open_writer(self.path, self._expected_bytes)
+            self.path.chmod(S_IMODE(os.fstat(self._old_fd).st_mode))
+        return self.new
+
+    def _copy(self, committed: Committed, changes: _Changes) -> None:
+        new, places = self._target(), self._places
+        emptied = [name for name in changes.incomplete if min(changes.keys[name]) < places[name]]
+        places.update(dict.fromkeys(emptied, b""))
+        new.commit_rows(self._rows(committed.tables, changes), emptied)
+        new.save_checksums()
+        total = sum(committed.tables[name].entries() for name in _ORDER)
+        progress.report("defragmenting", self._copied_rows, total)
+
+    def _rows(self, tables: Mapping[str, Table], changes: _Changes) -> Iterator[tuple[str, Data]]:
+        """Yield the changed rows that were copied before, and then the next ones."""
+        places = self._places
+        for name, written in changes.keys.items():
+            keys = sorted({key for key in written if key < places[name]})
+            yield name, dict(zip(keys, tables[name].get_many(keys), strict=True))
+        left_bytes = self._thresholds.rewrite_bytes
+        for name in _ORDER:
+            limit = min(_READ_ROWS * (16 if name in schema.OWN_BUCKETS else 1), left_bytes)
+            data: Data = {}
+            while left_bytes > 0 and (rows := tables[name].range(places[name], None, limit)):
+                data.update(rows)
+                places[name] = rows[-1][0] + b"\0"
+                left_bytes -= sum([len(value) for _, value in rows]) + len(rows) * _ROW_COST_BYTES
+            self._copied_rows += len(data)
+            yield name, data
+            if left_bytes <= 0:
+                return
+        self._is_caught_up = True
+
+    def _finish(self, committed: Committed) -> None:
+        new = self._target()
+        if self._write_copy is None:
+            for name in DATABASES:
+                counts = committed.tables[name].entries(), new.checksums.table(name).entries()
+                if counts[0] != counts[1]:
+                    raise BackendError(f"{self.path}: {counts[1]} of {counts[0]} rows in {name}")
+        new.sync()
+        self.is_complete = True
+
+    def abandon(self) -> None:
+        """Delete the new file. Like the old one, it keeps its blocks until `free`."""
+        self._close_old_fd()
+        with suppress(OSError):
+            if self.new is not None:
+                self._old, self.new, self.is_old_unused = self.new, None, True
+                self._old_fd = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
+        with suppress(OSError):
+            remove_database(self.path)
+
+    def close(self) -> None:
+        """Give up at once, because the backend closes. No slice may be running."""
+        self.abandon()
+        self._close_old()
+        self._close_old_fd()
+
+    def free(self, *, in_part: bool = False) -> bool:
+        if self._old_bytes is None:
+            self._old_bytes = self._close_old()
+        with suppress(OSError):  # closing the file frees any remaining blocks
+            while self._old_fd is not None and self._old_bytes > FREE_BYTES:
+                self._old_bytes -= FREE_BYTES
+                os.ftruncate(self._old_fd, self._old_bytes)
+                system.sync(self._old_fd)
+                if in_part:
+                    return False
+        self._close_old_fd()
+        return True
+
+    def _close_old(self) -> int:
+        """Close the replaced file. Return its size, or 0 if anybody may still read it."""
+        if not self.is_old_unused or not all(
+            reader.acquire(timeout=_JOB_WAIT_S) for reader in self.readers
+        ):
+            return 0
+        self._old.close()
+        with suppress(OSError):
+            if self._old_fd is not None and system.is_only_opener(self._old_fd):
+                found = os.fstat(self._old_fd)
+                return 0 if found.st_nlink else found.st_size
+        return 0
+
+    def _close_old_fd(self) -> None:
+        if self._old_fd is not None:
+            os.close(self._old_fd)
+            self._old_fd = None

@@ -1,0 +1,168 @@
+"""An LMDB file that is open for writing, and the steps that put such a file in place."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import lmdb
+
+from corum.backend.backend import BackendCorrupt, BackendError, BackendFull
+from corum.backend.layers import Data, Row
+from corum.backend.lmdb_checksums import SUMS, Checksums
+from corum.backend.lmdb_errors import as_error
+from corum.backend.lmdb_long_keys import DATABASES
+from corum.backend.lmdb_map import MAP_BYTES, lock_of, open_mapped
+from corum.common.files import is_same_file, link_file, sync_directory
+from corum.common.values import MIB
+
+if TYPE_CHECKING:
+    from lmdb import Transaction
+
+
+class Writer:
+    """Commits rows and their checksums to one file. One thread at a time may use it."""
+
+    def __init__(
+        self, path: Path, map_bytes: int = MAP_BYTES, *, durable: bool, expected_bytes: int = 0
+    ) -> None:
+        """Open or create the file, which will grow to `expected_bytes`.
+
+        Raises BackendError, OSError.
+        """
+        is_new = not path.exists() or not path.stat().st_size
+        if is_new:
+            open_mapped(path, map_bytes, durable=durable).close()
+        else:
+            _make_writable(path)
+        # LMDB gets the file only after the check of everything that it reads at the start.
+        self.checksums: Final = Checksums(path)
+        self.checksums.load(self.checksums.meta)
+        if self.checksums.is_saved:
+            self.checksums.check_free_list()
+        self.adopted: Final = self.checksums.digests
+        """If the file had no valid checksums: a checksum of the rows of each table."""
+        self.databases: Final[dict[str, Any]] = {}
+        self.env = open_mapped(path, map_bytes, durable=durable, expected_bytes=expected_bytes)
+        try:
+            self._open_tables()
+            if is_new:
+                sync_directory(path.parent)
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def path(self) -> Path:
+        return self.checksums.path
+
+    def _open_tables(self) -> None:
+        try:
+            with self.env.begin(write=True) as txn:
+                for name in (*DATABASES, SUMS):
+                    self.databases[name] = self.env.open_db(name.encode(), txn=txn)
+            self.checksums.follow()
+        except lmdb.Error as error:
+            raise as_error(error, self.path, MIB) from error
+        try:
+            self.env.sync()  # the last process may have left its last meta page unsynced
+            self.save_checksums()
+        except lmdb.Error as error:
+            failure = as_error(error, self.path, MIB)
+            if not isinstance(failure, BackendFull):  # on a full disk, the first batch saves them
+                raise failure from error
+
+    def commit_rows(self, rows: Iterable[tuple[str, Data]], emptied: Iterable[str] = ()) -> None:
+        """Empty some databases, and commit rows by database.
+
+        They are durable after `save_checksums`. Raises lmdb.Error, BackendError, OSError.
+        """
+        with self.checksums.committing(self.env, self.databases[SUMS]) as txn:
+            for database in emptied:
+                txn.drop(self.databases[database], delete=False)
+            for database, data in rows:
+                _write_rows(txn, self.databases[database], data)
+
+    def save_checksums(self) -> None:
+        self.checksums.save(self.env, self.databases[SUMS])
+
+    def sync(self) -> None:
+        """Make the last commit durable. Raises BackendError."""
+        try:
+            self.env.sync(True)
+        except lmdb.Error as error:
+            raise as_error(error, self.path) from error
+
+    def close(self) -> None:
+        self.env.close()
+        self.checksums.pages.close()
+
+
+def finish_copy(path: Path, digests: Mapping[str, int]) -> None:
+    """Give checksums to a compacted copy, whose pages LMDB has read and renumbered unchecked.
+
+    `digests` are the checksums of the original's rows. Raises BackendError, OSError.
+    """
+    try:
+        with closing(Writer(path, durable=True)) as copy:
+            is_same = all(copy.adopted.get(name, 0) == digests[name] for name in DATABASES)
+    except BackendCorrupt:
+        is_same = False
+    if not is_same:
+        raise BackendError(f"{path} differs from the database that it is a copy of")
+
+
+def replace_database(new: Path, path: Path) -> None:
+    """Rename `new` over `path`, durably. A link without the suffix follows. Raises OSError."""
+    link = path.with_suffix("")
+    is_linked = link != path and is_same_file(link, path)
+    os.replace(new, path)
+    if is_linked:
+        _link_again(path, link)
+    # The old file's lock table must not be shared with the new one.
+    try:
+        os.replace(lock_of(new), lock_of(path))
+    except FileNotFoundError:
+        lock_of(path).unlink(missing_ok=True)
+    sync_directory(path.parent)
+
+
+def remove_database(path: Path) -> None:
+    """Delete a database with its lock file, if they exist. Raises OSError."""
+    path.unlink(missing_ok=True)
+    lock_of(path).unlink(missing_ok=True)
+
+
+def _make_writable(path: Path) -> None:
+    """Open the file for writing once. overlayfs then copies it, which breaks a hard link."""
+    link = path.with_suffix("")
+    is_linked = link != path and is_same_file(link, path)
+    path.open("r+b").close()
+    if is_linked and not is_same_file(link, path):
+        _link_again(path, link)
+        sync_directory(path.parent)
+
+
+def _link_again(path: Path, link: Path) -> None:
+    try:
+        link_file(path, link)
+    except OSError:  # no link is better than one to outdated data; the next start makes one
+        link.unlink()
+
+
+def _write_rows(txn: Transaction, db: Any, data: Data) -> None:
+    """Write rows in key order, for page locality. Appends if all come after the last key."""
+    keys = sorted(data)  # takes a third of the time of sorting the items
+    if None in data.values():
+        for key in keys:
+            if data[key] is None:
+                txn.delete(key, db=db)
+        keys = [key for key in keys if data[key] is not None]
+    if keys:
+        # Not a list: a batch is too large for the processor's caches, so each pass over it is slow.
+        rows = cast("Iterator[Row]", zip(keys, map(data.__getitem__, keys), strict=True))
+        with txn.cursor(db) as cursor:
+            cursor.putmulti(rows, append=not cursor.last() or bytes(cursor.key()) < keys[0])

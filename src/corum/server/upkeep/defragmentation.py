@@ -1,0 +1,113 @@
+"""Rewrites the backend's file without its free pages, while reads, writes and commits go on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from corum.backend.backend import BackendFull, DefragmentJob
+from corum.common.values import NS_PER_MS
+from corum.mvcc.store import Store
+from corum.server.core.context import NodeContext
+from corum.server.writes.backend_commits import Commits
+
+DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
+
+Done = Callable[[BaseException | None], None]
+
+
+class Defragmentation:
+    """Runs the slices of a `DefragmentJob`. Commits wait only for the last one.
+
+    A running compaction is finished and committed first. After the rewrite, the new file replaces
+    the old one, and a worker frees the old file.
+
+    A damaged backend suspends its compaction. The rewrite then leaves the compacted revisions out,
+    and with them any damage that has hit only those. That takes a single slice.
+    """
+
+    def __init__(self, context: NodeContext, store: Store, commits: Commits) -> None:
+        self._store = store
+        self._backend = context.backend
+        self._copy_around_damage = context.config.copy_around_damage
+        self._reclaimed_revision = -1
+        self._commits = commits
+        self._jobs = context.ports.jobs
+        self._clock_ns = context.ports.clock_ns
+        self._durations = context.ports.metrics.disk.backend_defrag_duration_seconds
+        self._waiting: list[Done] = []
+        self._is_started = False
+        self._caught_up: DefragmentJob | None = None
+        """The job, while its last slice waits for the end of a commit."""
+        self._began_ns = 0
+
+    @property
+    def active(self) -> bool:
+        """Whether a defragmentation is pending or running."""
+        return bool(self._waiting)
+
+    def start(self, done: Done) -> None:
+        """Defragment, then call `done(error or None)`. Concurrent calls share one run."""
+        self._waiting.append(done)
+
+    def reclaim(self, done: Done) -> None:
+        """Start once for each compaction that damage has suspended."""
+        store = self._store
+        is_suspended = store.compaction is not None and self._backend.damage is not None
+        if is_suspended and store.compacted != self._reclaimed_revision and not self.active:
+            self._reclaimed_revision = store.compacted
+            self.start(done)
+
+    def step(self) -> None:
+        """Start once no compaction is running, and end between two commits. Called each turn."""
+        if self._caught_up is not None and not self._commits.in_flight:
+            job, self._caught_up = self._caught_up, None
+            self._finish(job)
+        elif not self._is_started and (
+            self._store.compaction is None or self._backend.damage is not None
+        ):
+            self._is_started = True
+            self._backend.flush_own()  # the index tells which revisions are compacted
+            self._commits.when_durable(self._begin)
+
+    def _begin(self) -> None:
+        write_copy = None
+        if self._backend.damage is not None:
+            write_copy = self._copy_around_damage
+            self._store.reads.retained = self._store.compacted
+        job = self._backend.defragment(write_copy)
+        self._is_started = job is not None
+        if job is not None:
+            self._began_ns = self._clock_ns()
+            self._copied(job, None)
+            self.step()
+
+    def _copied(self, job: DefragmentJob, result: object) -> None:
+        if isinstance(result, BaseException):
+            self._ended(job, result)
+        elif (copy := job.next_slice()) is None:
+            self._caught_up = job
+        else:
+            self._jobs.start(copy, lambda result: self._copied(job, result))
+
+    def _finish(self, job: DefragmentJob) -> None:
+        if self._commits.resting:
+            self._commits.paused = True
+            self._jobs.start_urgent(job.run, lambda result: self._ended(job, result))
+        else:  # a batch waits for the space that the copy has taken
+            self._ended(job, BackendFull("no space left for a copy of the database"))
+
+    def _ended(self, job: DefragmentJob, result: object) -> None:
+        self._backend.defragmented(job)
+        self._durations.observe_ns(self._clock_ns() - self._began_ns)
+        self._is_started = self._commits.paused = False
+        waiting, self._waiting = self._waiting, []
+
+        def freed(is_done: object) -> None:
+            if is_done is False:
+                self._jobs.start(lambda: job.free(in_part=True), freed)
+                return
+            for done in waiting:
+                done(result if isinstance(result, BaseException) else None)
+
+        freed(False)

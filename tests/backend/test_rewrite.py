@@ -1,0 +1,67 @@
+"""A file that is rewritten in slices ends up with the rows of all commits in between."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from corum.backend import schema
+from corum.backend.bbolt import commit
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_read import check_database
+from corum.backend.thresholds import Thresholds
+
+NAMES = (schema.KEY, schema.AUTH, schema.HISTORY)
+
+
+def change(backend: LmdbBackend, rng: Random, rows: int) -> None:
+    """Put and delete rows everywhere, also with keys that are too long for LMDB."""
+    for _ in range(rows):
+        key = b"%04d" % rng.randrange(3_000) * rng.choice((1, 1, 1, 150))
+        value = None if rng.random() < 0.3 else rng.randbytes(rng.choice((5, 50, 5_000)))
+        backend.bucket(rng.choice(NAMES)).pending[key] = value
+    commit(backend, 1, 1)
+
+
+def content(backend: LmdbBackend) -> dict[str, list[tuple[bytes, bytes]]]:
+    return {name: backend.range(name) for name in schema.BUCKETS}
+
+
+@pytest.mark.parametrize("stalls", [False, True])
+@pytest.mark.parametrize("seed", range(3))
+def test_commits_between_and_during_slices_reach_the_new_file(
+    tmp_path: Path, seed: int, stalls: bool
+) -> None:
+    """If a slice stalls, more keys change than may wait, and their tables are copied again."""
+    rng, path = Random(seed), tmp_path / "db"
+    thresholds = Thresholds(rewrite_bytes=100_000, rewrite_changes_max=100)
+    with closing(LmdbBackend(path, thresholds=thresholds, durable=False)) as backend:
+        change(backend, rng, 2_000)
+        job, slices = backend.defragment(), 0
+        assert job is not None
+        while (copy := job.next_slice()) is not None:
+            slices += 1
+            change(backend, rng, 1_000 if stalls and slices == 6 else 10)
+            assert copy() is None
+            change(backend, rng, 10)
+        expected, old_file = content(backend), path.stat().st_ino
+        assert job.run() is None
+        backend.defragmented(job)
+        job.free()
+        assert slices > 6
+        assert (content(backend), path.stat().st_ino != old_file) == (expected, True)
+        change(backend, rng, 10)
+        expected = content(backend)
+    check_database(path)
+    with closing(LmdbBackend(path)) as backend:
+        assert content(backend) == expected
+
+
+def test_a_backend_that_closes_leaves_no_half_copy(tmp_path: Path) -> None:
+    with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
+        change(backend, Random(1), 10)
+        assert backend.defragment().next_slice()() is None
+    assert sorted(one.name for one in tmp_path.iterdir()) == ["db", "db-lock"]
