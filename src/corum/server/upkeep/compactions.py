@@ -11,6 +11,7 @@ from corum.mvcc.compaction import SLICE_BYTES, Compaction, Deletions
 from corum.pb import rpc
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import COMPACTION
+from corum.server.core.ports import UPKEEP
 from corum.server.core.proposals import Proposals
 from corum.server.core.space import Space
 from corum.server.core.stores import Stores
@@ -151,7 +152,7 @@ class Compactions:
                 return compaction.find(view.bucket, rows_max, bytes_max)
 
         self._is_busy = True
-        self._jobs.start(find, lambda found: self._found(compaction, found, now_ns))
+        self._jobs.start_slice(UPKEEP, find, lambda found: self._found(compaction, found, now_ns))
 
     def _found(self, compaction: Compaction, found: object, began_ns: int) -> None:
         self._resume()

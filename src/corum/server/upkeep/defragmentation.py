@@ -9,6 +9,7 @@ from corum.backend.backend import BackendFull, DefragmentJob
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
+from corum.server.core.ports import UPKEEP
 from corum.server.writes.backend_commits import Commits
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
@@ -88,7 +89,7 @@ class Defragmentation:
         elif (copy := job.next_slice()) is None:
             self._caught_up = job
         else:
-            self._jobs.start(copy, lambda result: self._copied(job, result))
+            self._jobs.start_slice(UPKEEP, copy, lambda result: self._copied(job, result))
 
     def _finish(self, job: DefragmentJob) -> None:
         if self._commits.resting:
@@ -105,7 +106,7 @@ class Defragmentation:
 
         def freed(is_done: object) -> None:
             if is_done is False:
-                self._jobs.start(lambda: job.free(in_part=True), freed)
+                self._jobs.start_slice(UPKEEP, lambda: job.free(in_part=True), freed)
                 return
             for done in waiting:
                 done(result if isinstance(result, BaseException) else None)
