@@ -162,7 +162,7 @@ class LmdbBackend(LayeredBackend):
 
     def write_stored(self, rows: Iterable[tuple[str, Data]]) -> None:
         """Commit the uncommitted rows of another member's copy. Raises BackendError."""
-        assert not (self._is_busy or self.pending_operations), "the backend is in use"
+        assert not self._is_busy, "the backend is in use"
         try:
             self.file.commit_rows(rows)
             self.file.save_checksums()
