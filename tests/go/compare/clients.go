@@ -228,10 +228,9 @@ func (c *client) hold(lease clientv3.LeaseID) {
 func (r *run) bystander() {
 	c := r.mustConnect(options{})
 	c.hold(c.grant(10))
-	r.repeat(100*time.Millisecond, func() {
-		c.do("put", callTimeout, clientv3.OpPut("bystander", "value"))
-		c.do("get", callTimeout, clientv3.OpGet("bystander"))
-	})
+	// A read does not wait for a write: a server that stalls its writes would be spared the reads.
+	r.repeat(100*time.Millisecond, func() { c.do("put", callTimeout, clientv3.OpPut("bystander", "value")) })
+	r.repeat(100*time.Millisecond, func() { c.do("get", callTimeout, clientv3.OpGet("bystander")) })
 	r.background.Go(func() {
 		for range c.Watch(r.ctx, "bystander") {
 		}
