@@ -1,6 +1,7 @@
 """The TTL of a single key, and the leases behind it."""
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -62,6 +63,32 @@ def test_a_change_of_the_value_keeps_the_ttl(client: Client) -> None:
     assert (client.ttl("k") > 600, client.get_text("k")) == (True, "3")
     assert client.replace("k", "3", "4", lease=0)
     assert client.ttl("k") is client.ttl("missing") is None
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.put("k", ttl_s=600),
+        lambda client: client.put("k"),
+        lambda client: client.expire("k", 600),
+        lambda client: client.ttl("k"),
+        lambda client: client.delete("k"),
+    ],
+)
+def test_the_requests_of_a_call_share_its_timeout(
+    client: Client, patch_io: pytest.MonkeyPatch, call: Callable[[Client], object]
+) -> None:
+    client.put("k", ttl_s=600)
+    send, timeouts_s = client.session.network.unary, list[float]()
+
+    def unary(*arguments: Any) -> bytes:
+        timeouts_s.append(arguments[-1])
+        return send(*arguments)
+
+    patch_io.setattr(client.session.network, "unary", unary)
+    call(client)
+    assert len(timeouts_s) > 1
+    assert timeouts_s == sorted(set(timeouts_s), reverse=True)
 
 
 def test_a_user_who_may_only_write_can_give_a_ttl() -> None:

@@ -142,6 +142,7 @@ def test_from_environment_reaches_the_tests_member(
     patch_io.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1")
     patch_io.setenv("ETCDCTL_USER", "developer:secret")
     (pytester.path / ".env").write_text("A=1\nexport ETCDCTL_ENDPOINTS='127.0.0.1:4' # mine\n")
+    (pytester.mkdir("app") / ".env").write_text("ETCDCTL_ENDPOINTS=127.0.0.1:5")
     pytester.makeconftest(
         """
         import corum, os, pytest
@@ -178,8 +179,9 @@ def test_from_environment_reaches_the_tests_member(
             assert subprocess.check_output([sys.executable, "-c", child]).decode() == etcd.endpoint
 
         def test_a_dotenv_file_that_is_loaded_late(etcd, monkeypatch):
-            monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:4")  # as load_dotenv() does
-            assert corum.Client.from_environment().endpoints == (etcd.endpoint,)
+            for endpoint in ("127.0.0.1:4", "127.0.0.1:5"):
+                monkeypatch.setenv("ETCDCTL_ENDPOINTS", endpoint)  # as load_dotenv() does
+                assert corum.Client.from_environment().endpoints == (etcd.endpoint,)
 
         def test_chosen(monkeypatch):
             monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:3")

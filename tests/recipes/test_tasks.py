@@ -4,6 +4,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -158,6 +159,27 @@ def test_contents_and_results_have_types(client: Client, name: str, session: Ses
         task.finish([4, 3])
     assert tasks.wait("good") == [4, 3]
     assert [one.content for one in tasks.failed()] == [b"no JSON"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "content"), [(str, b"cat"), (Resize, Resize(b"cat", 4)), (list[bytes], ["Y2F0"])]
+)
+def test_bytes_and_text_are_not_taken_for_each_other(
+    client: Client, name: str, kind: Any, content: Any
+) -> None:
+    with pytest.raises(ValueError, match="bytes"):
+        Tasks(client, name, content=kind).submit(content, "a")
+    assert Tasks(client, name, content=list[bytes]).submit([b"cat"], "a")
+
+
+def test_the_largest_task_can_fail_and_be_retried(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks, content = Tasks(client, name), bytes(1536 * 1024 - 2_000)
+    tasks.submit(content, "a")
+    tasks.take(session, 0).fail("long " * 400, retry=False)
+    assert (tasks.size(), [one.content == content for one in tasks.failed()]) == ((0, 0), [True])
+    assert tasks.retry("a")
 
 
 @pytest.mark.parametrize(
@@ -346,6 +368,25 @@ def test_a_claim_that_timed_out_leaves_the_task_to_others(
     assert tasks.take(session, 0).attempt == 1
 
 
+def test_calls_pass_over_a_silent_member(
+    client: Client, name: str, session: Session, patch_io: pytest.MonkeyPatch
+) -> None:
+    """Every other call times out. Work that is done must not count as a failed attempt."""
+    tasks = Tasks(client, name, attempts=1, result_ttl_s=600)
+    tasks.submit("", "a")
+    send, are_silent = client.session.call_bytes, cycle([True, False])
+
+    def call(method: Any, request: bytes, timeout_s: Any = None) -> bytes:
+        if next(are_silent):
+            raise DeadlineExceeded("no answer")
+        return send(method, request, timeout_s)
+
+    patch_io.setattr(client.session, "call_bytes", call)
+    with tasks.take(session, WAIT_S) as task:
+        task.finish("done")
+    assert tasks.wait("a", WAIT_S) == b"done"
+
+
 def test_a_deleted_claim_frees_the_task(client: Client, name: str, session: Session) -> None:
     tasks = Tasks(client, name)
     tasks.submit("", "a")
@@ -407,6 +448,32 @@ def test_claims_and_results_of_earlier_workers_are_respected(
     waiting.result(WAIT_S).finish()
     assert tasks.wait("done") == b"old"
     assert keys(client, f"{name}/waiting/") == []
+
+
+def test_a_deleted_task_does_not_hide_one_of_an_earlier_producer(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("", "next year", delay_s=3e7)
+    client.txn([], [delete(f"{name}/todo/next year"), put(f"{name}/todo/old")])
+    assert drain(tasks, session) == ["old"]
+
+
+def test_an_earlier_producer_can_submit_a_failed_id_again(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name, attempts=1)
+    for task_id in "ab":
+        tasks.submit("", task_id)
+        fail_next(tasks, session)
+    client.put(f"{name}/todo/a")
+    client.put(f"{name}/done/b")  # an earlier worker has finished this one already
+    with pytest.raises(TimeoutError):
+        tasks.wait("a", 0)
+    assert (list(tasks.failed()), tasks.retry("a"), tasks.retry("b")) == ([], False, False)
+    assert drain(tasks, session) == ["a"]
+    client.delete(f"{name}/done/a")  # as its TTL does
+    assert tasks.submit("", "a")
 
 
 def test_a_task_can_be_made_from_its_key(client: Client, name: str, session: Session) -> None:

@@ -18,17 +18,18 @@ A take therefore reads none of these ranges, but an index that is cut into small
     adopted               written with entries for tasks that earlier releases submitted
 
 A delayed task has `delayed/<id>`, and a claim without a lease that keeps earlier releases away. A
-task without attempts left has `failed/<id>` (its content) and `errors/<id>`.
+task without attempts left has `failed/<id>` (its content) and `errors/<id>`. These two count only
+while the id is `unused`, because earlier releases submit without looking at them.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from corum.client.requests import Bytes, delete, put, to_bytes, txn, value
+from corum.client.requests import Bytes, delete, put, to_bytes, txn, value, version
 
 if TYPE_CHECKING:
-    from corum.client.requests import Operation
+    from corum.client.requests import Condition, Operation
     from corum.client.results import KeyValue
 
 PAGE_APPENDS = 32
@@ -73,6 +74,13 @@ class TaskKeys:
             put(self.at(time_ms) + entry.ident, entry.encoded()),
             txn([is_early_enough], [], [put(self.alarm, b"%016d" % time_ms)]),
         ]
+
+    def unused(self, ident: bytes) -> list[Condition]:
+        """Return the conditions that the id has neither an unfinished task nor a result."""
+        return [version(self.todo + ident) == 0, version(self.done + ident) == 0]
+
+    def forget_failure(self, ident: bytes) -> list[Operation]:
+        return [delete(self.failed + ident), delete(self.errors + ident)]
 
     def end_delay(self, ident: bytes) -> Operation:
         claim = self.claims + ident

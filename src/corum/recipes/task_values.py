@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -30,8 +32,21 @@ def encoded(content: Any, kind: Any) -> bytes:
     from corum.client.codec import to_json
 
     data = to_bytes(to_json(content))
-    decoded(data, kind)  # the sender can correct a mistake, and the reader cannot
+    read = decoded(data, kind)  # the sender can correct a mistake, and the reader cannot
+    if _count_bytes(read) != _count_bytes(content):  # JSON has only text for both
+        raise ValueError(f"the value has bytes where {kind} has text, or text where it has bytes")
     return data
+
+
+def _count_bytes(content: Any) -> int:
+    kind: Any = content.__class__
+    if is_dataclass(kind):
+        return sum(_count_bytes(getattr(content, field.name)) for field in fields(kind))
+    if issubclass(kind, Mapping):
+        return sum(map(_count_bytes, content.values()))
+    if issubclass(kind, list | tuple | set | frozenset):
+        return sum(map(_count_bytes, content))
+    return issubclass(kind, bytes | bytearray | memoryview)
 
 
 def decoded(data: bytes, kind: Any) -> Any:

@@ -11,6 +11,7 @@ from corum.client._async import expiry
 from corum.client._async.downloads import PAGE_KEYS, pages
 from corum.client._async.lease_calls import AsyncLeaseCalls
 from corum.client._async.watch import AsyncWatch
+from corum.client.deadline import Deadline
 from corum.client.errors import (
     ClientError,
     Compacted,
@@ -166,15 +167,16 @@ class AsyncKeys(AsyncLeaseCalls):
         it, the key loses its TTL.
         """
         if ttl_s is not None:
-            async with self._own_lease(key, lease, ttl_s, timeout_s) as own:
+            deadline = self._deadline(timeout_s)
+            async with self._own_lease(key, lease, ttl_s, deadline) as own:
                 put = requests.put_request(key, value, lease=own, prev_kv=True)
                 put.ignore_value, put.ignore_lease = ignore_value, ignore_lease
                 try:
-                    answer = await self.session.call(methods.PUT, put, timeout_s=timeout_s)
+                    answer = await self.session.call(methods.PUT, put, timeout_s=deadline.left_s())
                 except PermissionDenied:  # the user may be allowed to write, but not to read
                     put.prev_kv = prev_kv
-                    answer = await self.session.call(methods.PUT, put, timeout_s=timeout_s)
-            await self._moved(key, results.PutResult(answer), own, timeout_s)
+                    answer = await self.session.call(methods.PUT, put, timeout_s=deadline.left_s())
+            await self._moved(key, results.PutResult(answer), own, deadline)
             if not prev_kv:
                 answer.ClearField("prev_kv")
             return results.PutResult(answer)
@@ -186,9 +188,11 @@ class AsyncKeys(AsyncLeaseCalls):
             ignore_value=ignore_value,
             ignore_lease=ignore_lease,
         )
+        if ignore_lease or not self.session.ttl_leases:
+            return results.PutResult(await self.session.call_bytes(methods.PUT, request, timeout_s))
+        deadline = self._deadline(timeout_s)
         done = results.PutResult(await self.session.call_bytes(methods.PUT, request, timeout_s))
-        if self.session.ttl_leases and not ignore_lease:
-            await self._moved(key, done, 0, timeout_s)
+        await self._moved(key, done, 0, deadline)
         return done
 
     async def put_json(
@@ -236,12 +240,13 @@ class AsyncKeys(AsyncLeaseCalls):
 
     async def ttl(self, key: Bytes, *, timeout_s: Seconds | None = DEFAULT) -> int | None:
         """Return the whole seconds until the key expires; None if it has no TTL or is missing."""
+        deadline = self._deadline(timeout_s)
         found = await self.get(key, timeout_s=timeout_s)
         while found is not None and found.lease:
-            left_s = (await self.time_to_live(found.lease, timeout_s=timeout_s)).left_s
+            left_s = (await self.time_to_live(found.lease, timeout_s=deadline.left_s())).left_s
             if left_s >= 0:
                 return left_s
-            ended, found = found.lease, await self.get(key, timeout_s=timeout_s)
+            ended, found = found.lease, await self.get(key, timeout_s=deadline.left_s())
             if found is not None and found.lease == ended:  # else it was refreshed meanwhile
                 return 0
         return None
@@ -265,8 +270,8 @@ class AsyncKeys(AsyncLeaseCalls):
         timeout_s: Seconds | None,
     ) -> bool:
         """Store `value`, or with None only change the lease, if the condition holds."""
-        keeps_lease = ttl_s is None and lease == KEEP
-        async with self._own_lease(key, lease, ttl_s, timeout_s) as own:
+        keeps_lease, deadline = ttl_s is None and lease == KEEP, self._deadline(timeout_s)
+        async with self._own_lease(key, lease, ttl_s, deadline) as own:
             put = requests.put(
                 key,
                 b"" if value is None else value,
@@ -275,11 +280,11 @@ class AsyncKeys(AsyncLeaseCalls):
                 ignore_value=value is None,
                 ignore_lease=keeps_lease,
             )
-            done = await self.txn([condition], [put], timeout_s=timeout_s)
+            done = await self.txn([condition], [put], timeout_s=deadline.left_s())
         if done and not keeps_lease:
-            await self._moved(key, done.results[0], own, timeout_s)
+            await self._moved(key, done.results[0], own, deadline)
         elif own:
-            await expiry.revoke_if_empty(self.session, own, timeout_s)
+            await expiry.revoke_if_empty(self.session, own, deadline)
         return done.succeeded
 
     @asynccontextmanager
@@ -288,7 +293,7 @@ class AsyncKeys(AsyncLeaseCalls):
         key: Bytes,
         given: SupportsIndex | None,
         ttl_s: Seconds | None,
-        timeout_s: Seconds | None,
+        deadline: Deadline,
     ) -> AsyncGenerator[int]:
         """Grant a lease for `key` (0 without a TTL), and revoke it if the block is refused."""
         own = 0
@@ -296,19 +301,21 @@ class AsyncKeys(AsyncLeaseCalls):
             if index(given or 0) not in (0, KEEP):
                 raise ValueError("give one of: lease, ttl_s")
             own = expiry.new_id(self.session, requests.to_bytes(key))
-            await self.lease(ttl_s, lease_id=own, timeout_s=timeout_s)
+            await self.lease(ttl_s, lease_id=own, timeout_s=deadline.left_s())
         try:
             yield own
         except (ClientError, TypeError) as error:
             if own and not isinstance(error, Unavailable | DeadlineExceeded):
-                await expiry.revoke_if_empty(self.session, own, timeout_s)
+                await expiry.revoke_if_empty(self.session, own, deadline)
             raise
 
-    async def _moved(
-        self, key: Bytes, done: PutResult, own: int, timeout_s: Seconds | None
-    ) -> None:
+    def _deadline(self, timeout_s: Seconds | None) -> Deadline:
+        """Return the deadline that the requests of one call share."""
+        return Deadline(self.timeout_s if timeout_s == DEFAULT else timeout_s)
+
+    async def _moved(self, key: Bytes, done: PutResult, own: int, deadline: Deadline) -> None:
         old = done.previous.lease if done.previous else 0
-        await expiry.moved(self.session, requests.to_bytes(key), old, own, timeout_s)
+        await expiry.moved(self.session, requests.to_bytes(key), old, own, deadline)
 
     async def delete(
         self,
@@ -323,9 +330,10 @@ class AsyncKeys(AsyncLeaseCalls):
         request = requests.delete_request(
             key, end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
         )
+        deadline = self._deadline(timeout_s)
         answer = await self.session.call(methods.DELETE_RANGE, request, timeout_s=timeout_s)
         if self.session.ttl_leases:
-            await expiry.deleted(self.session, request.key, request.range_end, timeout_s)
+            await expiry.deleted(self.session, request.key, request.range_end, deadline)
         return results.delete_result(answer)
 
     async def txn(

@@ -24,7 +24,6 @@ from corum.pb import rpc
 
 if TYPE_CHECKING:
     from corum.client._sync.session import Session
-    from corum.common.values import Seconds
 
 REMEMBERED_MAX = 10_000  # the newest are kept; the others expire
 RANDOM_BITS = 32
@@ -34,7 +33,7 @@ def new_id(session: Session, key: bytes) -> int:
     return _mark(session, key) << RANDOM_BITS | int.from_bytes(os.urandom(RANDOM_BITS // 8))
 
 
-def moved(session: Session, key: bytes, old: int, new: int, timeout_s: Seconds | None) -> None:
+def moved(session: Session, key: bytes, old: int, new: int, deadline: Deadline) -> None:
     """Note that `key` has moved from lease `old` (0: none, or unknown) to `new` (0: none)."""
     known, whole = session.ttl_leases, session.options.namespace + key
     earlier = {known.pop(whole, 0), old}
@@ -45,31 +44,35 @@ def moved(session: Session, key: bytes, old: int, new: int, timeout_s: Seconds |
             known.pop(oldest, None)
     for lease in earlier - {new}:
         if lease >> RANDOM_BITS == _mark(session, key):
-            revoke_if_empty(session, lease, timeout_s)
+            revoke_if_empty(session, lease, deadline)
 
 
-def deleted(session: Session, key: bytes, end: bytes, timeout_s: Seconds | None) -> None:
+def deleted(session: Session, key: bytes, end: bytes, deadline: Deadline) -> None:
     """Note that a range was deleted. A large one delays its caller by about a second at most."""
     if not end:
-        moved(session, key, 0, 0, timeout_s)
+        moved(session, key, 0, 0, deadline)
         return
-    prefix, deadline = session.options.namespace, Deadline(GRACE_S)
+    prefix, grace = session.options.namespace, Deadline(GRACE_S)
     low, high = Namespace(prefix).interval(key, end) if prefix else (key, end)
     for whole in list(session.ttl_leases):
-        if low <= whole and (whole < high or high == b"\0") and deadline.left_s():
-            moved(session, whole[len(prefix) :], 0, 0, timeout_s)
+        if low <= whole and (whole < high or high == b"\0") and grace.left_s():
+            moved(session, whole[len(prefix) :], 0, 0, deadline)
 
 
-def revoke_if_empty(session: Session, lease: int, timeout_s: Seconds | None) -> None:
+def revoke_if_empty(session: Session, lease: int, deadline: Deadline) -> None:
     """Revoke a lease unless a program has attached other keys to it. A failure lets it expire."""
+    if deadline.left_s() == 0:
+        return
     ask = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
     with suppress(ClientError):
         # Without the namespace, which would hide other keys.
-        answer = session.call_plain(methods.LEASE_TIME_TO_LIVE, ask.SerializeToString(), timeout_s)
+        answer = session.call_plain(
+            methods.LEASE_TIME_TO_LIVE, ask.SerializeToString(), deadline.left_s()
+        )
         found = methods.LEASE_TIME_TO_LIVE.decode(answer)
         if found.TTL >= 0 and not found.keys:
             session.call(
-                methods.LEASE_REVOKE, rpc.LeaseRevokeRequest(ID=lease), timeout_s=timeout_s
+                methods.LEASE_REVOKE, rpc.LeaseRevokeRequest(ID=lease), timeout_s=deadline.left_s()
             )
 
 

@@ -31,8 +31,8 @@ from corum.client.requests import (
     version,
 )
 from corum.client.results import TxnResult
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.task_index import now_ms, only, ranges
+from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
+from corum.recipes._async.task_index import now_ms, only, ranges, send
 from corum.recipes.task_keys import Entry, task_of
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class AsyncClaim:
 
     async def announce(self, deadline: Deadline) -> None:
         """Create the worker's key, which gives it a rank among the idle workers."""
-        await self._write([txn([version(self.worker) == 0], [self._note(b"")])], deadline)
+        await self._send([txn([version(self.worker) == 0], [self._note(b"")])], deadline)
 
     async def acquire(
         self, entries: Sequence[Entry], seen: int, others: list[Operation], deadline: Deadline
@@ -104,7 +104,7 @@ class AsyncClaim:
         changes = [txn([is_unchanged], choice), get(self.worker), *others]
         try:
             with self._tenure.unless_closed(abandon):
-                done = await graced(lambda: self._write(changes, deadline))
+                done = await graced(lambda: self._send(changes, deadline))
             self.fence = self._recognise(only(ranges(done)[0]), entries)
             if self.fence:
                 await self._read_content(done, deadline)
@@ -128,12 +128,9 @@ class AsyncClaim:
     def _note(self, state: bytes) -> Operation:
         return put(self.worker, state, lease=self._tenure.lease)
 
-    async def _write(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
-        client = self.client
+    async def _send(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
         try:
-            return await retrying(
-                lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
-            )
+            return await send(self.client, changes, deadline)
         except LEASE_NOT_FOUND:
             await self._tenure.end()
             raise SessionExpired("the session has ended") from None
@@ -153,22 +150,21 @@ class AsyncClaim:
         if found := ranges(done):
             self.content = found[0].kvs[0].value
         else:  # the answer that had it was lost
-            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self.client)
-            todo = await self.client.range(key, revision=self.fence, timeout_s=call_s)
-            self.content = todo.kvs[0].value
+            read = get(self._keys.todo + self.entry.ident, revision=self.fence)
+            self.content = ranges(await self._send([read], deadline))[0].kvs[0].value
 
     # Ending ----------------------------------------------------------------------------------
 
     def out_of_line(self) -> list[Operation]:
         return [delete(self.entry.kv.key)] if self.entry.kv else []
 
-    async def settle(self, changes: list[Operation]) -> bool:
+    async def settle(self, changes: list[Operation], deadline: Deadline) -> bool:
         """End the claim together with `changes`. Returns False if it was lost.
 
         After a ClientError the claim counts as held, and the call can be repeated.
         """
         fence = self.fence
-        was_held = await retrying(lambda: self._end(fence, changes, b"done", DEFAULT))
+        was_held = await retrying(lambda: self._end(fence, changes, b"done", DEFAULT), deadline)
         self.fence = 0
         self.close()
         return was_held
@@ -176,11 +172,18 @@ class AsyncClaim:
     async def leave(self, changes: list[Operation] | None = None) -> None:
         """End the claim with `changes`, or as if it had never been made.
 
-        In an outage this goes on in the background.
+        In an outage this goes on in the background. If the request is too large, the last change
+        is made first, by itself.
         """
 
         async def end(timeout_s: float | None) -> None:
-            await self._end(fence, changes or self._unused(), b"left", timeout_s)
+            ending = changes or self._unused()
+            try:
+                await self._end(fence, ending, b"left", timeout_s)
+            except REQUEST_TOO_LARGE:
+                is_held = create_revision(self._keys.claims + self.entry.ident) == fence
+                await self.client.txn([is_held], ending[-1:], timeout_s=timeout_s)
+                await self._end(fence, ending[:-1], b"left", timeout_s)
             self._is_leaving = False
             self.close()
 

@@ -6,6 +6,7 @@ from functools import partial
 from time import monotonic, time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._async.tenure import retrying
 from corum.client.requests import delete, get, mod_revision, prefix_end, put, txn, version
 from corum.client.results import RangeResult
 from corum.recipes.task_keys import PAGE_APPENDS, Entry, Front, Head, Tail, TaskKeys
@@ -27,6 +28,7 @@ SOON_MS = 10_000
 TAIL_FRESH_S = 1.0  # an older guess is checked by a read, because a wrong one costs a write
 SEARCH_PAGE_KEYS = 10_000
 SEARCH_PAUSE_PAGES = 4
+SHORT_ENTRIES = 256
 
 
 def now_ms() -> int:
@@ -39,6 +41,13 @@ def ranges(done: TxnResult) -> list[RangeResult]:
 
 def only(found: RangeResult) -> KeyValue | None:
     return found.kvs[0] if found.kvs else None
+
+
+async def send(client: AsyncClient, changes: Sequence[Operation], deadline: Deadline) -> TxnResult:
+    """Run a transaction that is safe to repeat, passing over silent members."""
+    return await retrying(
+        lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
+    )
 
 
 class AsyncTaskIndex:
@@ -61,8 +70,7 @@ class AsyncTaskIndex:
     async def read(self, reads: Sequence[Operation], deadline: Deadline) -> list[RangeResult]:
         found: list[RangeResult] = []
         for at in range(0, len(reads), READS_MAX):
-            some, call_s = reads[at : at + READS_MAX], deadline.call_s(self.client)
-            found += ranges(await self.client.txn([], some, timeout_s=call_s))
+            found += ranges(await send(self.client, reads[at : at + READS_MAX], deadline))
         return found
 
     # The front -------------------------------------------------------------------------------
@@ -76,7 +84,7 @@ class AsyncTaskIndex:
             groups = [guess.held[at : at + step] for at in range(0, len(guess.held), step)]
             reads = [*self._get_tail, *self._get_state, get(keys.page(guess.front), keys.page(end))]
             reads += [get(keys.page(group[0]), keys.page(group[-1] + 1)) for group in groups]
-            done = await self.client.txn([], reads, timeout_s=deadline.call_s(self.client))
+            done = await send(self.client, reads, deadline)
             appends, batches, head, alarm, workers, *found = ranges(done)
             entries = [keys.entry(kv) for page in found for kv in page]
             tail, revision = self._note_tail(appends, batches), done.header.revision
@@ -125,8 +133,7 @@ class AsyncTaskIndex:
             for entry in stale[:READS_MAX]
             if entry.kv
         ]
-        call_s = deadline.call_s(self.client)
-        await self.client.txn([], changes + self.advance(front), timeout_s=call_s)
+        await send(self.client, changes + self.advance(front), deadline)
 
     # The tail --------------------------------------------------------------------------------
 
@@ -208,24 +215,29 @@ class AsyncTaskIndex:
             await self.search(front.revision, deadline)
 
     async def search(self, revision: int, deadline: Deadline) -> bool:
-        """Adopt tasks if there are more of them than entries. Returns whether there were.
+        """Adopt tasks that have no entry. Returns whether there were any.
 
-        This walks all keys of the queue, so `next_search_s` keeps it to 1% of the time.
+        Counting walks all keys of the queue, so `next_search_s` keeps it to 1% of the time. Entries
+        below `until/` may belong to deleted tasks, so a short queue is compared key by key.
         """
         if revision == self._searched_revision:
             return False
         prefixes, began_s = (self.keys.todo, self.keys.waiting, self.keys.until), monotonic()
         reads = [get(prefix, prefix=True, count_only=True) for prefix in prefixes]
         todo, waiting, until = await self.read(reads, deadline)
-        self.next_search_s = began_s + min(100 * (monotonic() - began_s), 10)
-        if todo.count <= waiting.count + until.count:
+        entries = waiting.count + until.count
+        is_doubtful = todo.count > waiting.count and entries <= SHORT_ENTRIES
+        has_found = (todo.count > entries or is_doubtful) and await self.adopt(deadline)
+        if not has_found:
+            self.next_search_s = began_s + min(100 * (monotonic() - began_s), 10)
             self._searched_revision = todo.header.revision
-            return False
-        await self.adopt(deadline)
-        return True
+        return has_found
 
-    async def adopt(self, deadline: Deadline) -> None:
-        """Append an entry for each task that an earlier release has submitted, oldest first."""
+    async def adopt(self, deadline: Deadline) -> bool:
+        """Append an entry for each task of an earlier release, oldest first.
+
+        Returns whether there were any.
+        """
         keys = self.keys
         (adopted,) = await self.read([get(keys.adopted)], deadline)
         revision = adopted.header.revision
@@ -246,4 +258,5 @@ class AsyncTaskIndex:
             )
             revision = await self.append([is_alone], [put(keys.adopted)], some, deadline)
             if not revision or deadline.left_s() == 0:
-                return  # another client goes on with it, or the next search
+                break  # another client goes on with it, or the next search
+        return bool(entries)

@@ -11,6 +11,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from corum.client._async.tenure import retrying
 from corum.client.deadline import Deadline
 from corum.client.errors import ClientError, Compacted
 from corum.client.requests import prefix_end
@@ -73,12 +74,12 @@ class AsyncTaking:
         is_last = deadline.left_s() == 0
         front = await index.front(deadline)
         self._rank, self._wake_s = 0 if is_last else front.rank(self._claim.worker), inf
-        if await self._tidy(front):
+        if await retrying(lambda: self._tidy(front), deadline):
             return
         free = front.free
         if len(free) > self._rank or (free and self._is_turn("claim", free[0])):
             await self._acquire(front)
-        elif free or not await self._search(front, is_last=is_last):
+        elif free or not await retrying(lambda: self._search(front, is_last=is_last), deadline):
             if is_last:
                 raise deadline.passed()
             await self._wait(front)
@@ -112,8 +113,8 @@ class AsyncTaking:
                 return True
             self._wake_in(wait_s)
         if self._unindexed and self._is_turn("adopt", min(self._unindexed)):
-            self._unindexed.clear()
             await index.adopt(deadline)
+            self._unindexed.clear()
             return True
         if front.head.front >= front.head.search_at and self._rank == 0:
             await index.search_in_turn(front, deadline)

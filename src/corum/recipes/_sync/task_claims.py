@@ -32,8 +32,8 @@ from corum.client.requests import (
     version,
 )
 from corum.client.results import TxnResult
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._sync.task_index import now_ms, only, ranges
+from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
+from corum.recipes._sync.task_index import now_ms, only, ranges, send
 from corum.recipes.task_keys import Entry, task_of
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class Claim:
 
     def announce(self, deadline: Deadline) -> None:
         """Create the worker's key, which gives it a rank among the idle workers."""
-        self._write([txn([version(self.worker) == 0], [self._note(b"")])], deadline)
+        self._send([txn([version(self.worker) == 0], [self._note(b"")])], deadline)
 
     def acquire(
         self, entries: Sequence[Entry], seen: int, others: list[Operation], deadline: Deadline
@@ -105,7 +105,7 @@ class Claim:
         changes = [txn([is_unchanged], choice), get(self.worker), *others]
         try:
             with self._tenure.unless_closed(abandon):
-                done = graced(lambda: self._write(changes, deadline))
+                done = graced(lambda: self._send(changes, deadline))
             self.fence = self._recognise(only(ranges(done)[0]), entries)
             if self.fence:
                 self._read_content(done, deadline)
@@ -129,12 +129,9 @@ class Claim:
     def _note(self, state: bytes) -> Operation:
         return put(self.worker, state, lease=self._tenure.lease)
 
-    def _write(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
-        client = self.client
+    def _send(self, changes: list[Operation], deadline: Deadline) -> TxnResult:
         try:
-            return retrying(
-                lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
-            )
+            return send(self.client, changes, deadline)
         except LEASE_NOT_FOUND:
             self._tenure.end()
             raise SessionExpired("the session has ended") from None
@@ -154,22 +151,21 @@ class Claim:
         if found := ranges(done):
             self.content = found[0].kvs[0].value
         else:  # the answer that had it was lost
-            key, call_s = self._keys.todo + self.entry.ident, deadline.call_s(self.client)
-            todo = self.client.range(key, revision=self.fence, timeout_s=call_s)
-            self.content = todo.kvs[0].value
+            read = get(self._keys.todo + self.entry.ident, revision=self.fence)
+            self.content = ranges(self._send([read], deadline))[0].kvs[0].value
 
     # Ending ----------------------------------------------------------------------------------
 
     def out_of_line(self) -> list[Operation]:
         return [delete(self.entry.kv.key)] if self.entry.kv else []
 
-    def settle(self, changes: list[Operation]) -> bool:
+    def settle(self, changes: list[Operation], deadline: Deadline) -> bool:
         """End the claim together with `changes`. Returns False if it was lost.
 
         After a ClientError the claim counts as held, and the call can be repeated.
         """
         fence = self.fence
-        was_held = retrying(lambda: self._end(fence, changes, b"done", DEFAULT))
+        was_held = retrying(lambda: self._end(fence, changes, b"done", DEFAULT), deadline)
         self.fence = 0
         self.close()
         return was_held
@@ -177,11 +173,18 @@ class Claim:
     def leave(self, changes: list[Operation] | None = None) -> None:
         """End the claim with `changes`, or as if it had never been made.
 
-        In an outage this goes on in the background.
+        In an outage this goes on in the background. If the request is too large, the last change
+        is made first, by itself.
         """
 
         def end(timeout_s: float | None) -> None:
-            self._end(fence, changes or self._unused(), b"left", timeout_s)
+            ending = changes or self._unused()
+            try:
+                self._end(fence, ending, b"left", timeout_s)
+            except REQUEST_TOO_LARGE:
+                is_held = create_revision(self._keys.claims + self.entry.ident) == fence
+                self.client.txn([is_held], ending[-1:], timeout_s=timeout_s)
+                self._end(fence, ending[:-1], b"left", timeout_s)
             self._is_leaving = False
             self.close()
 

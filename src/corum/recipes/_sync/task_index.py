@@ -7,6 +7,7 @@ from functools import partial
 from time import monotonic, time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._sync.tenure import retrying
 from corum.client.requests import delete, get, mod_revision, prefix_end, put, txn, version
 from corum.client.results import RangeResult
 from corum.recipes.task_keys import PAGE_APPENDS, Entry, Front, Head, Tail, TaskKeys
@@ -28,6 +29,7 @@ SOON_MS = 10_000
 TAIL_FRESH_S = 1.0  # an older guess is checked by a read, because a wrong one costs a write
 SEARCH_PAGE_KEYS = 10_000
 SEARCH_PAUSE_PAGES = 4
+SHORT_ENTRIES = 256
 
 
 def now_ms() -> int:
@@ -40,6 +42,11 @@ def ranges(done: TxnResult) -> list[RangeResult]:
 
 def only(found: RangeResult) -> KeyValue | None:
     return found.kvs[0] if found.kvs else None
+
+
+def send(client: Client, changes: Sequence[Operation], deadline: Deadline) -> TxnResult:
+    """Run a transaction that is safe to repeat, passing over silent members."""
+    return retrying(lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline)
 
 
 class TaskIndex:
@@ -62,8 +69,7 @@ class TaskIndex:
     def read(self, reads: Sequence[Operation], deadline: Deadline) -> list[RangeResult]:
         found: list[RangeResult] = []
         for at in range(0, len(reads), READS_MAX):
-            some, call_s = reads[at : at + READS_MAX], deadline.call_s(self.client)
-            found += ranges(self.client.txn([], some, timeout_s=call_s))
+            found += ranges(send(self.client, reads[at : at + READS_MAX], deadline))
         return found
 
     # The front -------------------------------------------------------------------------------
@@ -77,7 +83,7 @@ class TaskIndex:
             groups = [guess.held[at : at + step] for at in range(0, len(guess.held), step)]
             reads = [*self._get_tail, *self._get_state, get(keys.page(guess.front), keys.page(end))]
             reads += [get(keys.page(group[0]), keys.page(group[-1] + 1)) for group in groups]
-            done = self.client.txn([], reads, timeout_s=deadline.call_s(self.client))
+            done = send(self.client, reads, deadline)
             appends, batches, head, alarm, workers, *found = ranges(done)
             entries = [keys.entry(kv) for page in found for kv in page]
             tail, revision = self._note_tail(appends, batches), done.header.revision
@@ -126,8 +132,7 @@ class TaskIndex:
             for entry in stale[:READS_MAX]
             if entry.kv
         ]
-        call_s = deadline.call_s(self.client)
-        self.client.txn([], changes + self.advance(front), timeout_s=call_s)
+        send(self.client, changes + self.advance(front), deadline)
 
     # The tail --------------------------------------------------------------------------------
 
@@ -209,24 +214,29 @@ class TaskIndex:
             self.search(front.revision, deadline)
 
     def search(self, revision: int, deadline: Deadline) -> bool:
-        """Adopt tasks if there are more of them than entries. Returns whether there were.
+        """Adopt tasks that have no entry. Returns whether there were any.
 
-        This walks all keys of the queue, so `next_search_s` keeps it to 1% of the time.
+        Counting walks all keys of the queue, so `next_search_s` keeps it to 1% of the time. Entries
+        below `until/` may belong to deleted tasks, so a short queue is compared key by key.
         """
         if revision == self._searched_revision:
             return False
         prefixes, began_s = (self.keys.todo, self.keys.waiting, self.keys.until), monotonic()
         reads = [get(prefix, prefix=True, count_only=True) for prefix in prefixes]
         todo, waiting, until = self.read(reads, deadline)
-        self.next_search_s = began_s + min(100 * (monotonic() - began_s), 10)
-        if todo.count <= waiting.count + until.count:
+        entries = waiting.count + until.count
+        is_doubtful = todo.count > waiting.count and entries <= SHORT_ENTRIES
+        has_found = (todo.count > entries or is_doubtful) and self.adopt(deadline)
+        if not has_found:
+            self.next_search_s = began_s + min(100 * (monotonic() - began_s), 10)
             self._searched_revision = todo.header.revision
-            return False
-        self.adopt(deadline)
-        return True
+        return has_found
 
-    def adopt(self, deadline: Deadline) -> None:
-        """Append an entry for each task that an earlier release has submitted, oldest first."""
+    def adopt(self, deadline: Deadline) -> bool:
+        """Append an entry for each task of an earlier release, oldest first.
+
+        Returns whether there were any.
+        """
         keys = self.keys
         (adopted,) = self.read([get(keys.adopted)], deadline)
         revision = adopted.header.revision
@@ -247,4 +257,5 @@ class TaskIndex:
             )
             revision = self.append([is_alone], [put(keys.adopted)], some, deadline)
             if not revision or deadline.left_s() == 0:
-                return  # another client goes on with it, or the next search
+                break  # another client goes on with it, or the next search
+        return bool(entries)

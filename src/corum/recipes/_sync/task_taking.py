@@ -12,6 +12,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from corum.client._sync.tenure import retrying
 from corum.client.deadline import Deadline
 from corum.client.errors import ClientError, Compacted
 from corum.client.requests import prefix_end
@@ -74,12 +75,12 @@ class Taking:
         is_last = deadline.left_s() == 0
         front = index.front(deadline)
         self._rank, self._wake_s = 0 if is_last else front.rank(self._claim.worker), inf
-        if self._tidy(front):
+        if retrying(lambda: self._tidy(front), deadline):
             return
         free = front.free
         if len(free) > self._rank or (free and self._is_turn("claim", free[0])):
             self._acquire(front)
-        elif free or not self._search(front, is_last=is_last):
+        elif free or not retrying(lambda: self._search(front, is_last=is_last), deadline):
             if is_last:
                 raise deadline.passed()
             self._wait(front)
@@ -113,8 +114,8 @@ class Taking:
                 return True
             self._wake_in(wait_s)
         if self._unindexed and self._is_turn("adopt", min(self._unindexed)):
-            self._unindexed.clear()
             index.adopt(deadline)
+            self._unindexed.clear()
             return True
         if front.head.front >= front.head.search_at and self._rank == 0:
             index.search_in_turn(front, deadline)

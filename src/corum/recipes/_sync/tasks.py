@@ -51,6 +51,7 @@ else:  # `typing` has defaults from Python 3.13 on
 
     C, R = TypeVar("C"), TypeVar("R")
 
+FINISH_S = 20  # how long `finish` tries other members, since giving up repeats the work
 WAIT_MAX_S = 100 * 365 * 86_400
 
 
@@ -127,7 +128,7 @@ class Tasks(Generic[C, R]):
         """
         keys, index, ident, deadline = self._keys, self._index, task_id.encode(), Deadline(None)
         entry = Entry(ident, limit=0 if attempts is None else _attempts(attempts))
-        absent = [version(prefix + ident) == 0 for prefix in (keys.todo, keys.done, keys.failed)]
+        absent = [*keys.unused(ident), version(keys.failed + ident) == 0]
         changes = [put(keys.todo + ident, encoded(content, self._content))]
         if delay_ms := ceil(1000 * _duration_s("delay_s", delay_s)):
             changes += [put(keys.claims + ident, DELAYED), put(keys.delayed + ident)]
@@ -145,14 +146,15 @@ class Tasks(Generic[C, R]):
         keys, ident, revision = self._keys, task_id.encode(), 0
         while True:
             reads = [get(prefix + ident, revision=revision) for prefix in (keys.done, keys.errors)]
+            reads.append(get(keys.todo + ident, revision=revision, count_only=True))
             try:
-                done, errors = self._index.read(reads, deadline)
+                done, errors, todo = self._index.read(reads, deadline)
             except Compacted:
                 revision = 0
                 continue
             if done.kvs:
                 return decoded(done.kvs[0].value, self._result)
-            if errors.kvs:
+            if errors.kvs and not todo.count:
                 failed = failed_task(ident, b"", errors.kvs[0].value)
                 raise TaskFailed(
                     f"task {task_id} has failed in attempt {failed.attempts}: {failed.error}"
@@ -163,8 +165,8 @@ class Tasks(Generic[C, R]):
 
     def forget(self, task_id: str) -> None:
         """Delete a result or a failed task; the id may then be used again."""
-        prefixes = self._keys.done, self._keys.failed, self._keys.errors
-        self.client.txn([], [delete(prefix + task_id.encode()) for prefix in prefixes])
+        keys, ident = self._keys, task_id.encode()
+        self.client.txn([], [delete(keys.done + ident), *keys.forget_failure(ident)])
 
     def take(self, session: Session, timeout_s: Seconds | None = None) -> Task[C, R]:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
@@ -196,7 +198,8 @@ class Tasks(Generic[C, R]):
         """Yield the tasks without attempts left, by id. They stay until `retry` or `forget`."""
         for record in self.client.scan(self._keys.errors, prefix=True):
             ident = record.key.removeprefix(self._keys.errors)
-            if content := self.client.get(self._keys.failed + ident):
+            done = self.client.txn(self._keys.unused(ident), [get(self._keys.failed + ident)])
+            if done and (content := only(done.results[0])):
                 yield failed_task(ident, content.value, record.value)
 
     def retry(self, task_id: str) -> bool:
@@ -205,19 +208,19 @@ class Tasks(Generic[C, R]):
         failed, record = self.client.get_many([keys.failed + ident, keys.errors + ident])
         if failed is None:
             return False
-        is_same = [mod_revision(failed.key) == failed.mod_revision, version(keys.todo + ident) == 0]
-        changes = [put(keys.todo + ident, failed.value)]
-        changes += [delete(failed.key), delete(keys.errors + ident)]
+        is_same = [mod_revision(failed.key) == failed.mod_revision, *keys.unused(ident)]
+        changes = [put(keys.todo + ident, failed.value), *keys.forget_failure(ident)]
         entry = Entry(ident, limit=own_limit(record.value) if record else 0)
         return bool(self._index.append(is_same, changes, [entry], Deadline(None)))
 
     def _finish(self, claim: Claim, result: bytes) -> bool:
-        keys, ident = self._keys, claim.entry.ident
-        changes = [*claim.out_of_line(), delete(keys.todo + ident)]
+        keys, ident, deadline = self._keys, claim.entry.ident, Deadline(FINISH_S)
+        changes = [*claim.out_of_line(), delete(keys.todo + ident), *keys.forget_failure(ident)]
         while True:
-            lease = self._result_lease()
+            lease = retrying(self._result_lease, deadline)
+            store = put(keys.done + ident, result, lease=lease)
             try:
-                return claim.settle([*changes, put(keys.done + ident, result, lease=lease)])
+                return claim.settle([*changes, store], deadline)
             except LEASE_NOT_FOUND:
                 if not lease:
                     raise
@@ -230,7 +233,7 @@ class Tasks(Generic[C, R]):
         if monotonic() >= self._lease[1]:
             shared_s = max(self._ttl_s / 10, 1)
             until_s, ttl_s = monotonic() + shared_s, self._ttl_s + shared_s
-            self._lease = (retrying(lambda: self.client.lease(ttl_s))).lease_id, until_s
+            self._lease = (self.client.lease(ttl_s)).lease_id, until_s
         return self._lease[0]
 
     def _fail(
@@ -239,9 +242,9 @@ class Tasks(Generic[C, R]):
         keys, entry, changes = self._keys, claim.entry, claim.out_of_line()
         if is_final or attempts >= (entry.limit or self._attempts):
             changes.append(delete(keys.todo + entry.ident))
-            changes.append(put(keys.failed + entry.ident, claim.content))
             record = failure_record(error, attempts, entry.limit)
             changes.append(put(keys.errors + entry.ident, record))
+            changes.append(put(keys.failed + entry.ident, claim.content))
         else:
             pause_s = min(self._backoff_s * 2 ** min(attempts - 1, 64), self._backoff_max_s)
             due_ms = now_ms() + ceil(1000 * pause_s)
