@@ -1,6 +1,6 @@
 """Measure `corum.recipes.Tasks` beside RQ on a Redis that syncs every write.
 
-    python benchmarks/task_queues.py            needs redis-server and `pip install rq`
+    python benchmarks/task_queues.py            needs redis-server and `pip install rq hiredis`
     python benchmarks/task_queues.py --quick    only checks that it works
 
 The first form writes its table into docs/benchmarks.md.
@@ -8,6 +8,7 @@ The first form writes its table into docs/benchmarks.md.
 
 import argparse
 import multiprocessing
+import os
 import shutil
 import subprocess
 import sys
@@ -16,6 +17,7 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from importlib.metadata import version
+from importlib.util import find_spec
 from multiprocessing.synchronize import Barrier
 from pathlib import Path
 from typing import Any, Protocol
@@ -30,7 +32,7 @@ from support import servers
 from support.waiting import until
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
-CONTENT = bytes(1_000)
+CONTENT = os.urandom(1_000)  # RQ compresses contents
 RESULT_TTL_S = 500  # RQ's default
 POLL_S = 0.1
 
@@ -127,6 +129,8 @@ def main() -> None:
     given = parser.parse_args()
     if not given.redis_server:
         sys.exit("install Redis, or name its program with --redis-server")
+    if not (find_spec("rq") and find_spec("hiredis")):
+        sys.exit("run `pip install rq hiredis`; redis-py recommends the second for speed")
     count, seconds, pools = (60, 1, (1, 2)) if given.quick else (4_000, 5, (1, 16))
     heads = "".join(f" finished per second, workers: {workers} |" for workers in pools)
     lines = [f"| queue | server | submitted per second |{heads}", "|---" * (3 + len(pools)) + "|"]
