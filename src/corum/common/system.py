@@ -133,13 +133,6 @@ def _cpu_groups() -> Iterator[Path]:
             yield from [mounted_at / folder for folder in (below, *below.parents)]
 
 
-def lower_thread_priority(niceness: int) -> None:
-    """Lower the calling thread's priority. Only Linux has a niceness for each thread."""
-    if is_linux:
-        with suppress(OSError):
-            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), niceness)
-
-
 def lock_memory() -> None:
     """Keep the process out of swap. Raises OSError if the system or `ulimit -l` forbids it."""
     import ctypes

@@ -17,8 +17,7 @@ WORKERS: Final = 2
 """The workers for short file operations. Commits and the log's rotation each have another one."""
 COPY_WORKERS_MAX: Final = 4
 LOGIN_WORKERS_MAX: Final = 32
-LOGIN_NICENESS: Final = 10
-"""As in etcd, bcrypt may use all cores, so its threads run at a lower priority than the loop."""
+"""As in etcd, bcrypt may use all cores. At a lower priority, a busy machine would starve it."""
 
 Job: TypeAlias = tuple[Callable[[], object], Callable[[object], None]]
 Queue: TypeAlias = "SimpleQueue[Job | None]"
@@ -92,8 +91,6 @@ class Jobs:
         self._logins.put((run, done))
 
     def _work(self, queue: Queue) -> None:
-        if queue is self._logins:
-            system.lower_thread_priority(LOGIN_NICENESS)
         while (job := queue.get()) is not None:
             self._run(*job)
             del job  # an idle worker must not keep a large answer alive

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import os
 import re
 from contextlib import closing
 from queue import SimpleQueue
@@ -163,3 +164,11 @@ def test_passwords_are_checked_on_all_cores(monkeypatch: pytest.MonkeyPatch) -> 
         for number in range(6):
             checks.start(LoginAttempt(f"user{number}", "10.0.0.1"), together.wait, Mock())
         assert {posted.get()[1] for _ in range(6)} == set(range(6))
+
+
+def test_passwords_are_checked_at_the_members_own_priority() -> None:
+    """At a lower one, logins time out on a busy machine."""
+    posted: SimpleQueue[Any] = SimpleQueue()
+    with closing(Jobs(SimpleNamespace(post=posted.put), "test")) as jobs:
+        jobs.start_login(lambda: os.nice(0), print)
+        assert posted.get()[1] == os.nice(0)
