@@ -166,7 +166,7 @@ def test_a_get_downloads_one_item_and_consumers_rarely_collide(
     def consume(own: Client) -> None:
         queue = kind(own, name)
         for _ in range(20):
-            queue.get(0)
+            queue.get(WAIT_S)
 
     with counted(client) as cost:
         side_by_side(address, consume)
