@@ -1,5 +1,6 @@
 """Clusters of `corum init`, with real members and stewards."""
 
+import itertools
 import json
 import os
 import shutil
@@ -227,9 +228,15 @@ def test_a_lost_machine_is_invited_again_and_a_removed_one_stays_out(machines: M
     machines.settle("m3")
     assert "another voter" in refused("member", "remove", "m3", *machines.at("m3"))
     ok("member", "remove", "r1", *machines.at("m3"))
+    ca, tls = machines.folder / "m1/tls/clients-ca.crt", machines.folder / "r1/tls"
+    for name, port in itertools.product(("login", "client-port"), ("m1", "m2", "m3")):
+        pair = tls / f"{name}.crt", tls / f"{name}.key"
+        until(lambda: not is_accepted(machines.url(port), ca, *pair), every_s=0.2)  # noqa: B023
+    assert "was used" in refused("join", "-", *machines.at("later"), text=invitation)
     shutil.rmtree(machines.folder / "r1/data")
     machines.start("r1")
-    until(lambda: "does not know this machine" in machines.log("r1"), every_s=0.2)
+    until(lambda: "invite it again" in machines.log("r1"), every_s=0.2)
+    assert "recover" not in machines.log("r1").splitlines()[-1]
     machines.kill("r1")
     machines.add("r1", "--replica")
     machines.settle("r1")
@@ -351,8 +358,8 @@ def test_a_stolen_voters_disk_opens_nothing_after_the_manuals_steps(tmp_path: Pa
         machines.kill("m1")
         stolen = machines.home("m1")
         ok("member", "remove", "m1", *machines.at("m2"))
-        with machines.client("m1", through="m2") as thief, pytest.raises(PermissionDenied):
-            thief.get(KEY)
+        login = map(stolen.file, ("tls/clients-ca.crt", "tls/login.crt", "tls/login.key"))
+        until(lambda files=(*login,): not is_accepted(machines.url("m2"), *files), every_s=0.2)
         ok("backup", "use", tmp_path / "other", *machines.at("m2"))
         ok("authority", "rotate", "members", *machines.at("m2"))
         ok("authority", "rotate", "clients", "--force", *machines.at("m2"))

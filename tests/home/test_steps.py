@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import itertools
 import json
+from base64 import b64decode
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from corum.apps.doctor.findings import Finding
 from corum.apps.doctor.member_rules import REJOIN
@@ -315,3 +317,17 @@ def test_doctor_names_expiring_programs_and_unfinished_rotations() -> None:
         ("warning", "corum authority rotate members"),
     ]
     assert [step for one in found[3:] for step in one.next_steps if "--home" in step]
+
+
+def test_the_logins_of_ended_invitations_and_machines_are_revoked() -> None:
+    cluster = Cluster()
+    roster, secrets = cluster.roster, cluster.secrets
+    replaced, current = (admissions.invite(roster, secrets, M2, NOW_S + 60) for _ in range(2))
+    roster.dismiss(roster.machines)
+    roster.sign_next(secrets)
+    listed = x509.load_der_x509_crl(b64decode(roster.revocation_list))
+    logins = (cluster.founder.files["tls/login.crt"].decode(), replaced.certificate)
+    assert {one.serial_number for one in listed} == {
+        certificates.first_of(chain).serial_number for chain in logins
+    }
+    assert [one.user for one in roster.invited] == [current.user]

@@ -8,10 +8,14 @@ can be killed.
 from __future__ import annotations
 
 import copy
+import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
+from weakref import WeakValueDictionary
+
+import pytest
 
 from corum import config
 from corum.backend import schema
@@ -36,7 +40,7 @@ from corum.home import layout
 from corum.home.layout import Home
 from corum.membership import bootstrap
 from corum.membership.bootstrap import AlreadyBootstrapped, FirstList
-from corum.membership.lineage import Replaced, Successor, format_ids
+from corum.membership.lineage import Replaced, Successor
 from corum.membership.members import Member
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import main_of
@@ -56,7 +60,7 @@ from corum.wal import records
 
 SECOND_NS = 1_000_000_000
 SEGMENT_BYTES = 16_384
-NEW_FOR_EACH_CLUSTER = (schema.MEMBERS, schema.MEMBERS_REMOVED, schema.ALARM)
+NEW_FOR_EACH_CLUSTER = (schema.MEMBERS, schema.ALARM)
 Rows = dict[str, list[tuple[bytes, bytes]]]
 
 
@@ -70,6 +74,8 @@ class Data:
 
     first: FirstList
     disk: Disk
+    created_ns: int
+    changed_ns: int
     has_lost_entries: bool = False
     standing: Standing | None = None
     """Cached while no member runs on the data."""
@@ -78,11 +84,23 @@ class Data:
         return replace(self, disk=copy.deepcopy(self.disk, {id(self.disk._world): world}))
 
 
+FOLDERS: WeakValueDictionary[str, Data] = WeakValueDictionary()
+"""By the path of the database."""
+_paths = map(str, itertools.count())
+
+
+def use_simulated_times(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(standing, "created_ns", lambda path: FOLDERS[path].created_ns)
+    patch.setattr(standing, "changed_ns", lambda path: FOLDERS[path].changed_ns)
+
+
 class Process(Machine):
     """A member that only its host starts, on the host's data."""
 
     def __init__(self, fabric: Fabric, world: World, name: str, data: Data) -> None:
         settings = NodeConfig(name=name, client_urls=(f"http://{name}:2379",), promotes_itself=True)
+        settings = replace(settings, backend_path=next(_paths))
+        FOLDERS[settings.backend_path], self._applied = data, 0
         super().__init__(
             world, settings, fabric, Invariants(), data.first, segment_bytes=SEGMENT_BYTES
         )
@@ -95,6 +113,8 @@ class Process(Machine):
 
     def _check_turn(self) -> None:
         """Skip Raft's invariants, which hold neither across clusters nor with old disks."""
+        if self.node.state.leader and self.node.state.applied_index != self._applied:
+            self.data.changed_ns, self._applied = self.world.unix_ns, self.node.state.applied_index
 
     def _advance(self, events: Any) -> None:
         try:
@@ -122,30 +142,34 @@ def alone(name: str, data: Data, *, applies_all: bool = False) -> Process:
     return process
 
 
-def written(world: World, first: FirstList, rows: Rows, revision: int, replaces: Any) -> Data:
-    """Return the data of a lone founder, as `datadir.restore.write_member` makes it."""
-    disk, voters = Disk(world), ConfState(voters=(first.local,))
+def written(world: World, first: FirstList, rows: Rows, plan: Plan | None = None) -> Data:
+    """Return the data of a founder, as `datadir.restore.write_member` makes it."""
+    index = len(first.members)
+    disk, voters = Disk(world), ConfState(voters=tuple(m.id for m in first.members))
     backend = MemoryBackend(disk.backend)
     for name, pairs in rows.items():
         for key, row in pairs if name not in NEW_FOR_EACH_CLUSTER else ():
             backend.put(name, key, row)
-    backend.put(schema.MEMBERS, b"%x" % first.local, first.members[0].to_json())
-    backend.put(schema.META, schema.REPLACES, format_ids(replaces).encode())
-    if revision:
+    for member in first.members:
+        backend.put(schema.MEMBERS, b"%x" % member.id, member.to_json())
+    if plan:
+        backend.put(schema.META, schema.REPLACES, plan.lineage.encode().encode())
+        for removed in plan.removed:
+            backend.put(schema.MEMBERS_REMOVED, b"%x" % removed, b"removed")
         last = backend.bucket(schema.KEY).last()
-        _bump(backend, revision - (main_of(last[0]) if last else 0))
-    commit(backend, 1, TERM)
+        _bump(backend, plan.revision - (main_of(last[0]) if last else 0))
+    commit(backend, index, TERM)
     rebuild_index(backend)
-    disk.save(Snapshot(1, TERM, voters, v2_members(first)))
+    disk.save(Snapshot(index, TERM, voters, v2_members(first)))
     content = [
         (records.METADATA, encode_metadata(first.local, first.cluster)),
         (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot())),
-        *records.batch(HardState(TERM, first.local, 1), bootstrap.first_entries(first)[1]),
-        (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot(1, TERM, voters))),
+        *records.batch(HardState(TERM, first.local, index), bootstrap.first_entries(first)[1]),
+        (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot(index, TERM, voters))),
     ]
     image = records.encode_crc(0) + records.encode(content, 0)[0]
     disk.segments.append(Segment(log._FIRST, image))
-    return Data(first, disk)
+    return Data(first, disk, world.unix_ns, world.unix_ns)
 
 
 class Site:
@@ -240,7 +264,7 @@ class Host(Home):
             self._start, self._waits = None, 0
         else:
             assert self.data is not None
-            assert not self.noted or self.data.first.cluster not in self.noted.replaces
+            assert not (self.noted and self.noted.lineage.covers(*self.identity()))
             self.noted, self._start, self._waits, self.blocked = None, None, 0, ""
             self.member = Process(self.site.fabric, self.world, self.name, self.data)
 
@@ -272,7 +296,7 @@ class Host(Home):
 
     def create_data(self, first: FirstList, user: str) -> None:
         self.effect()
-        self.data = written(self.world, self._founder(), {}, 0, ())
+        self.data = written(self.world, self._founder(), {})
 
     def _founder(self) -> FirstList:
         token = str(self.world.rng.random())
@@ -294,7 +318,8 @@ class Host(Home):
     def _read(self) -> Standing:
         process = alone(self.name, self.data)
         if not process.is_up:
-            return Standing(self.name, "stopped", self.data.first.cluster, fault="removed")
+            first, own = self.data.first, (self.data.first.local,)
+            return Standing(self.name, "stopped", first.cluster, *own, fault="removed", removed=own)
         found = standing.of_node(process.node, returns=False)
         fault = "lost entries" * self.data.has_lost_entries
         return replace(found, state="stopped", has_leader=False, fault=fault)
@@ -316,6 +341,9 @@ class Host(Home):
 
     def cluster_id(self) -> int:
         return self.data.first.cluster if self.data else 0
+
+    def identity(self) -> tuple[int, int]:
+        return self.cluster_id(), self.data.created_ns if self.data else 0
 
     def known_members(self) -> list[Member]:
         return list(self._stopped().members or (self.noted.members if self.noted else ()))
@@ -351,7 +379,7 @@ class Host(Home):
     def create(self, first: FirstList) -> None:
         assert not first.members, "a home has founded a cluster"
         self.effect()
-        self.data = Data(first, Disk(self.world))
+        self.data = Data(first, Disk(self.world), self.world.unix_ns, 0)
 
     def agreement(self, name: str) -> None: ...
 
@@ -374,7 +402,7 @@ class Host(Home):
         if not self.runs:
             return Waiting("joining", "0", self.process)
         node = self.member.node
-        return Running(node.members.cluster, list(node.members), standing.replaced_by(node))
+        return Running(node.members.cluster, list(node.members))
 
     def standings(self, urls: Sequence[str]) -> dict[str, Standing]:
         return {url: one.standing() for url, one in self._reached(urls).items()}
@@ -428,8 +456,8 @@ class Host(Home):
             process = alone(self.name, self.data, applies_all=True) if host is self else host.member
             rows, revision = process.rows(), process.node.stores.kv.revision
         first = self._founder()
-        self.staged = written(self.world, first, rows, plan.revision, plan.replaces)
-        return Successor(first.cluster, plan.replaces, first.members), revision
+        self.staged = written(self.world, first, rows, plan)
+        return Successor(first.cluster, plan.lineage, first.members), revision
 
     def stop(self, member: Standing, successor: Successor) -> bool:
         self.effect()

@@ -11,28 +11,45 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
 import pytest
 
 from corum.backend import schema
-from corum.daemon.recovery.act import carry_out
+from corum.daemon.recovery.act import carry_out, may_be_written, require_idle_store
 from corum.daemon.recovery.choice import Plan, choose
 from corum.daemon.recovery.survey import Refused, Survey
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import admissions, contents, layout, steps
 from corum.home.roster import KEY, Place, request_key
+from corum.membership import bootstrap
 from corum.pb import rpc
 from corum.sim.environment.machines import url_of
 from corum.sim.environment.world import World
 
-from .recovering_hosts import SECOND_NS, Data, Host, Killed, Rows, Site, alone
+from .recovering_hosts import (
+    SECOND_NS,
+    Data,
+    Host,
+    Killed,
+    Process,
+    Rows,
+    Site,
+    alone,
+    use_simulated_times,
+    written,
+)
 
 
 def long(*values: object) -> list[object]:
     return [pytest.param(value, marks=pytest.mark.long) for value in values]
+
+
+@pytest.fixture(autouse=True)
+def simulated_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_simulated_times(monkeypatch)
 
 
 class Write(NamedTuple):
@@ -132,8 +149,8 @@ class Operator(Site):
         self.fabric.heal()
         running = {host: host.standing() for host in self.all if host.runs}
         for (host, one), (_, other) in itertools.permutations(running.items(), 2):
-            is_heard = one.cluster in other.replaces and other.name in (m.name for m in one.members)
-            if one.cluster != other.cluster and other.cluster not in one.replaces and not is_heard:
+            is_heard = other.replaces(one) and other.name in (m.name for m in one.members)
+            if one.cluster != other.cluster and not one.replaces(other) and not is_heard:
                 host.power_off()
                 host.is_on = True
 
@@ -151,7 +168,6 @@ class Operator(Site):
                     clusters.add(header.cluster_id)
                     if header.cluster_id in self.abandoned:
                         assert self.may_split, "a replaced cluster takes writes"
-                        self.given_up.add(self.acknowledged[-1])
         assert len(clusters) <= 1 or self.fabric.cut, "two clusters take writes"
         return clusters
 
@@ -182,7 +198,7 @@ class Operator(Site):
         finally:
             if host.is_staged_ready or host.survey().is_recovered:
                 self.given_up |= lost
-                self.abandoned.update(plan.replaces)
+                self.abandoned.update(plan.lineage.replaced)
                 self.may_split |= any("No answer" in text for text in plan.warnings)
                 self.stale.discard(host)
 
@@ -240,7 +256,7 @@ class Operator(Site):
         for host in self.all:
             own = host.standing()
             for one in set(self.acknowledged) - self._among(host.member.rows()) - self.given_up:
-                is_rival = one.cluster not in (own.cluster, *own.replaces)
+                is_rival = one.cluster not in (own.cluster, *own.lineage.replaced)
                 assert is_rival, f"{one} is lost"
                 assert self.may_split, "two recoveries were made without a warning"
 
@@ -248,7 +264,7 @@ class Operator(Site):
         if self.write():
             for host in self.all:
                 is_idle = host.runs and not host.standing().members
-                if is_idle or host in self.stale or "Keep one" in host.blocked:
+                if is_idle or host in self.stale or "move the folder" in host.blocked:
                     self._discard(host)
                 elif "stop its members" in host.blocked:
                     for other in self.all:
@@ -265,7 +281,7 @@ class Operator(Site):
                 return
 
     def _discard(self, host: Host) -> None:
-        if "Keep one" in host.blocked:
+        if "Keep one" in host.blocked or "To give them up" in host.blocked:
             self.given_up |= {w for w in self.acknowledged if w.cluster == host.cluster_id()}
             self.given_up |= self._held_by(host.name)
         host.power_off()
@@ -316,6 +332,123 @@ def test_recover_is_interrupted_at_each_step_and_repeated(left: str) -> None:
     assert effects >= 6
 
 
+def isolate(site: Operator, host: Host) -> None:
+    links = [(host.name, other.name) for other in site.all if other is not host]
+    site.fabric.cut_links([*links, *(link[::-1] for link in links)])
+
+
+def running_cluster() -> Operator:
+    site = Operator(1)
+    site.set_up({})
+    site.write()
+    site.run(1)
+    return site
+
+
+def recovered_on_m1(site: Operator) -> None:
+    for host in site.all:
+        host.power_off()
+    site.recover(site.all[0])
+    site.all[0].is_on = True
+    site.run(4)
+    assert site.write()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("majority_runs", [True, False])
+def test_a_store_that_is_still_written_shows_a_quorum_out_of_reach(majority_runs: bool) -> None:
+    site = running_cluster()
+    site.save()
+    m1, *others = site.all
+    isolate(site, m1)
+    for host in () if majority_runs else others:
+        host.power_off()
+    site.run(3)
+
+    def wait(second: int) -> None:
+        site.run(1)
+        if second % 10 == 0:
+            site.write()
+            site.save()
+
+    assert may_be_written(m1.survey(), site.world.unix_ns)
+    with pytest.raises(Refused, match="still being written") if majority_runs else nullcontext():
+        require_idle_store(lambda: site.backup[0].time_ns, wait)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_quorum", [False, True])
+def test_a_stale_member_does_not_stop_a_cluster_that_a_restore_gave_the_replaced_id(
+    has_quorum: bool,
+) -> None:
+    site = running_cluster()
+    m1, *others = site.all
+    old, rows = m1.cluster_id(), m1.member.rows()
+    recovered_on_m1(site)
+    if not has_quorum:
+        site.converge()
+    urls = {host.name: [host.url] for host in site.all}
+    for host in site.all:
+        host.power_off()
+    for host in others:
+        first = replace(bootstrap.static(urls, "token", host.name, [host.url]), cluster=old)
+        host.data, host.is_on = written(site.world, first, rows), True
+    site.abandoned.clear()
+    site.run(4)
+    assert site.write() == {old}
+
+    m1.is_on = True
+    site.run(3)
+    assert "Keep one" in m1.blocked
+    m1.member = Process(site.fabric, site.world, m1.name, m1.data)  # as plain etcd
+    site.run(3)
+    assert all(host.runs and host.standing().has_leader for host in others)
+    others[0].power_off()
+    others[0].is_on = True
+    site.run(3)
+    assert [host.cluster_id() for host in others if host.runs] == [old, old]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("takes_writes", [False, True])
+def test_an_old_majority_stops_but_keeps_writes_made_after_the_recovery(takes_writes: bool) -> None:
+    site = running_cluster()
+    m1, *others = site.all
+    old = m1.cluster_id()
+    isolate(site, m1)
+    site.run(4)
+    site.recover(m1)
+    site.run(4)
+    if takes_writes:
+        assert len(site.write()) == 2
+        site.run(1)
+    site.heal()
+    site.run(12)
+    assert site.write() == {m1.cluster_id()}
+    for host in others:
+        assert (host.cluster_id() == old) == ("To give them up" in host.blocked) == takes_writes
+    site.converge()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("knows_it", [False, True])
+def test_a_removed_member_does_not_return_after_a_recovery(knows_it: bool) -> None:
+    site = running_cluster()
+    m1, m2, m3 = site.all
+    removal = rpc.MemberRemoveRequest(ID=m3.standing().member)
+    site.run(6)
+    m3.power_off() if not knows_it else None
+    m3.is_on = False
+    site.run(3)
+    m1._at_leader("Cluster/MemberRemove", removal)
+    site.run(3)
+    recovered_on_m1(site)
+    m2.is_on = m3.is_on = True
+    site.run(12)
+    assert sorted(member.name for member in m1.standing().members) == ["m1", "m2"]
+    assert "was removed" in m3.blocked
+
+
 def disturb(site: Operator, copies: dict[Host, Data]) -> None:
     """Do one random thing to one machine."""
     rng, host = site.rng, site.rng.choice(site.all)
@@ -344,8 +477,7 @@ def disturb(site: Operator, copies: dict[Host, Data]) -> None:
         with suppress(Refused):
             site.interrupted(host, rng.randrange(-1, 14), lambda: site.recover(host))
     elif what == "cut":
-        links = [(host.name, other.name) for other in site.all if other is not host]
-        site.fabric.cut_links([*links, *(link[::-1] for link in links)])
+        isolate(site, host)
     elif what == "heal":
         site.heal()
     elif what == "kill" and not host.runs:

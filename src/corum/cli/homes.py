@@ -210,6 +210,7 @@ def join(file: str, home: Home) -> None:
     from corum import Client, errors
     from corum.client.errors import Unavailable
     from corum.client.options import Options
+    from corum.daemon.rejoin.admin import REVOKED
     from corum.home import contents, steps
     from corum.home.machine import ThisMachine, make_store
     from corum.home.office import Keys, passing_login, persist
@@ -233,6 +234,8 @@ def join(file: str, home: Home) -> None:
                 except errors.AUTH_PERMISSION_DENIED:
                     raise Refused(steps.SPENT) from None
                 except Unavailable as error:
+                    if REVOKED in str(error):
+                        raise Refused(steps.SPENT) from None
                     if "certificate" in str(error):
                         raise Refused(f"{error}. Compare the clocks, and invite again") from None
                     raise
@@ -261,8 +264,7 @@ def remove_member(name: str, home: Home) -> None:
     from corum.home.admissions import member_at
 
     def forget(roster: Roster, _: Secrets) -> None:
-        roster.machines = [one for one in roster.machines if one.place.name != name]
-        roster.invited = [one for one in roster.invited if one.place.name != name]
+        roster.dismiss(one for one in (*roster.machines, *roster.invited) if one.place.name == name)
 
     def find(office: Office) -> Place:
         roster = office.roster()

@@ -46,7 +46,8 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
     Run it on one machine, whose member may be running or not. It lists every copy of the data
     that it can reach, proposes the one that loses least, says what is lost, and asks. It refuses
-    while the cluster has a quorum. --time takes the backup as of that time.
+    while the cluster has a quorum, or its backup is still being written. --time takes the backup
+    as of that time.
 
     This machine becomes the first member of a cluster with a new id and higher revisions. The
     others join it when `corum member run` starts them. All set their old files aside. After an
@@ -67,7 +68,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
     with _reported(), ExitStack() as stack:
         if home is None:
             machine = stack.enter_context(closing(_by_hand(flags, options, backups)))
-            if agreed := _ask(machine, options, None):
+            if agreed := _ask(machine, backups, options, None):
                 _act(machine, *agreed, None)
         elif flags:
             raise click.UsageError(
@@ -140,7 +141,7 @@ def _at_home(
         voter = new_voter(home, place, backups, options["key_file"], progress)
     asking = stack.enter_context(voter.for_survey()) if voter else home
     machine = stack.enter_context(machine_of(asking, backups))
-    if agreed := _ask(machine, options, home):
+    if agreed := _ask(machine, backups, options, home):
         if voter:
             voter.set_up()
             machine = stack.enter_context(machine_of(home, backups))
@@ -149,7 +150,7 @@ def _at_home(
 
 
 def _ask(
-    machine: Machine, options: dict[str, Any], home: Home | None
+    machine: Machine, backups: Backups | None, options: dict[str, Any], home: Home | None
 ) -> tuple[Survey, Plan] | None:
     """Show the table and the plan. Return them if the operator agrees, and work is left."""
     from corum.daemon.recovery.choice import choose
@@ -168,6 +169,8 @@ def _ask(
             _finish(seen, home)
         return None
     plan = choose(seen, options["wanted"] or "", time.time_ns())
+    if backups:
+        _watch(backups, seen, is_dry_run=options["dry_run"])
     source = plan.source.name
     _say(f"Plan: found a new cluster on {seen.local.name}, with the data of {source}. This loses:")
     for loss in plan.losses:
@@ -183,6 +186,25 @@ def _ask(
     except click.Abort:
         raise click.ClickException("nothing was changed. --yes skips the question") from None
     return seen, plan
+
+
+def _watch(backups: Backups, seen: Survey, *, is_dry_run: bool) -> None:
+    """Raise Refused if an agent still saves the cluster."""
+    from corum.daemon.recovery.act import WATCH_S, may_be_written, require_idle_store
+
+    if not may_be_written(seen, time.time_ns()):
+        return
+    if is_dry_run:
+        _say("The backup is recent. A recovery refuses if it is still being written.")
+        return
+    _say(f"The backup is recent. Checking for {WATCH_S} s that it is no longer being written.")
+    with progress_bar() as progress:
+
+        def wait(second: int) -> None:
+            time.sleep(1)
+            progress("Watching the backup", second, WATCH_S)
+
+        require_idle_store(backups.end_ns, wait)
 
 
 def _act(machine: Machine, seen: Survey, plan: Plan, home: Home | None) -> None:

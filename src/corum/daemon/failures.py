@@ -39,7 +39,8 @@ RESTORE_DATABASE: Final = (
 )
 RETURN: Final = (
     "start this member with `corum member run`, which sets its old data aside and joins the "
-    "recovered cluster"
+    "recovered cluster. If that cluster was given up, delete the file `successor` in the data "
+    "directory"
 )
 DATA_LOST: Final = (AlreadyBootstrapped, LogLost)
 DAMAGE: Final = (WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError)

@@ -10,7 +10,6 @@ from corum import _transport
 from corum.common.values import ClusterId, MemberId, value
 from corum.common.versions import INVALID, major_minor
 from corum.daemon.blocking_http import Answer, ask_all
-from corum.membership import lineage
 from corum.membership.bootstrap import (
     AlreadyBootstrapped,
     BootstrapError,
@@ -33,8 +32,6 @@ class Running:
 
     cluster: ClusterId
     members: list[Member]
-    replaces: tuple[int, ...] = ()
-    """The ids of the clusters that `corum recover` has replaced by this one."""
 
 
 def join(
@@ -146,7 +143,6 @@ def parse_members(answer: Answer) -> Running | None:
     try:
         listed: Any = json.loads(answer.body)
         members = [Member.from_json(json.dumps(one).encode()) for one in listed]
-        replaces = lineage.parse_ids(answer.headers.get(lineage.HEADER, ""))
-        return Running(ClusterId(int(answer.headers[CLUSTER_ID], 16)), members, replaces)
+        return Running(ClusterId(int(answer.headers[CLUSTER_ID], 16)), members)
     except (ValueError, KeyError, TypeError):
         return None

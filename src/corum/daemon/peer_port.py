@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from corum import errors, v2store
 from corum.daemon import faults, standing
-from corum.membership.lineage import Replaced, Successor
+from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Replaced, Successor
 from corum.mvcc.index import LAYOUT
 from corum.peer.local import CapturedState, LocalMember
 from corum.peer.rules import Identity
@@ -56,7 +56,11 @@ class _Observer:
         self._handover = node.cluster.handover
         self._on_removed = ports.removed
         self._fatal = ports.fatal
-        self._is_replaced = False
+        self._logger = ports.logger
+        self._cluster = node.members.cluster
+        self._database = node.context.config.backend_path
+        self._last_successor = 0
+        self._is_stopped = False
 
     def members_changed(self) -> None:
         self._v2_guard.members_changed()
@@ -78,8 +82,18 @@ class _Observer:
         self._on_removed()
 
     def replaced(self, successor: Successor) -> None:
-        if not self._is_replaced:
-            self._is_replaced = True
+        lineage = successor.lineage
+        if self._cluster not in lineage.replaced or successor.cluster == self._last_successor:
+            return
+        self._last_successor = successor.cluster
+        if lineage.covers(self._cluster, standing.created_ns(self._database)):
+            self.stop_for(successor)
+        else:
+            self._logger("error", SECOND_CLUSTER, other=f"{successor.cluster:x}", remedy=KEEP_ONE)
+
+    def stop_for(self, successor: Successor) -> None:
+        if not self._is_stopped:
+            self._is_stopped = True
             self._fatal("stopped for a recovered cluster", Replaced(successor))
 
 
@@ -129,14 +143,15 @@ class _Requests:
     def standing(self) -> str:
         return standing.of_node(self._node, returns=faults.COMMAND_FD in os.environ).encode()
 
-    def replaces(self) -> Sequence[int]:
-        return standing.replaced_by(self._node)
+    def lineage(self) -> str:
+        found = standing.lineage_of(self._node)
+        return found.encode() if found.replaced else ""
 
     def give_way(self, successor: Successor, index: int) -> bool:
         is_unchanged = not self._state.leader and self._raft.status().last_index == index
-        gives_way = is_unchanged and self._members.cluster in successor.replaces
+        gives_way = is_unchanged and self._members.cluster in successor.lineage.replaced
         if gives_way:
-            self._observer.replaced(successor)
+            self._observer.stop_for(successor)
         return gives_way
 
     def position(self) -> object:

@@ -7,12 +7,13 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import fields
+from pathlib import Path
 from typing import Any, Final, Literal
 
 from corum.backend import schema
 from corum.common.values import value
 from corum.datadir.stopped import request_of
-from corum.membership.lineage import Successor, parse_ids
+from corum.membership.lineage import Lineage, Successor
 from corum.membership.members import Member
 from corum.pb import raft_internal
 from corum.raft import Entry
@@ -51,14 +52,18 @@ class Standing:
     """With `term`, the end of the log."""
     time_ns: int = 0
     """When the data last changed, by its machine's clock; 0 if that is unknown."""
+    created_ns: int = 0
+    """The time of its oldest file; 0 if that is unknown."""
     has_leader: bool = False
     has_v2_keys: bool = False
     returns: bool = False
     """Whether it was started by `corum member run`, and so can rejoin by itself."""
     fault: str = ""
     """Why the data is not to be trusted."""
-    replaces: tuple[int, ...] = ()
+    lineage: Lineage = Lineage()
     members: tuple[Member, ...] = ()
+    removed: tuple[int, ...] = ()
+    """The ids of the members that were removed from its cluster, or from one that it replaces."""
     successor: Successor | None = None
     """The recovered cluster that this member waits for, or is about to start."""
 
@@ -71,9 +76,21 @@ class Standing:
     def is_learner(self) -> bool:
         return any(one.id == self.member and one.is_learner for one in self.members)
 
+    def replaces(self, other: Standing) -> bool:
+        is_covered = self.lineage.covers(other.cluster, other.created_ns)
+        return is_covered and self.cluster != other.cluster
+
+    def is_rival_of(self, other: Standing) -> bool:
+        """Whether two clusters have the same origin, and neither replaces the other."""
+        if self.cluster == other.cluster or self.replaces(other) or other.replaces(self):
+            return False
+        own = {self.cluster, *self.lineage.replaced}
+        return not own.isdisjoint((other.cluster, *other.lineage.replaced))
+
     def encode(self) -> str:
         found = {field.name: getattr(self, field.name) for field in fields(self)}  # type: ignore
         found["members"] = [json.loads(member.to_json()) for member in self.members]
+        found["lineage"] = self.lineage.encode()
         found["successor"] = self.successor and self.successor.to_json()
         return json.dumps(found)
 
@@ -83,7 +100,8 @@ class Standing:
         with suppress(ValueError, KeyError, TypeError):
             sent: Any = json.loads(text)
             found = {field.name: sent[field.name] for field in fields(Standing)}  # type: ignore
-            found["replaces"] = tuple(found["replaces"])
+            found["lineage"] = Lineage.decode(str(found["lineage"]))
+            found["removed"] = tuple(found["removed"])
             found["members"] = tuple(Member.from_json(json.dumps(m)) for m in found["members"])
             found["successor"] = found["successor"] and Successor.from_json(found["successor"])
             return Standing(**found)
@@ -106,19 +124,19 @@ def of_node(node: Node, *, returns: bool) -> Standing:
         term=log.last_term(),
         index=log.last_index,
         time_ns=changed_ns(config.backend_path),
+        created_ns=created_ns(config.backend_path),
         has_leader=node.state.leader != 0,
         has_v2_keys=has_v2_keys(node.v2.store),
         returns=returns,
         fault=IS_CORRUPT if node.stores.alarms.get(members.local, CORRUPT) else "",
-        replaces=replaced_by(node),
+        lineage=lineage_of(node),
         members=tuple(members),
+        removed=tuple(members.removed),
     )
 
 
-def replaced_by(node: Node) -> tuple[int, ...]:
-    """Return the ids of the clusters that the node's cluster replaces."""
-    row = node.context.backend.get(schema.META, schema.REPLACES)
-    return parse_ids(row.decode(errors="replace")) if row else ()
+def lineage_of(node: Node) -> Lineage:
+    return Lineage.decode(node.context.backend.get(schema.META, schema.REPLACES))
 
 
 def count_writes(entries: Sequence[Entry]) -> int:
@@ -147,3 +165,11 @@ def changed_ns(database: str | os.PathLike[str]) -> int:
         return os.stat(database).st_mtime_ns
     except OSError:
         return 0
+
+
+def created_ns(database: str | os.PathLike[str]) -> int:
+    """Return the time of the oldest file or folder in a database's folder `member`, or 0."""
+    if not database:
+        return 0
+    member = Path(database).parents[1]
+    return min(filter(None, map(changed_ns, (member, *member.rglob("*")))), default=0)

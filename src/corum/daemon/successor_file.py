@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.common.files import remove_file, write_file
+from corum.daemon.standing import created_ns
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.lineage import Replaced, Successor
 from corum.wal import DataDir
@@ -51,6 +52,6 @@ def check_start(data: DataDir) -> None:
     """
     if successor := read(data):
         _, cluster = ids_in(data.wal)
-        if not cluster or cluster in successor.replaces:
+        if not cluster or successor.lineage.covers(cluster, created_ns(data.backend)):
             raise Replaced(successor)
         remove(data)

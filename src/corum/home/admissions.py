@@ -18,7 +18,7 @@ REPLICAS_MAX: Final = contents.LEARNERS_MAX - 2
 
 def invite(roster: Roster, secrets: Secrets, place: Place, expires_s: float) -> Invitation:
     """Add an invitation, in place of any earlier one for that address. Raises Refused."""
-    roster.invited = [one for one in roster.invited if one.place.peer_url != place.peer_url]
+    roster.dismiss(one for one in roster.invited if one.place.peer_url == place.peer_url)
     others = {one.place for one in (*roster.machines, *roster.invited)} - {place}
     for other in others:
         is_near = other.host == place.host and abs(other.port - place.port) < PORTS
@@ -32,7 +32,7 @@ def invite(roster: Roster, secrets: Secrets, place: Place, expires_s: float) -> 
         raise Refused(f"a cluster has places for {REPLICAS_MAX} replicas: remove one")
     user, key = INVITED_USER + token_hex(8), keys.new_key()
     roster.invited.append(Invited(place, user, keys.public_of(key), expires_s))
-    clients = roster.trust["clients"]
+    clients, serial = roster.trust["clients"], certificates.serial_of(user)
     return Invitation(
         roster.cluster,
         place,
@@ -41,7 +41,9 @@ def invite(roster: Roster, secrets: Secrets, place: Place, expires_s: float) -> 
         contents.endpoints(roster),
         roster.authority_keys(),
         certificates.anchors(clients.trusted),
-        secrets.authority(clients.newest).issue(user, keys.public_of(key), expires_s),
+        secrets.authority(clients.newest).issue(
+            user, keys.public_of(key), expires_s, serial=serial
+        ),
         key,
     )
 
@@ -74,7 +76,8 @@ def admit(
         machine = new_machine(place, public)
         earlier = member_at(members, place)
         machine.earlier_member = earlier.member_id if earlier else 0
-        roster.machines = [*others, machine]
+        roster.dismiss([old] if old else [])
+        roster.machines.append(machine)
     machine.invitation, invited.is_used = invited.user, True
 
 
@@ -94,7 +97,7 @@ def tend(
     `settled` has the users of the machines that have used their own login.
     """
     done = {machine.invitation for machine in roster.machines if machine.user in settled}
-    roster.invited = [i for i in roster.invited if now_s < i.expires_s and i.user not in done]
+    roster.dismiss(one for one in roster.invited if now_s >= one.expires_s or one.user in done)
     roster.revoked = [one for one in roster.revoked if one.matters(secrets, now_s)]
     for machine in roster.machines:
         member = member_at(members, machine.place)

@@ -5,6 +5,7 @@ A *chain* is a PEM text that begins with a certificate and goes on with its issu
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -39,6 +40,7 @@ class Authority:
         public = keys.signing(key).public_key()
         made = (
             _builder(name, name, public, now_s - DAY_S, now_s + AUTHORITY_LIFE_S)
+            .serial_number(x509.random_serial_number())
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_key_usage(is_authority=True), critical=True)
             .sign(keys.signing(key), SHA256())
@@ -67,17 +69,20 @@ class Authority:
             raise ValueError("it has expired, or is not valid yet")
         return made
 
-    def issue(self, name: str, public: str, until_s: float, hosts: Sequence[str] = ()) -> str:
+    def issue(
+        self, name: str, public: str, until_s: float, hosts: Sequence[str] = (), *, serial: int = 0
+    ) -> str:
         """Return the chain of a new certificate. Without `hosts` it is only a client's.
 
         It is valid from the authority's own start, so that a signer whose clock is ahead does no
-        harm.
+        harm. Its serial number is random unless it is given.
         """
         chain = x509.load_pem_x509_certificates(self.chain.encode())
         own, key = chain[0], keys.signing(self.key)
         times_s = _time_s(own, "before"), min(until_s, _time_s(own, "after"))
         builder = (
             _builder(_name(name), own.subject, keys.verifying(public), times_s[0], max(times_s))
+            .serial_number(serial or x509.random_serial_number())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(is_authority=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(_USAGES[: 2 if hosts else 1]), critical=False)
@@ -102,6 +107,15 @@ class Authority:
             entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(since)
             builder = builder.add_revoked_certificate(entry.build())
         return builder.sign(key, _hash(key)).public_bytes(Encoding.DER)
+
+
+def serial_of(user: str) -> int:
+    """Return the serial number of a machine's or an invitation's login.
+
+    An authority signs one login for each such user. A voter signs its own, so the others could not
+    revoke a random number.
+    """
+    return int.from_bytes(hashlib.sha256(user.encode()).digest()[:16])
 
 
 def first_of(chain: str) -> x509.Certificate:
@@ -141,9 +155,8 @@ def is_for(chain: str, common_name: str, public: str) -> bool:
 def _builder(
     subject: x509.Name, issuer: x509.Name, public: keys.Verifying, from_s: float, until_s: float
 ) -> x509.CertificateBuilder:
-    serial = x509.random_serial_number()
     builder = x509.CertificateBuilder().subject_name(subject).issuer_name(issuer)
-    builder = builder.public_key(public).serial_number(serial)
+    builder = builder.public_key(public)
     builder = builder.not_valid_before(_moment(from_s)).not_valid_after(_moment(until_s))
     return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
 

@@ -86,7 +86,9 @@ def issue(name: str, machine: Machine, roster: Roster, secrets: Secrets, now_s: 
     authority = secrets.authority(roster.trust[SIGNERS[name]].current)
     hosts = () if name == "login" else machine.place.hosts
     common_name = _common_name(name, machine)
-    return authority.issue(common_name, machine.keys[name], now_s + _life_s(name), hosts)
+    serial = certificates.serial_of(machine.user) if name == "login" else 0
+    until_s = now_s + _life_s(name)
+    return authority.issue(common_name, machine.keys[name], until_s, hosts, serial=serial)
 
 
 def _life_s(name: str) -> float:

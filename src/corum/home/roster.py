@@ -111,7 +111,7 @@ class Invited:
 
 @value
 class Issued:
-    """A program's certificate."""
+    """A certificate of the clients' authority."""
 
     serial: int
     expires_s: float
@@ -184,6 +184,23 @@ class Roster:
 
     def at(self, place: Place) -> Machine | None:
         return next((one for one in self.machines if one.place.peer_url == place.peer_url), None)
+
+    def dismiss(self, leaving: Iterable[Machine | Invited]) -> None:
+        """Remove machines and invitations, and revoke their certificates for the client port.
+
+        Deleting their users is not enough: some calls, such as a lease's grant, need no permission.
+        """
+        authority = self.trust["clients"].newest
+        for one in list(leaving):
+            serials, end_s = [certificates.serial_of(one.user)], certificates.expiry_s(authority)
+            if isinstance(one, Invited):
+                self.invited.remove(one)
+                end_s = one.expires_s
+            else:
+                self.machines.remove(one)
+                if chain := one.certificates.get("client-port"):
+                    serials.append(certificates.first_of(chain).serial_number)
+            self.revoked += [Issued(n, end_s, certificates.fingerprint(authority)) for n in serials]
 
     def authority_keys(self) -> list[str]:
         """Return the public keys that may sign the next roster."""

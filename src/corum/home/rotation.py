@@ -80,7 +80,7 @@ class Rotation:
             raise Refused("the cluster already uses this authority's key: supply a new one")
         require_usable(new, {host for one in roster.machines for host in one.place.hosts})
         roster.trust[self._side] = Trust(trust.current, secrets.keep(new), 1)
-        roster.invited = []  # they name the old authority
+        roster.dismiss(roster.invited)  # they name the old authority
 
     def _advance(self, step: int, roster: Roster, _: Secrets) -> None:
         trust = roster.trust[self._side]

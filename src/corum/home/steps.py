@@ -158,10 +158,9 @@ def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: fl
     _require_same_cluster(home, roster.cluster)
     if old := roster.at(place):
         place = replace(old.place, is_replica=False)
-    roster.machines = [one for one in roster.machines if one.place.name != place.name]
+    roster.dismiss([*roster.invited, *(m for m in roster.machines if m.place.name == place.name)])
     roster.machines.insert(0, new_machine(place, contents.make_keys(home), is_keeper=True))
     roster.generation += REBUILT_AHEAD
-    roster.invited = []
     _complete(home, roster.sign_next(secrets), now_s)
 
 

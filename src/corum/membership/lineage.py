@@ -1,13 +1,15 @@
 """The link between a cluster that `corum recover` has made and the clusters that it replaces.
 
-The new cluster keeps their ids in its database, and names them in its answers on the peer port. A
-member that reads its own cluster's id there stops, so the old cluster cannot serve beside the new.
+The new cluster keeps their ids in its database, and names them when it refuses a peer. A member
+that reads its own cluster's id there stops, so the old cluster cannot serve beside the new.
+
+An id alone does not identify a cluster: a restore or a founding with the same token repeats it. So
+a recovery replaces only the members whose files are older than itself.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -20,17 +22,41 @@ STANDING_PATH: Final = "/members/standing"
 """GET describes a member's data. POST stops a member that has no leader, for a `Successor`."""
 REPLACED_MAX: Final = 32
 """A cluster remembers this many of its predecessors."""
+SECOND_CLUSTER: Final = "a second cluster with the same origin runs"
+KEEP_ONE: Final = (
+    "Keep one. On the machines of the other, stop the member, move the folder `member` out of its "
+    "data directory, and start it again with `corum member run`"
+)
 
 
-def format_ids(clusters: Iterable[int]) -> str:
-    return ",".join(f"{cluster:x}" for cluster in clusters)
+@value
+class Lineage:
+    """The record of a cluster's recovery. It is empty for a cluster that was never recovered."""
 
+    replaced: tuple[int, ...] = ()
+    """The ids of the earlier clusters. The data was taken from the first."""
+    time_ns: int = 0
+    revision: int = 0
+    """The revision up to which the data was taken."""
 
-def parse_ids(text: str) -> tuple[int, ...]:
-    """Return the ids in the output of `format_ids`, or none if the text is something else."""
-    with suppress(ValueError):
-        return tuple(int(word, 16) for word in text.split(",")[:REPLACED_MAX])
-    return ()
+    def covers(self, cluster: int, created_ns: int) -> bool:
+        """Whether the recovery has replaced a member whose files were created at that time."""
+        return cluster in self.replaced and created_ns <= self.time_ns
+
+    def encode(self) -> str:
+        ids = ",".join(f"{cluster:x}" for cluster in self.replaced[:REPLACED_MAX])
+        return f"{ids} {self.time_ns} {self.revision}"
+
+    @staticmethod
+    def decode(text: str | bytes | None) -> Lineage:
+        """Return an empty record if the text is something else. Later releases may add words."""
+        with suppress(ValueError):
+            ids, time_ns, revision, *_ = (
+                text.decode() if isinstance(text, bytes) else text or ""
+            ).split()
+            replaced = tuple(int(word, 16) for word in ids.split(",")[:REPLACED_MAX])
+            return Lineage(replaced, int(time_ns), int(revision))
+        return Lineage()
 
 
 @value
@@ -38,20 +64,20 @@ class Successor:
     """A recovered cluster."""
 
     cluster: int
-    replaces: tuple[int, ...]
+    lineage: Lineage
     members: tuple[Member, ...] = ()
     """Those that are known. The first has made the cluster."""
 
     def to_json(self) -> dict[str, object]:
         members = [json.loads(member.to_json()) for member in self.members]
-        return {"cluster": self.cluster, "replaces": self.replaces, "members": members}
+        return {"cluster": self.cluster, "lineage": self.lineage.encode(), "members": members}
 
     @staticmethod
     def from_json(found: Any) -> Successor:
         """Raises ValueError."""
         try:
             members = tuple(Member.from_json(json.dumps(one)) for one in found["members"])
-            return Successor(int(found["cluster"]), tuple(map(int, found["replaces"])), members)
+            return Successor(int(found["cluster"]), Lineage.decode(str(found["lineage"])), members)
         except (KeyError, TypeError, OverflowError) as error:
             raise ValueError(f"no successor: {error!r}") from None
 

@@ -36,7 +36,7 @@ class MemberObserver(Protocol):
         ...
 
     def replaced(self, successor: Successor) -> None:
-        """Stop this member for good, because its cluster has a successor."""
+        """Stop this member for good if the successor replaces it."""
         ...
 
 
@@ -92,8 +92,8 @@ class ClusterRequests(Protocol):
         """Describe this member's data for `corum recover`, as JSON."""
         ...
 
-    def replaces(self) -> Sequence[int]:
-        """Return the ids of the clusters that this one replaces."""
+    def lineage(self) -> str:
+        """Return the encoded `Lineage` of this cluster, or "" if it was never recovered."""
         ...
 
     def give_way(self, successor: Successor, index: int) -> bool:

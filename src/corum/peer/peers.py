@@ -354,9 +354,9 @@ class Peers:
     def _look_for_successor(self, headers: Mapping[str, str]) -> None:
         """Stop this member if a refusal comes from a cluster that replaces its own."""
         cluster = rules.member_id(headers.get("x-etcd-cluster-id", ""))
-        replaces = lineage.parse_ids(headers.get(lineage.HEADER, ""))
-        if cluster != self.identity.cluster and self.identity.cluster in replaces:
-            self._observer.replaced(lineage.Successor(cluster, replaces))
+        if cluster != self.identity.cluster and lineage.HEADER in headers:
+            found = lineage.Lineage.decode(headers[lineage.HEADER])
+            self._observer.replaced(lineage.Successor(cluster, found))
 
     def chunk(self, event: TransportEvent) -> None:
         """Handle a response chunk of an outgoing request."""
@@ -412,8 +412,8 @@ class Peers:
         headers = [("X-Etcd-Cluster-Id", f"{self.identity.cluster:x}")]
         if text:
             headers.append(("Content-Type", kind))
-            if replaces := self._requests.replaces():
-                headers.append((lineage.HEADER, lineage.format_ids(replaces)))
+        if status == 412 and (recovery := self._requests.lineage()):
+            headers.append((lineage.HEADER, recovery))
         self.wire.http_reply(call, status, headers, text.encode())
 
     def _stream(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:

@@ -220,12 +220,68 @@ def test_of_two_recoveries_that_did_not_see_each_other_only_one_starts(cluster: 
     start(cluster, m1)
     assert read(cluster, m1) == "value"
     use_member_run(cluster, m2)
-    spawn_until(m2, "has also made a cluster on")
+    spawn_until(m2, "a second cluster with the same origin runs on m1")
     m2.stop()
     (m2.data_dir / "member").rename(m2.folder / "aside")
     m2.spawn()
     wait_until_voting(m2)
     assert cluster_id(cluster, m2) == cluster_id(cluster, m1)
+
+
+@pytest.mark.long
+def test_a_recovered_member_does_not_stop_a_later_restore_with_the_first_token(
+    cluster: Production,
+) -> None:
+    m1, m2, m3 = members = cluster.members.values()
+    put(cluster, "value")
+    old_id = cluster_id(cluster, m1)
+    with cluster.client(m1) as root:
+        root.snapshot(cluster.folder / "saved.db")
+    m1.kill()
+    lose(m2, m3)
+    recover(cluster, m1, "--yes")
+    for member in (m2, m3):
+        wanted = ("--name", "--data-dir", "--initial-advertise-peer-urls", "--initial-cluster")
+        flags = [one for one in member.argv() if one.startswith(wanted) and "-state" not in one]
+        done = cluster.run("etcdutl", "snapshot", "restore", "saved.db", *flags)
+        assert done.returncode == 0, done.stderr
+    start(cluster, m2, m3)
+    put(cluster, "restored")
+    assert cluster_id(cluster, m2) == old_id
+
+    m1.start()  # as plain etcd
+    until(lambda: all("a second cluster" in member.log() for member in members if member is not m1))
+    assert [read(cluster, member) for member in (m2, m3)] == ["restored"] * 2
+    m1.stop()
+    use_member_run(cluster, m1)
+    spawn_until(m1, "Keep one")
+    assert not set_aside(m2) + set_aside(m3)
+
+
+@pytest.mark.long
+def test_a_removed_member_stays_out_and_a_written_store_prevents_a_recovery(
+    cluster: Production,
+) -> None:
+    m1, m2, m3 = cluster.members.values()
+    with cluster.client(m3) as root:
+        removed = root.status().header
+    m3.kill()
+    with cluster.client(m1) as root:
+        until(lambda: root.remove_member(removed.member_id) or True, tolerating=(ClientError,))
+    put(cluster, "value")
+    with saving(cluster):
+        until((cluster.folder / "store/log").exists)
+        elsewhere = ("--name=m4", "--data-dir=m4", f"--listen-peer-urls=http://{m3.endpoint}")
+        elsewhere += (f"--initial-advertise-peer-urls=http://{m3.endpoint}",)
+        words = ("recover", "--endpoints", m3.client_url, "--store=store", "--yes")
+        assert "still being written" in cluster.run("corum", *words, "--", *elsewhere).stderr
+    m1.kill()
+    m2.kill()
+    recover(cluster, m1, "--yes")
+    start(cluster, m1)
+    assert read(cluster, m1) == "value"
+    use_member_run(cluster, m3)
+    spawn_until(m3, "this member was removed")
 
 
 @pytest.mark.compat

@@ -11,6 +11,7 @@ from corum.apps.backup.points import BUMP
 from corum.daemon.recovery.choice import choose
 from corum.daemon.recovery.survey import Refused, Survey
 from corum.daemon.standing import Standing
+from corum.membership.lineage import Lineage
 from corum.membership.members import Member
 
 NOW_NS = 1_800_000_000 * 10**9
@@ -46,7 +47,7 @@ def survey(local: Standing, *copies: Standing, **more: Any) -> Survey:
         ([member(1, 60, fault="a checksum"), backup(50)], "backup"),
         ([member(1, 1, cluster=0xD), backup(50)], "backup"),
         ([member(1, 3, term=9), backup(50)], "backup"),
-        ([member(1, 90), backup(50, cluster=0xB, replaces=(0xA,))], "backup"),
+        ([member(1, 90), backup(50, cluster=0xB, lineage=Lineage((0xA,)))], "backup"),
         ([EMPTY, backup(1), backup(50, name="backup-1")], "backup-1"),
     ],
 )
@@ -54,7 +55,7 @@ def test_the_copy_with_most_acknowledged_writes_is_proposed(copies: Any, best: s
     plan = choose(survey(*copies), "", NOW_NS)
     assert plan.source.name == best
     assert plan.revision >= BUMP + max(one.reach for one in copies)
-    assert {one.cluster for one in copies} - {0} <= set(plan.replaces)
+    assert {one.cluster for one in copies} - {0} <= set(plan.lineage.replaced)
 
 
 @pytest.mark.parametrize(
@@ -69,6 +70,10 @@ def test_the_copy_with_most_acknowledged_writes_is_proposed(copies: Any, best: s
         ([member(1, 50, term=2), backup(40)], "different histories"),
         ([EMPTY, backup(3), backup(50, name="backup-1")], "different histories"),
         ([member(1, 60), backup(60), backup(50, name="backup-1")], "different histories"),
+        (
+            [member(1, 9, cluster=0xB, lineage=Lineage((0xA,), 5)), backup(50, created_ns=6)],
+            "different histories",
+        ),
         ([EMPTY, member(2, 0, state="foreign")], "does not tell its revision"),
         ([member(1, 1)], "empty or damaged"),
         ([EMPTY], "no copy"),

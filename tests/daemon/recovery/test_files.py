@@ -121,7 +121,7 @@ def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finish
             successor_file.write(data, noted)
         recover(data, "--from=m1")
         new = stored.read(data, "m1").standing
-        assert (new.fault, old.cluster in new.replaces, new.has_v2_keys) == ("", True, True)
+        assert (new.fault, new.replaces(old), new.has_v2_keys) == ("", True, True)
         assert any(data.path.glob("member.replaced-*/snap/db.lmdb"))
         shutil.rmtree(folder)
     assert step > 12

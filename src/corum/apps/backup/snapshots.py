@@ -28,7 +28,7 @@ from corum.backend.bbolt import Database
 from corum.backend.bbolt_read import Bucket
 from corum.client.errors import ClientError
 from corum.common.values import value
-from corum.membership.lineage import parse_ids
+from corum.membership.lineage import Lineage
 from corum.mvcc.revision import main_of
 from corum.telemetry import logs
 
@@ -60,7 +60,7 @@ def downloaded(member: Member, revision_min: int) -> Generator[Copy]:
                 raise MemberFailed("the member's snapshot is not an etcd database")
             revision, last_change = _newest(keys, meta)
             origin = (meta.get(schema.RESTORED_FROM) or b"").decode(errors="replace")
-            replaces = parse_ids((meta.get(schema.REPLACES) or b"").decode(errors="replace"))
+            replaces = Lineage.decode(meta.get(schema.REPLACES)).replaced
             users = read_users(database, meta.get(schema.CONSISTENT_INDEX) or b"")
         if revision < revision_min:
             raise MemberFailed("the snapshot came from a member that lags behind")

@@ -10,13 +10,21 @@ An interruption before step 3 leaves every copy as it was, and a repeated comman
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
 
+from corum.common.values import NS_PER_S
 from corum.daemon.recovery.choice import Plan, require_no_quorum
 from corum.daemon.recovery.survey import Refused, Survey
 from corum.daemon.standing import Standing
 from corum.membership.lineage import Successor
+
+RECENT_NS: Final = 300 * NS_PER_S
+"""A backup that ends within this time may still be written. The margin is for the clocks."""
+SETTLE_S: Final = 3
+"""The time that an agent needs to save what it has received before the quorum was lost."""
+WATCH_S: Final = 20
+"""Within this time an idle agent writes a file, or a standby agent takes over."""
 
 
 class Site(Protocol):
@@ -27,6 +35,28 @@ class Site(Protocol):
     def stop(self, member: Standing, successor: Successor) -> bool: ...
     def commit(self, successor: Successor) -> None: ...
     def install(self) -> None: ...
+
+
+def may_be_written(seen: Survey, now_ns: int) -> bool:
+    return any(now_ns - one.time_ns < RECENT_NS for one in seen.backups)
+
+
+def require_idle_store(end_ns: Callable[[], int], wait: Callable[[int], None]) -> None:
+    """Raise Refused if the end of the backup advances, which needs a quorum.
+
+    `wait` is called with the number of each second, and lets it pass.
+    """
+    settled_ns = 0
+    for second in range(1, WATCH_S + 1):
+        wait(second)
+        if second == SETTLE_S:
+            settled_ns = end_ns()
+        elif second > SETTLE_S and end_ns() > settled_ns:
+            raise Refused(
+                "the backup is still being written, so the cluster has a quorum that this machine "
+                "cannot reach. Repair the network or the certificates. To replace that cluster, "
+                "stop all its members first"
+            )
 
 
 def carry_out(site: Site, seen: Survey, plan: Plan) -> Successor:

@@ -13,6 +13,7 @@ from corum.apps.backup.stores import open_store
 from corum.apps.progress import Progress
 from corum.common.files import write_file
 from corum.daemon.standing import Standing
+from corum.membership.lineage import Lineage
 from corum.pb import kv
 
 NAME: Final = "backup"
@@ -41,25 +42,29 @@ class Backups:
                     return kv.KeyValue.FromString(found).value
         return None
 
+    def end_ns(self) -> int:
+        """Return the last time at which an agent saw the cluster with a quorum."""
+        newest = self._open().newest()
+        return newest.complete_ns if newest else 0
+
     def standings(self) -> tuple[Standing, ...]:
         """Return the value of `Survey.backups`."""
         log, time_ns = self._open(), self._time_ns
         spans = points.spans(log)
-        clusters = [int(span.last.timeline.cluster_id, 16) for span in spans]
         point = self._points[NAME] = points.find(log, time_ns=time_ns)
         span = point.span
         if time_ns is None:
-            found = [_standing(NAME, span.last, span.complete_ns, clusters)]
+            found = [_standing(NAME, span, span.last, span.complete_ns, spans)]
             others = points.replaced(spans)
         else:
             first, last = span.first.sequence, span.last.sequence
             header = log.search(first, last, lambda one: one.time_ns <= time_ns) or span.first
-            found = [_standing(NAME, header, min(time_ns, span.complete_ns), clusters)]
+            found = [_standing(NAME, span, header, min(time_ns, span.complete_ns), spans)]
             others = [spans[-1]]
         for span in others:
             name = f"{NAME}-{span.last.timeline.number}"
             self._points[name] = points.find(log, timeline=span.last.timeline.number)
-            found.append(_standing(name, span.last, span.complete_ns, clusters))
+            found.append(_standing(name, span, span.last, span.complete_ns, spans))
         return tuple(found)
 
     def fetch(self, name: str, snapshot: Path, v2_keys: Path, progress: Progress) -> list[str]:
@@ -73,9 +78,13 @@ class Backups:
         return [*state.warnings, f"the v2 keys need one more command: corum import --v2 {v2_keys}"]
 
 
-def _standing(name: str, header: Header, time_ns: int, clusters: list[int]) -> Standing:
-    """A cluster replaces those that the store has saved before it."""
+def _standing(
+    name: str, span: points.Span, header: Header, time_ns: int, every: list[points.Span]
+) -> Standing:
+    """Describe a point of a timeline. A cluster replaces those that the store has saved before."""
     cluster = int(header.timeline.cluster_id, 16)
+    clusters = [int(one.last.timeline.cluster_id, 16) for one in every]
+    first = clusters.index(cluster)
     return Standing(
         name,
         "backup",
@@ -84,6 +93,7 @@ def _standing(name: str, header: Header, time_ns: int, clusters: list[int]) -> S
         term=header.term,
         index=header.revision + header.index_lead,
         time_ns=time_ns,
+        created_ns=span.first.time_ns,
         has_v2_keys=bool(header.snapshot.v2_name),
-        replaces=tuple(reversed(clusters[: clusters.index(cluster)])),
+        lineage=Lineage(tuple(reversed(clusters[:first])), every[first].first.time_ns),
     )

@@ -18,14 +18,14 @@ from corum.backend.saved import open_saved
 from corum.common.values import MIB
 from corum.config import Config
 from corum.daemon.recovery.choice import Plan
-from corum.daemon.rejoin.stored import Stored, last_change_in, replaced_in, revision_in
+from corum.daemon.rejoin.stored import Stored, last_change_in, lineage_in, revision_in, rows_in
 from corum.daemon.runtime import Runtime
 from corum.daemon.settings import lone_settings, node_config_of
 from corum.datadir.restore import TERM, write_member
 from corum.datadir.rewriting import Edit, edit_lmdb
 from corum.datadir.stopped import current_v2_store
 from corum.membership import bootstrap
-from corum.membership.lineage import REPLACED_MAX, Successor, format_ids
+from corum.membership.lineage import REPLACED_MAX, Lineage, Successor
 from corum.peer.links import NOWHERE
 from corum.raft import ConfState, Entry, EntryType, HardState, Snapshot
 from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX
@@ -44,16 +44,20 @@ def write(
     first = bootstrap.static({config.name: urls}, secrets.token_hex(16), config.name, urls)
     with open_saved(database) as saved:
         had, last_change = revision_in(saved), last_change_in(saved)
-        replaces = tuple(dict.fromkeys((*plan.replaces, *replaced_in(saved))))[:REPLACED_MAX]
+        replaced = tuple(dict.fromkeys((*plan.lineage.replaced, *lineage_in(saved).replaced)))
+        removed = rows_in(saved, schema.MEMBERS_REMOVED)
+    lineage = Lineage(replaced[:REPLACED_MAX], plan.lineage.time_ns, plan.lineage.revision)
+    removed |= {b"%x" % member: b"removed" for member in plan.removed}
     new.create()
     write_member(new, first, database, max(plan.revision, had + 1) - last_change)
+    meta = {schema.REPLACES: lineage.encode().encode()}
+    rows = {schema.META: meta, schema.MEMBERS_REMOVED: removed}
     # Alarms name the old members.
-    rows = {schema.META: {schema.REPLACES: format_ids(replaces).encode()}}
     edit_lmdb(new.backend, Edit(rows, frozenset((schema.ALARM,))))
     if v2 is not None:
         voters = ConfState(voters=(first.local,))
         SnapshotFiles(new.snap).save(Snapshot(1, TERM, voters, _with_members(v2, first)))
-    return Successor(first.cluster, replaces, first.members), had
+    return Successor(first.cluster, lineage, first.members), had
 
 
 def _with_members(v2: V2Store, first: bootstrap.FirstList) -> bytes:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from corum.apps.backup.points import BUMP, QUIET_NS, revisions_since
+from corum.apps.backup.points import BUMP, revisions_since
 from corum.apps.backup.times import format_time
 from corum.common.values import MemberId, value
 from corum.daemon.recovery.survey import Refused, Survey, name_of
 from corum.daemon.standing import Standing
+from corum.membership.lineage import Lineage
 from corum.membership.members import Member
 
 
@@ -17,7 +18,9 @@ class Plan:
     source: Standing
     losses: tuple[str, ...]
     warnings: tuple[str, ...]
-    replaces: tuple[int, ...]
+    lineage: Lineage
+    removed: frozenset[int]
+    """The members that must not return."""
     revision: int
     """The new cluster's first revision."""
     fallback: Standing | None = None
@@ -36,16 +39,18 @@ def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
     if source is not survey.local and source.state != "backup":
         _require_fetchable(source, is_wanted=bool(wanted))
     copies = survey.copies
-    lists = [(one.cluster,) for one in (source, *copies)] + [one.replaces for one in copies]
+    lists = [(one.cluster,) for one in (source, *copies)] + [one.lineage.replaced for one in copies]
     noted = [one.successor for one in survey.machines if one.successor]
-    lists += [(one.cluster, *one.replaces) for one in noted]
+    lists += [(one.cluster, *one.lineage.replaced) for one in noted]
+    replaced = tuple(dict.fromkeys(cluster for ids in lists for cluster in ids if cluster))
     backup = next(iter(survey.backups), None)
     is_close = backup and backup.cluster == source.cluster and backup.revision > source.revision
     return Plan(
         source,
         tuple(_losses(survey, source)),
-        tuple(_warnings(survey, now_ns)),
-        tuple(dict.fromkeys(cluster for ids in lists for cluster in ids if cluster)),
+        tuple(_warnings(survey)),
+        Lineage(replaced, now_ns, source.revision),
+        frozenset(member for one in copies if not one.fault for member in one.removed),
         BUMP + max(_revision_by(one, now_ns) for one in copies),
         backup if is_close and not wanted else None,
     )
@@ -83,8 +88,8 @@ def _has_majority(survey: Survey, copy: Standing, *, with_local: bool) -> bool:
     """Whether most voters of the copy's cluster run, perhaps counting the stopped local one."""
     voters = {member.id for member in copy.members if not member.is_learner}
     able = [one for one in survey.machines if one.state in ("running", "foreign")]
-    local = survey.local
-    is_replaced = local.successor and local.cluster in local.successor.replaces
+    local, noted = survey.local, survey.local.successor
+    is_replaced = noted and noted.lineage.covers(local.cluster, local.created_ns)
     if with_local and local.state == "stopped" and not local.fault and not is_replaced:
         able.append(local)
     present = voters & {one.member for one in able if one.cluster == copy.cluster}
@@ -128,7 +133,7 @@ def _best(survey: Survey) -> Standing:
     older = survey.backups[1:]
     sound = [one for one in survey.copies if not one.fault and one not in older]
     used = [one for one in sound if not _is_unused(one)]
-    current = [one for one in used if not any(_replaces(other, one) for other in survey.copies)]
+    current = [one for one in used if not any(other.replaces(one) for other in survey.copies)]
     reach = max((one.reach for one in current), default=0)
     # A cluster that has replaced the data soon passes its revision, which proves nothing.
     is_used = any(one in current for one in survey.backups[:1])
@@ -164,10 +169,6 @@ def _nothing_found(survey: Survey) -> str:
 
 def _is_unused(copy: Standing) -> bool:
     return copy.reach <= 1 and not copy.has_v2_keys
-
-
-def _replaces(newer: Standing, older: Standing) -> bool:
-    return newer.cluster != older.cluster and older.cluster in newer.replaces
 
 
 def _may_hold(copy: Standing, floor: Standing) -> bool:
@@ -216,13 +217,11 @@ def _losses(survey: Survey, source: Standing) -> Iterator[str]:
         yield f"any write after revision {source.revision}{since} that never reached {source.name}"
 
 
-def _warnings(survey: Survey, now_ns: int) -> Iterator[str]:
+def _warnings(survey: Survey) -> Iterator[str]:
     if survey.store_error:
         yield f"The backup may be newer, but cannot be read: {survey.store_error}"
     elif not survey.backups:
         yield "No backup was compared. If there is one, give --store."
-    elif any(now_ns - one.time_ns < QUIET_NS for one in survey.backups):
-        yield "The cluster was saved a few seconds ago, so it may still run out of reach."
     if survey.silent:
         yield (
             f"No answer from {_names([name_of(one) for one in survey.silent])}. If such a machine "

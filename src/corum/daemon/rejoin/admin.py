@@ -24,6 +24,8 @@ CHANGE_TIMEOUT_S: Final = 10.0
 ASKED_AT_ONCE: Final = 8
 ENTRIES_BEHIND: Final = 1_000
 """A learner counts as caught up when it is at most this many entries behind the leader."""
+REVOKED: Final = "revoked certificate"
+"""The TLS alert for a certificate on the revocation list."""
 NO_PLACE: Final = (
     f"{TOO_MANY_LEARNERS.text}: if no other member is joining, remove or promote a learner, "
     "or raise --max-learners on all members"
@@ -94,6 +96,11 @@ class Admin:
             reasons.append(f"{endpoint}: {reason}")
         if (tls := self._options.tls) and certificates.has_expired(tls.cert_file):
             raise NoLogin(f"the certificate {tls.cert_file} has expired: renew it")
+        if any(REVOKED in reason for reason in reasons):
+            raise NoLogin(
+                "the cluster has revoked this login. To bring back a machine that "
+                "`corum member remove` has removed, invite it again"
+            )
         raise Blocked(f"no quorum can be reached ({'; '.join(reasons) or 'no member serves yet'})")
 
     def _view_from(self, endpoint: str) -> View:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Protocol
+from functools import cached_property
+from typing import Final, Protocol
 
 from corum.config import Config
 from corum.daemon import successor_file
@@ -17,10 +18,12 @@ from corum.daemon.rejoin.admin import Blocked
 from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.staging import Staging
 from corum.daemon.standing import Standing
-from corum.membership.lineage import Successor
+from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Lineage, Successor
 from corum.membership.members import Member
 from corum.telemetry.logger import Logger
 from corum.wal.replay import ids_in
+
+MOVE_OUT: Final = "stop this member, move the folder `member` out of {}, and start it again"
 
 
 class Files(Protocol):
@@ -52,6 +55,11 @@ class Returning:
         self._others = others
         self._logger = logger
 
+    @cached_property
+    def _own(self) -> Standing:
+        """The data as it was found. Reading it takes long, and most starts do not need it."""
+        return self._files.standing()
+
     def standing(self) -> Standing:
         """Describe this member for the time that it waits."""
         found = replace(self._files.standing(), successor=self._files.successor())
@@ -73,32 +81,37 @@ class Returning:
         files = self._files
         cluster, noted = files.cluster_id(), files.successor()
         if not cluster and not noted:
-            return
+            return None
         urls = self._urls(noted)
         answers = self._others.ask(urls).items() if urls else ()
         running = {url: one for url, one in answers if isinstance(one, Running)}
-        if found := _successor_among(running, cluster, noted):
-            self._give_way(found)
-            return
-        others = {url: one for url, one in running.items() if one.cluster != cluster}
+        others = self._describe({u: one for u, one in running.items() if one.cluster != cluster})
+        for other in others.values():
+            if other.replaces(self._own) if cluster else _continues(other, noted):
+                return self._give_way(other)
         # Once a voter runs, its cluster has passed this check, and its members must get to start.
-        if (
-            cluster
-            and others
-            and not any(_votes(url, running[url]) for url in running.keys() - others)
-        ):
+        if cluster and not any(_votes(url, running[url]) for url in running.keys() - others):
             self._require_no_second(others)
         if noted is None:
-            return
-        if not cluster or cluster in noted.replaces:
+            return None
+        if not cluster or noted.lineage.covers(cluster, self._own.created_ns):
             maker = f" on {noted.members[0].name}" if noted.members else ""
             raise Blocked(
                 f"`corum recover`{maker} has replaced this member's cluster by {noted.cluster:x}, "
-                "of which no member runs: start it, or run `corum recover` again"
+                "of which no member runs: start it, or run `corum recover` again. If that cluster "
+                f"was given up, delete {self._config.data_dir}/{successor_file.NAME}"
             )
         if cluster == noted.cluster and self._is_maker(noted) and urls:
-            self._require_first(urls, noted, has_listened)
-        files.note(None)
+            self._require_first(urls, has_listened)
+        return files.note(None)
+
+    def _describe(self, running: Mapping[str, Running]) -> dict[str, Standing]:
+        """Add what these members tell of their data. Go etcd and earlier releases tell nothing."""
+        told = self._others.standings(list(running)) if running else {}
+        return {
+            url: told.get(url) or Standing(url, "foreign", one.cluster, members=(*one.members,))
+            for url, one in running.items()
+        }
 
     def _urls(self, noted: Successor | None) -> list[str]:
         """Return the peer URLs of all other members that this one has heard of."""
@@ -108,11 +121,26 @@ class Returning:
         own = {*config.initial_advertise_peer_urls, *config.members.get(config.name, ())}
         return [url for url in dict.fromkeys(u for urls in lists for u in urls) if url not in own]
 
-    def _give_way(self, found: Running) -> None:
-        """The note comes first: it keeps the emptied directory from founding a cluster."""
-        files = self._files
-        files.note(Successor(found.cluster, found.replaces, tuple(found.members)))
-        old = files.standing()
+    def _give_way(self, found: Standing) -> None:
+        """Set the old data aside, unless an operator must decide that. Raises Blocked."""
+        files, old, folder = self._files, self._own, self._config.data_dir
+        # The note comes first: it keeps the emptied directory from founding a cluster.
+        successor = Successor(found.cluster, found.lineage, found.members)
+        if files.successor() != successor:
+            files.note(successor)
+        if old.member in (*found.removed, *old.removed):
+            raise Blocked(
+                "this member was removed from its cluster, which `corum recover` has since "
+                f"replaced. To add it again, {MOVE_OUT.format(folder)}"
+            )
+        if _has_later_writes(old, found.lineage):
+            raise Blocked(
+                f"`corum recover` has replaced this member's cluster by {found.cluster:x}, but the "
+                f"old one ran after that, and has writes up to revision {old.revision} that the "
+                f"new one lacks. To give them up, {MOVE_OUT.format(folder)}. To keep them instead, "
+                "stop all members, and run `corum recover --from "
+                f"{self._config.name}` on this machine"
+            )
         if aside := files.set_aside():
             self._logger(
                 "warn",
@@ -127,48 +155,47 @@ class Returning:
         own = set(self._config.initial_advertise_peer_urls)
         return bool(noted.members) and not own.isdisjoint(noted.members[0].peer_urls)
 
-    def _require_no_second(self, running: Mapping[str, Running]) -> None:
-        """Keep a recovered cluster from starting beside a related one that would never notice."""
-        replaces = self._files.standing().replaces
-        own = set(self._config.initial_advertise_peer_urls)
-        for url, other in running.items():
-            if other.cluster not in replaces:
-                _require_no_rival(url, other.cluster, other.replaces, replaces)
-            elif all(own.isdisjoint(member.peer_urls) for member in other.members):
+    def _require_no_second(self, others: Mapping[str, Standing]) -> None:
+        """Keep a cluster from starting beside a related one that would not stop for it."""
+        urls = set(self._config.initial_advertise_peer_urls)
+        for url, other in others.items():
+            self._require_no_rival(other)
+            is_unknown = all(urls.isdisjoint(member.peer_urls) for member in other.members)
+            if is_unknown and self._own.replaces(other):
                 raise Blocked(
                     f"the replaced cluster {other.cluster:x} still runs at {url}, and does not "
                     "know this machine: stop its members, and start them after this one"
                 )
 
-    def _require_first(self, urls: Sequence[str], own: Successor, has_listened: bool) -> None:
+    def _require_first(self, urls: Sequence[str], has_listened: bool) -> None:
         """Look for another recovery of the same cluster that is starting at the same time."""
         for other in self._others.standings(urls).values():
-            if other.cluster not in (0, own.cluster, *own.replaces):
-                _require_no_rival(other.name, other.cluster, other.replaces, own.replaces)
+            self._require_no_rival(other)
         if not has_listened:
             raise Blocked("listening for another recovery of the same cluster")
+
+    def _require_no_rival(self, other: Standing) -> None:
+        if self._own.is_rival_of(other):
+            raise Blocked(
+                f"{SECOND_CLUSTER} on {other.name} ({other.cluster:x}), as after two recoveries, "
+                f"or a restore after a recovery. {KEEP_ONE}"
+            )
 
 
 def _votes(url: str, answer: Running) -> bool:
     return any(url in member.peer_urls and not member.is_learner for member in answer.members)
 
 
-def _successor_among(
-    running: Mapping[str, Running], cluster: int, noted: Successor | None
-) -> Running | None:
-    replaced = noted.replaces if noted else ()
-    old = {cluster} if cluster else set(replaced)
-    newer = (one for one in running.values() if one.cluster not in (cluster, *replaced))
-    return next((one for one in newer if not old.isdisjoint(one.replaces)), None)
+def _continues(other: Standing, noted: Successor | None) -> bool:
+    """Whether a member belongs to the noted successor, or to another of the same cluster."""
+    replaced = set(noted.lineage.replaced if noted else ())
+    return other.cluster not in replaced and not replaced.isdisjoint(other.lineage.replaced)
 
 
-def _require_no_rival(place: str, cluster: int, theirs: Sequence[int], own: Sequence[int]) -> None:
-    if not set(theirs).isdisjoint(own):
-        raise Blocked(
-            f"`corum recover` has also made a cluster on {place} ({cluster:x}). Keep one. On the "
-            "machines of the other, stop the member, move the folder `member` out of its data "
-            "directory, and start it again"
-        )
+def _has_later_writes(old: Standing, lineage: Lineage) -> bool:
+    """Whether replaced data has changed since the recovery, and has more than that has kept."""
+    kept = lineage.revision if old.cluster == lineage.replaced[0] else 0
+    return old.time_ns > lineage.time_ns and old.revision > kept
 
 
 class Recovered(Exception):

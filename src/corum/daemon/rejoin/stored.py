@@ -15,10 +15,17 @@ from corum.common.values import value
 from corum.daemon import notes
 from corum.daemon.received_databases import index_in, whole_of
 from corum.daemon.rejoin.local_data import ALWAYS_CHECKED_BYTES
-from corum.daemon.standing import IS_CORRUPT, Standing, changed_ns, count_writes, has_v2_keys
+from corum.daemon.standing import (
+    IS_CORRUPT,
+    Standing,
+    changed_ns,
+    count_writes,
+    created_ns,
+    has_v2_keys,
+)
 from corum.datadir.database import check_rows
 from corum.datadir.stopped import Log, applied_term, consistent_index, current_v2_store, read_log
-from corum.membership.lineage import parse_ids
+from corum.membership.lineage import Lineage
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
 from corum.pb.codec.records import alarm_bytes
@@ -46,7 +53,7 @@ class Stored:
 def read(data: DataDir, name: str) -> Stored:
     """Raises OSError. Damage becomes the standing's `fault`."""
     member, cluster = ids_in(data.wal)
-    standing = Standing(name, "stopped", cluster, member)
+    standing = Standing(name, "stopped", cluster, member, created_ns=created_ns(data.backend))
     log, faults = None, [notes.LOST.read(data)]
     try:
         log = read_log(data) if data.has_wal() else None
@@ -112,13 +119,17 @@ def last_change_in(saved: Saved) -> int:
     return max((main_of(row[0]) for one in keys if (row := one.last())), default=0)
 
 
-def replaced_in(saved: Saved) -> tuple[int, ...]:
-    return parse_ids((value_in(saved, schema.META, schema.REPLACES) or b"").decode("latin-1"))
+def lineage_in(saved: Saved) -> Lineage:
+    return Lineage.decode(value_in(saved, schema.META, schema.REPLACES))
+
+
+def rows_in(saved: Saved, bucket: str) -> dict[bytes, bytes]:
+    """Return all rows of a small bucket."""
+    found = (one for one in saved.buckets() if one.name == bucket.encode())
+    return {key: row for one in found for batch in one.scan() for key, row in batch}
 
 
 def _with_database(standing: Standing, saved: Saved) -> Standing:
-    listed = (one for one in saved.buckets() if one.name == schema.MEMBERS.encode())
-    rows = [row for bucket in listed for batch in bucket.scan() for _, row in batch]
     alarm = value_in(saved, schema.ALARM, alarm_bytes(standing.member, CORRUPT))
     return replace(
         standing,
@@ -126,8 +137,9 @@ def _with_database(standing: Standing, saved: Saved) -> Standing:
         term=applied_term(saved),
         index=consistent_index(saved),
         fault="" if alarm is None else IS_CORRUPT,
-        replaces=replaced_in(saved),
-        members=tuple(map(Member.from_json, rows)),
+        lineage=lineage_in(saved),
+        members=tuple(map(Member.from_json, rows_in(saved, schema.MEMBERS).values())),
+        removed=tuple(int(key, 16) for key in rows_in(saved, schema.MEMBERS_REMOVED)),
     )
 
 
