@@ -53,6 +53,13 @@ def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None
     assert "has been used" in refused(*words)
 
 
+def test_a_second_init_in_one_home_is_refused_while_the_first_works(tmp_path: Path) -> None:
+    init = ("init", "--address", "127.0.0.1", "--port", free_ports(), "--home", tmp_path / "home")
+    with Home(tmp_path / "home").setting_up():
+        assert "another command is setting up" in refused(*init)
+    assert not (tmp_path / "home").exists()
+
+
 def test_a_shared_directory_does_not_become_a_private_home(tmp_path: Path) -> None:
     (tmp_path / "another program's").touch()
     tmp_path.chmod(0o755)

@@ -278,6 +278,14 @@ def test_a_forged_or_older_or_foreign_roster_is_not_accepted() -> None:
         assert verified(stored, cluster.roster) is None
 
 
+def test_of_two_rosters_of_one_generation_both_signers_keep_the_first() -> None:
+    cluster = Cluster()
+    first, second = (Roster.decode(cluster.keys[KEY]) for _ in range(2))
+    documents = first.sign_next(cluster.secrets), second.sign_next(cluster.secrets)
+    assert [bool(verified(one, first)) for one in documents] == [True, False]
+    assert verified(documents[0], second)
+
+
 def test_the_backups_key_rebuilds_a_home_with_the_same_authorities() -> None:
     cluster, fresh = Cluster(steps.Backup("s3://b/p", {"AWS_REGION": "x"})), Machine()
     saved, key = cluster.keys[KEY], cluster.founder.files[layout.BACKUP_KEY]

@@ -449,6 +449,19 @@ def test_a_removed_member_does_not_return_after_a_recovery(knows_it: bool) -> No
     assert "was removed" in m3.blocked
 
 
+@pytest.mark.slow
+def test_a_member_that_waits_for_a_lost_successor_names_the_file() -> None:
+    site = running_cluster()
+    m1, m2, _ = site.all
+    recovered_on_m1(site)
+    m2.is_on = True
+    site.interrupted(m2, 1, m2.step)
+    lose_disk(m1)
+    m2.is_on = True
+    site.run(1)
+    assert m2.blocked.endswith(f"delete {m2.config.data_dir}/successor")
+
+
 def disturb(site: Operator, copies: dict[Host, Data]) -> None:
     """Do one random thing to one machine."""
     rng, host = site.rng, site.rng.choice(site.all)

@@ -114,7 +114,7 @@ def init(
     from corum.home.rotation import require_usable
 
     supplied: dict[Side, Authority] = {}
-    with plain_errors():
+    with plain_errors(), home.setting_up():
         place, machine = Place.checked(name, address, port), ThisMachine(home)
         steps.require_unused(home)
         for side in SIDES:
@@ -223,6 +223,7 @@ def join(file: str, home: Home) -> None:
             text = source.read(steps.INVITATION_BYTES_MAX).decode(errors="replace")
         invitation, machine = steps.Invitation.decode(text), ThisMachine(home)
         with (
+            home.setting_up(),
             passing_login(invitation.ca, invitation.certificate, invitation.key) as tls,
             Client.from_options(Options(invitation.endpoints, tls=tls)) as client,
         ):

@@ -143,7 +143,8 @@ def _at_home(
     machine = stack.enter_context(machine_of(asking, backups))
     if agreed := _ask(machine, backups, options, home):
         if voter:
-            voter.set_up()
+            with home.setting_up():
+                voter.set_up()
             machine = stack.enter_context(machine_of(home, backups))
             machine.survey()
         _act(machine, *agreed, home)

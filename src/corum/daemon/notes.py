@@ -70,5 +70,7 @@ members can detect that, because an old copy of a data directory looks intact.""
 DAMAGED: Final = Note("damaged")
 """The member has failed in a way that damaged files could explain. So could a bug: the note only
 causes a full check."""
+RETURNED: Final = Note("returned")
+"""`corum member run` has joined a recovered cluster here, and must have this member promoted."""
 REPLICA: Final = Note("read-replica")
 """`corum member run` has started a read replica here. A forgotten flag must not make it a voter."""

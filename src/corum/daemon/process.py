@@ -21,7 +21,16 @@ from corum.backend import schema
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
-from corum.daemon import descriptors, failures, faults, forcing, other_cluster, successor_file, tls
+from corum.daemon import (
+    descriptors,
+    failures,
+    faults,
+    forcing,
+    other_cluster,
+    rivals,
+    successor_file,
+    tls,
+)
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings, data_dir_of, settings_of
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
@@ -105,6 +114,7 @@ class Daemon:
                 settings = replace(settings, force_new_cluster=False)
             self.runtime = runtime = Runtime(settings, self._logger, self._ready)
             self._settle_forcing(settings, runtime.node)
+            rivals.watch(runtime.node, settings, self._logger)
             if not is_new:
                 self._compare_with_flags(runtime.node, runtime.backend)
         except ClusterFull as full:

@@ -10,10 +10,12 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from corum import _transport
 from corum.backend import schema
 from corum.common.values import value
+from corum.daemon.blocking_http import ask_all
 from corum.datadir.stopped import request_of
-from corum.membership.lineage import Lineage, Successor
+from corum.membership.lineage import STANDING_PATH, Lineage, Successor
 from corum.membership.members import Member
 from corum.pb import raft_internal
 from corum.raft import Entry
@@ -22,6 +24,7 @@ from corum.server.node import Node
 from corum.v2store import KEYS_PREFIX
 from corum.v2store.store import Store as V2Store
 
+ASK_MS: Final = 2_000
 DECODED_MAX: Final = 1_000
 """Unapplied entries beyond this number count as writes without being decoded."""
 IS_CORRUPT: Final = "it has the alarm CORRUPT"
@@ -80,12 +83,15 @@ class Standing:
         is_covered = self.lineage.covers(other.cluster, other.created_ns)
         return is_covered and self.cluster != other.cluster
 
-    def is_rival_of(self, other: Standing) -> bool:
-        """Whether two clusters have the same origin, and neither replaces the other."""
-        if self.cluster == other.cluster or self.replaces(other) or other.replaces(self):
-            return False
-        own = {self.cluster, *self.lineage.replaced}
+    def is_related_to(self, other: Standing) -> bool:
+        """Whether both belong to one cluster, or to recoveries of it."""
+        own = {self.cluster, *self.lineage.replaced} - {0}
         return not own.isdisjoint((other.cluster, *other.lineage.replaced))
+
+    def is_rival_of(self, other: Standing) -> bool:
+        """Whether two clusters are related, and neither replaces the other."""
+        is_settled = self.cluster == other.cluster or self.replaces(other) or other.replaces(self)
+        return self.is_related_to(other) and not is_settled
 
     def encode(self) -> str:
         found = {field.name: getattr(self, field.name) for field in fields(self)}  # type: ignore
@@ -106,6 +112,14 @@ class Standing:
             found["successor"] = found["successor"] and Successor.from_json(found["successor"])
             return Standing(**found)
         return None
+
+
+def ask(
+    peer_urls: Sequence[str], tls: _transport.ClientTls | None, local_address: str | None
+) -> dict[str, Standing]:
+    """Return the answers of those URLs that give one in time."""
+    answers = ask_all(peer_urls, STANDING_PATH, ASK_MS, tls, local_address)
+    return {url: found for url, answer in answers if (found := Standing.decode(answer.body))}
 
 
 def of_node(node: Node, *, returns: bool) -> Standing:
@@ -172,4 +186,5 @@ def created_ns(database: str | os.PathLike[str]) -> int:
     if not database:
         return 0
     member = Path(database).parents[1]
-    return min(filter(None, map(changed_ns, (member, *member.rglob("*")))), default=0)
+    times_ns = [changed_ns(path) for path in (member, *member.rglob("*"))]
+    return min((one for one in times_ns if one), default=0)

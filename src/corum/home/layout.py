@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shlex
 from collections.abc import Generator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -65,6 +66,23 @@ class Home:
         with as_owner_of(self.path):
             yield
 
+    @contextmanager
+    def setting_up(self) -> Generator[None]:
+        """Keep a second `init`, `join` or `recover` out of this home. Raises Refused."""
+        is_new = not self.path.exists()
+        make_directories(self.path)
+        with ExitStack() as stack:
+            try:
+                stack.enter_context(locked(self.path, fcntl.LOCK_NB))
+            except BlockingIOError:
+                raise Refused(f"another command is setting up {self.path}: wait for it") from None
+            try:
+                yield
+            finally:
+                if is_new:
+                    with suppress(OSError):  # it is empty only if the command was refused
+                        self.path.rmdir()
+
     def variables(self, name: str) -> dict[str, str]:
         """Return the `NAME=value` lines of a file. Raises Refused if it is missing or invalid."""
         content = self.read(name)
@@ -90,6 +108,17 @@ class Home:
         """Return how this machine logs in to its cluster. Raises Refused."""
         found = self.variables(LOGIN)
         return Options.from_flags({name: found.get(f"ETCDCTL_{name.upper()}") for name in FLAGS})
+
+
+@contextmanager
+def locked(folder: Path, flags: int = 0) -> Generator[None]:
+    """Hold an exclusive lock on a directory. Raises OSError."""
+    fd = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | flags)
+        yield
+    finally:
+        os.close(fd)
 
 
 def lines_of(variables: Mapping[str, str]) -> bytes:

@@ -92,7 +92,7 @@ class ThisMachine:
         for pattern in ("member", "*/member", "*/data/member"):
             for folder in (found.parent for found in home.path.glob(pattern)):
                 is_own = folder.parent == home.path and folder.name.split(".")[0] == layout.DATA
-                if not is_own and LocalData(DataDir(folder), logs.get()).newest_revision():
+                if not is_own and LocalData(DataDir(folder), logs.get()).newest_revision() > 1:
                     raise Refused(f"{folder} holds a member's keys: move it aside, or give --home")
         _require_free(place, (0,))  # a wrong address must not cost the package's member its life
         self.service.retire_plain_member()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
-import os
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
@@ -80,23 +78,19 @@ class Keys:
 
 
 def verified(stored: bytes | None, own: Roster) -> Roster | None:
-    """Return the stored roster if it is authentic, and not older than the home's."""
+    """Return the stored roster if it is authentic, and is the home's or outranks it."""
     with suppress(ValueError):
         found = Roster.decode(stored or b"", own.authority_keys())
-        if found.cluster == own.cluster and found.generation >= own.generation:
+        if found.cluster == own.cluster and found.rank >= own.rank:
             return found
     return None
 
 
 def remember(home: Home, document: bytes) -> None:
     """Store a roster in the home, unless another process has stored a newer one."""
-    lock = os.open(home.file("tls"), os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with layout.locked(home.path / "tls"):
         if verified(document, contents.own_roster(home)):
             home.write(layout.ROSTER, document)
-    finally:
-        os.close(lock)
 
 
 class Office(Keys):

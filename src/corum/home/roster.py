@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from base64 import b64encode
 from collections.abc import Iterable
 from contextlib import suppress
@@ -178,9 +179,15 @@ class Roster:
     revoked: list[Issued] = field(default_factory=list[Issued])
     store: str = ""
     generation: int = 0
+    signed_ns: int = 0
     revocation_list: str = ""
     sealed: dict[str, str] = field(default_factory=dict[str, str])
     """The secrets, encrypted for each keeper's user and for `BACKUP`."""
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        """Of two rosters of one generation, the later was made from an outdated copy, and loses."""
+        return self.generation, -self.signed_ns
 
     def at(self, place: Place) -> Machine | None:
         return next((one for one in self.machines if one.place.peer_url == place.peer_url), None)
@@ -213,7 +220,7 @@ class Roster:
 
     def sign_next(self, secrets: Secrets) -> bytes:
         """Become the next generation, and return its signed form."""
-        self.generation += 1
+        self.generation, self.signed_ns = self.generation + 1, time.time_ns()
         chains = [chain for one in self.trust.values() for chain in (one.current, one.other)]
         used = {certificates.fingerprint(chain) for chain in chains if chain}
         secrets.authorities = {name: secrets.authorities[name] for name in sorted(used)}

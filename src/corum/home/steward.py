@@ -127,6 +127,9 @@ class Steward:
         """Store a verified roster, and return whether it is new."""
         if document == self._document:
             return False
+        if self._roster and Roster.decode(document).generation == self._roster.generation:
+            remedy = "check the last change with `corum doctor` and `corum access list`"
+            _log.warn("another machine's change of the roster has replaced one", remedy=remedy)
         remember(self._home, document)
         self._seen = None
         self._install(time.time())

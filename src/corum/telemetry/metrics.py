@@ -159,6 +159,9 @@ class Repairs:
             "corum_last_repair_timestamp_seconds", "Time of the last repair, or 0.", "kind"
         )
         self.damaged = r.gauge("corum_data_damaged", "1 while this member runs with damaged data.")
+        self.rivals = r.gauge(
+            "corum_rival_clusters", "Other clusters with the same origin that have a leader."
+        )
 
 
 class Disk:

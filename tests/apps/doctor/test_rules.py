@@ -173,6 +173,15 @@ def test_a_useless_backup_is_a_warning() -> None:
     assert "no key" in with_backup(Backup("s3://b", None, "no key"), *healthy)["backup"]
 
 
+def test_the_agent_gets_time_to_follow_a_recovery() -> None:
+    def recovered(age_s: int) -> Answer:
+        one = answer(1, f"process_start_time_seconds {time.time() - age_s}\n")
+        return replace(one, status=replace(one.status, header=Header(1, 1, 10**12, 2)))
+
+    assert "backup" not in with_backup(backup(77, 30, "2"), recovered(5))
+    assert "another cluster" in with_backup(backup(77, 900, "2"), recovered(600))["backup"]
+
+
 def test_builds_scrubs_and_repairs_are_shown() -> None:
     metrics = (
         f'{QUIET}corum_build_info{{version="0.4.0+1a2b"}} 1\ncorum_scrub_interval_seconds 3600\n'
@@ -210,6 +219,7 @@ def test_a_cluster_without_spare_voters_gets_a_repair_warning() -> None:
         (answer(3, errors=("memberID:3 alarm:NOSPACE ",)), "critical", "alarm", "NOSPACE"),
         (answer(3, errors=("memberID:3 alarm:CORRUPT ",)), "critical", "alarm", "CORRUPT"),
         (answer(3, QUIET + "corum_data_damaged 1\n"), "critical", "damage", "damaged data"),
+        (answer(3, QUIET + "corum_rival_clusters 1\n"), "critical", "split", "second cluster"),
         (answer(3, version="3.5.1"), "warning", "versions", "3.5.1: m3; 3.7.3: m1, m2"),
         (answer(3, ahead_s=9), "warning", "clocks", "m3 is 9 s ahead"),
         (answer(3, index=10_000, applied=10), "warning", "lag", "9990 log entries behind"),

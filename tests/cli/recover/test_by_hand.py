@@ -163,6 +163,7 @@ def test_the_old_majority_stops_and_returns_after_a_recovery_from_a_newer_backup
         assert read(cluster, member) == "saved"
         assert set_aside(member)
         assert cluster_id(cluster, member) == cluster_id(cluster, m1)
+    assert "fetched its data" not in cluster.run("corum", "doctor").stdout
 
 
 @pytest.mark.long
@@ -204,7 +205,8 @@ def test_all_machines_come_back_to_a_time_of_the_backup(cluster: Production) -> 
     said = recover(cluster, m2, "--store", "store", "--time", format_time(good))
     assert f"to {newest}, which backup-1 has" in said
     start(cluster, m1, m3, m2)
-    for member in (m1, m2, m3):
+    # Raft drops one of two simultaneous changes of members, and that costs a request timeout.
+    for member in (m2, m1, m3):
         wait_until_voting(member)
         assert read(cluster, member) == "good"
 
@@ -282,6 +284,36 @@ def test_a_removed_member_stays_out_and_a_written_store_prevents_a_recovery(
     assert read(cluster, m1) == "value"
     use_member_run(cluster, m3)
     spawn_until(m3, "this member was removed")
+
+
+@pytest.mark.long
+def test_two_recoveries_that_run_report_each_other(cluster: Production) -> None:
+    m1, m2, _ = members = cluster.members.values()
+    put(cluster, "value")
+    for member in members:
+        member.kill()
+    for member in (m1, m2):
+        recover(cluster, member, "--yes")
+    for member in (m1, m2):
+        member.start()  # as plain etcd
+    until(lambda: all("a second cluster" in member.log() for member in (m1, m2)))
+    assert "has found a second cluster" in cluster.run("corum", "doctor", via=[m1]).stdout
+    assert "separate clusters" in cluster.run("corum", "doctor").stdout
+
+
+@pytest.mark.long
+def test_another_cluster_at_a_reused_address_is_left_alone(cluster: Production) -> None:
+    m1, m2, m3 = cluster.members.values()
+    put(cluster, "value")
+    m1.kill()
+    lose(m2, m3)
+    m2.flags.append(f"--initial-cluster=m2={m2.peer_url}")
+    m2.start()
+    assert "only reuses an address" in recover(cluster, m1, "--yes", status=1)
+    assert "It is left alone" in recover(cluster, m1, "--yes", "--from=m1")
+    start(cluster, m1)
+    assert read(cluster, m1) == "value"
+    assert m2.alive()
 
 
 @pytest.mark.compat

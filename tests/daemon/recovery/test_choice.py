@@ -9,7 +9,7 @@ import pytest
 
 from corum.apps.backup.points import BUMP
 from corum.daemon.recovery.choice import choose
-from corum.daemon.recovery.survey import Refused, Survey
+from corum.daemon.recovery.survey import Refused, Survey, is_unrelated
 from corum.daemon.standing import Standing
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
@@ -91,6 +91,18 @@ def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
     assert second == "revisions 41 to 70, which m2 has (damaged: a checksum)"
     with pytest.raises(Refused, match="m1, m2, backup"):
         choose(seen, "m3", NOW_NS)
+
+
+def test_another_cluster_at_a_reused_address_is_left_alone_once_a_copy_is_named() -> None:
+    own, stranger = member(1, 50), member(2, 9, cluster=0xF, members=(), has_leader=True)
+    assert is_unrelated(stranger, [own], "http://m1")
+    assert not is_unrelated(replace(stranger, members=MEMBERS), [own], "http://m1")
+    assert not is_unrelated(replace(stranger, lineage=Lineage((0xA,))), [own], "http://m1")
+    assert not is_unrelated(stranger, [EMPTY], "http://m1")
+    seen = survey(own, strangers=(stranger,))
+    with pytest.raises(Refused, match="only reuses an address"):
+        choose(seen, "", NOW_NS)
+    assert choose(seen, "m1", NOW_NS).lineage.replaced == (0xA,)
 
 
 def test_a_later_recovery_from_the_same_copy_starts_above_the_earlier_one() -> None:

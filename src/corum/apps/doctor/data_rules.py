@@ -9,6 +9,7 @@ from typing import Final
 
 from corum.apps.backup import completeness
 from corum.apps.backup.log import Header
+from corum.apps.backup.points import BUMP
 from corum.apps.doctor.facts import STARTED, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.samples import Samples
@@ -22,6 +23,8 @@ REPAIRED: Final = "corum_last_repair_timestamp_seconds"
 DAMAGED: Final = "corum_data_damaged"
 SCRUB_GRACE_S: Final = 3_600
 RECENT_REPAIR_S: Final = 7 * 86_400
+FOLLOW_S: Final = 120
+"""The time that an agent gets to begin the timeline of a recovered or restored cluster."""
 REPAIRS: Final = {
     "check": "checked its files after a crash",
     "index": "rebuilt its index",
@@ -133,12 +136,24 @@ def backup(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     if (newest := saved.newest) is None:
         fact = f"cannot be used: {saved.error}"
     elif ids and newest.timeline.cluster_id not in ids:
+        if _has_just_replaced(cluster, newest):
+            return
         fact = f"ends with another cluster, {newest.timeline.cluster_id}"
     elif cluster.serving and completeness.is_behind(newest):
         fact = f"is {'; '.join([completeness.summary(newest), *completeness.omissions(newest)])}"
     else:
         return
     yield Finding("warning", "backup", "", f"{saved.store} {fact}", meaning, steps)
+
+
+def _has_just_replaced(cluster: Cluster, saved: Header) -> bool:
+    """Whether the cluster has the raised revision of a recovery, and has only just started."""
+    joined = [(answer, status) for answer, status in cluster.statuses if status.header.revision > 1]
+    return bool(joined) and all(
+        status.header.revision >= saved.revision + BUMP
+        and time.time() - answer.metrics.total(STARTED) < FOLLOW_S
+        for answer, status in joined
+    )
 
 
 def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:

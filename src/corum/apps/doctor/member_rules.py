@@ -41,6 +41,18 @@ def split_brain(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     )  # fmt: skip
 
 
+def rivals(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a second cluster that a recovered member has found."""
+    for answer in cluster.answers:
+        if answer.metrics.total("corum_rival_clusters"):
+            yield Finding(
+                "critical", "split", cluster.name_of(answer),
+                "has found a second cluster with the same origin, as after two recoveries",
+                "Clients see different data, and each may hold writes that the other lacks.",
+                ("# Its log names the other. Run this command with the endpoints of both.",),
+            )  # fmt: skip
+
+
 def _are_apart(one: Answer, other: Answer) -> bool:
     if one.status is None or other.status is None or one.error or other.error:
         return False

@@ -16,7 +16,7 @@ from corum.common.verdict import Verdict, verdict_of
 
 ALWAYS: Final = (
     *(members.unreachable, data.all_down, machines.certificates, machines.disks),
-    *(machines.authorities, data.replaced, data.backup, data.scrubs, data.repairs),
+    *(machines.authorities, members.rivals, data.replaced, data.backup, data.scrubs, data.repairs),
 )
 FOR_ONE_CLUSTER: Final = (
     *(members.lost_quorum, members.cut_off, members.reserve, members.corruption, space.quota),

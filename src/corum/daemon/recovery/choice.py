@@ -30,6 +30,11 @@ class Plan:
 def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
     """Plan a recovery from the copy named `wanted`, or else from the best. Raises Refused."""
     require_no_quorum(survey)
+    if survey.strangers and not wanted:
+        raise Refused(
+            f"{_strangers(survey)}. If it has taken this cluster's place, there is nothing to "
+            "recover. If it only reuses an address, name the copy to keep with --from"
+        )
     source = _named(survey, wanted) if wanted else _best(survey)
     if not wanted and source.state != "backup" and _has_majority(survey, source, with_local=True):
         raise Refused(
@@ -222,6 +227,8 @@ def _warnings(survey: Survey) -> Iterator[str]:
         yield f"The backup may be newer, but cannot be read: {survey.store_error}"
     elif not survey.backups:
         yield "No backup was compared. If there is one, give --store."
+    if survey.strangers:
+        yield f"{_strangers(survey)}. It is left alone."
     if survey.silent:
         yield (
             f"No answer from {_names([name_of(one) for one in survey.silent])}. If such a machine "
@@ -242,6 +249,11 @@ def _warnings(survey: Survey) -> Iterator[str]:
     makers = {name_of(one.members[0]) for one in noted if one.members}
     for name in sorted(makers & set(map(name_of, survey.silent))):
         yield f"A recovery was begun on {name}. If it was finished, start {name} instead."
+
+
+def _strangers(survey: Survey) -> str:
+    names = _names([one.name for one in survey.strangers])
+    return f"{names}, at this cluster's addresses, has a quorum in another cluster"
 
 
 def _quorum_out_of_reach(survey: Survey) -> list[str]:

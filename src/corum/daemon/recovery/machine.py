@@ -24,7 +24,7 @@ from corum.daemon.recovery import building
 from corum.daemon.recovery.asking import Asking
 from corum.daemon.recovery.backups import V2_KEYS, Backups
 from corum.daemon.recovery.choice import Plan
-from corum.daemon.recovery.survey import Refused, Survey, silent_among
+from corum.daemon.recovery.survey import Refused, Survey, is_unrelated, silent_among
 from corum.daemon.rejoin import stored
 from corum.daemon.rejoin.local_data import LocalData
 from corum.daemon.rejoin.staging import Staging
@@ -85,11 +85,15 @@ class Machine:
         if locks := list(self.data.snap.glob("*-lock")):  # reading a database creates one
             _give_to_owner(self.data.path, *locks)
         files = replace(files, successor=successor_file.read(self.data))
-        answers, listed = self._ask_all(files)
+        try:
+            backups, store_error = self._backups.standings() if self._backups else (), ""
+        except (BackupError, OSError) as error:
+            backups, store_error = (), str(error)
+        answers, listed, strangers = self._ask_all(files, backups)
         led = [url for url, one in answers.items() if one.has_leader or one.state == "foreign"]
         live = self._asking.with_quorum(led) if led else ""
         if led and not live:
-            answers, listed = self._ask_all(files)
+            answers, listed, strangers = self._ask_all(files, backups)
         live = answers[live].name if live else self._asking.led_endpoint()
         known = [one for one in listed if answers.keys().isdisjoint(one.peer_urls)]
         local = answers.pop(self._own_url, files)
@@ -100,21 +104,20 @@ class Machine:
         others = {url: answers[url] for url in by_name.values()}
         known = [one for one in known if self._own_url not in one.peer_urls]
         silent = silent_among(known, [local, *others.values()])
-        try:
-            backups, store_error = self._backups.standings() if self._backups else (), ""
-        except (BackupError, OSError) as error:
-            backups, store_error = (), str(error)
-        self._last = Survey(local, others, silent, backups, live, store_error)
+        self._last = Survey(local, others, silent, backups, live, store_error, strangers)
         return self._last
 
-    def _ask_all(self, files: Standing) -> tuple[dict[str, Standing], list[Member]]:
-        """Return the answers by URL, and the members that are expected to answer."""
+    def _ask_all(
+        self, files: Standing, backups: Sequence[Standing]
+    ) -> tuple[dict[str, Standing], list[Member], tuple[Standing, ...]]:
+        """Return the answers by URL, the members that are expected to answer, and the strangers."""
         flagged = [Member(MemberId(0), [*urls], name=n) for n, urls in self._config.members.items()]
         if "initial-cluster" not in self._config.given:
             flagged = []
         answers: dict[str, Standing] = {}
         asked: set[str] = set()
         listed: list[Member] = []
+        strangers: list[Standing] = []
         for _ in range(ROUNDS_MAX):
             copies = (files, *answers.values())
             listed = [member for one in copies for member in one.members]
@@ -122,10 +125,15 @@ class Machine:
             urls = {self._own_url, *(u for one in (*listed, *flagged) for u in one.peer_urls)}
             if urls <= asked:
                 break
-            answers |= self._asking.copies(sorted(urls - asked))
+            for url, one in self._asking.copies(sorted(urls - asked)).items():
+                is_foreign = is_unrelated(one, (files, *backups), self._own_url)
+                if is_foreign and self._asking.with_quorum([url]):
+                    strangers.append(one)
+                else:
+                    answers[url] = one
             asked |= urls
         # The data of a lone member may be a package's default, or lack members that never joined.
-        return answers, listed if len(listed) > 1 else [*listed, *flagged]
+        return answers, listed if len(listed) > 1 else [*listed, *flagged], tuple(strangers)
 
     def _check_own(self, local: Standing) -> None:
         if local.state == "foreign":

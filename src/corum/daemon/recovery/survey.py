@@ -28,6 +28,8 @@ class Survey:
     live: str = ""
     """Names a member that has a quorum, if there is one."""
     store_error: str = ""
+    strangers: tuple[Standing, ...] = ()
+    """Members of unrelated clusters with a quorum, at addresses that this cluster has used."""
 
     @property
     def machines(self) -> list[Standing]:
@@ -47,12 +49,20 @@ class Survey:
         """Return the cells below `COLUMNS`."""
         rows = [_row(self.local, " (here)"), *map(_row, self.others.values())]
         rows += [(name_of(member), "no answer", "", "", "") for member in self.silent]
+        rows += [(one.name, "unrelated", f"{one.cluster:x}", "", "") for one in self.strangers]
         unread = [("backup", "unreadable", "", "", "")] * bool(self.store_error)
         return [*sorted(rows), *map(_row, self.backups), *unread]
 
 
 def name_of(member: Member) -> str:
     return member.name or ",".join(member.peer_urls)
+
+
+def is_unrelated(member: Standing, known: Sequence[Standing], own_url: str) -> bool:
+    """Whether a member's cluster shares nothing with the `known` copies, or with this machine."""
+    is_listed = any(own_url in one.peer_urls for one in member.members)
+    has_origin = any(one.cluster for one in known) and member.cluster != 0
+    return has_origin and not is_listed and not any(map(member.is_related_to, known))
 
 
 def silent_among(listed: Sequence[Member], answered: Sequence[Standing]) -> tuple[Member, ...]:

@@ -19,11 +19,11 @@ from corum.config import Config
 from corum.daemon.blocking_http import Answer, ask_all
 from corum.daemon.joining import CLUSTER_ID, Running, parse_members
 from corum.daemon.listeners import listen_all
+from corum.daemon.standing import ASK_MS
 from corum.daemon.tls import PortTls
 from corum.membership.lineage import STANDING_PATH
 
 HEADER: Final = "x-corum-waiting"
-ASK_MS: Final = 2_000
 POLL_MS: Final = 50
 LISTEN_S: Final = 3.0
 """How long to listen, before a founding, for surviving members that the flags do not list."""
@@ -102,20 +102,23 @@ class Beacon:
                 if event[0] == _transport.HTTP:
                     _, call, listener, verb, target, headers, *_ = event
                     is_peer = listener in self._peer_listeners
-                    if is_peer and verb == "GET" and target == STANDING_PATH:
-                        self._transport.http_reply(call, 200, (), self._standing)
-                    else:
-                        self._answer(call, target, dict(headers))
+                    reply = self._answer(verb, target, dict(headers), is_peer=is_peer)
+                    self._transport.http_reply(call, *reply)
 
-    def _answer(self, call: int, target: str, headers: dict[str, str]) -> None:
-        if target.startswith("/raft") and CLUSTER_ID in headers:
+    def _answer(
+        self, verb: str, target: str, headers: dict[str, str], *, is_peer: bool
+    ) -> tuple[int, list[tuple[str, str]], bytes]:
+        """Return the status, the headers and the body. The metrics port asks for no certificate."""
+        if is_peer and (verb, target) == ("GET", STANDING_PATH):
+            return 200, [], self._standing
+        if is_peer and target.startswith("/raft") and CLUSTER_ID in headers:
             caller = headers.get("x-peerurls") or "an unknown address"
             others = [pair for pair in self._called_s.items() if pair[0] != caller]
             self._called_s = dict([(caller, time.monotonic()), *others][:CALLERS_MAX])
         state, cluster, offer = self._announcement()
         fields = [(HEADER, f"{state} {cluster:x} {self.process} {offer}".rstrip())]
         status = 200 if target.startswith("/livez") else 503
-        self._transport.http_reply(call, status, fields, b"this member waits to join a cluster\n")
+        return status, fields, b"this member waits to join a cluster\n"
 
 
 def ask_peers(

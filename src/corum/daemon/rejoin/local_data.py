@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import struct
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -10,11 +9,11 @@ from pathlib import Path
 from typing import Final, Literal
 
 from corum.backend import BackendError, schema
-from corum.backend.bbolt_format import BboltError
 from corum.common.files import remove_file, sync_directory, write_file
-from corum.common.values import MIB, value
+from corum.common.values import value
 from corum.daemon import boot, failures, forcing, notes, repairs, successor_file
 from corum.daemon.received_databases import index_in, is_bbolt, whole_of
+from corum.daemon.rejoin import stored
 from corum.datadir.force_new_cluster import members_after
 from corum.datadir.stopped import (
     current_v2_store,
@@ -30,11 +29,10 @@ from corum.pb import raft_internal
 from corum.pb.codec.log import decode_metadata
 from corum.raft import Entry
 from corum.telemetry.logger import Logger
-from corum.wal import DataDir, SnapshotFiles, WalError
+from corum.wal import DataDir, SnapshotFiles
 from corum.wal.errors import UNREADABLE
+from corum.wal.replay import ids_in
 
-ALWAYS_CHECKED_BYTES: Final = 64 * MIB
-"""A larger database is read completely only after a sign of damage, to keep starts quick."""
 AGREEMENTS: Final = ("member/bootstrap-*", "restoring.*")
 _CONTENT: Final = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
 _KEY_WRITES: Final = ("put", "delete_range", "txn")
@@ -88,7 +86,9 @@ class LocalData:
 
     def _check_database(self) -> BackendError | None:
         data = self.dir
-        is_small = data.backend.exists() and data.backend.stat().st_size <= ALWAYS_CHECKED_BYTES
+        is_small = (
+            data.backend.exists() and data.backend.stat().st_size <= stored.ALWAYS_CHECKED_BYTES
+        )
         if is_small or notes.DAMAGED.read(data):
             return repairs.check_for_start(data, self._logger)
         return None
@@ -135,8 +135,8 @@ class LocalData:
 
     def cluster_id(self) -> int:
         """Return the cluster that the log names, or 0 if it cannot be read."""
-        with suppress(*failures.DAMAGE, OSError, ValueError):
-            return decode_metadata(read_log(self.dir).replay.metadata)[1]
+        with suppress(OSError):
+            return ids_in(self.dir.wal)[1]
         return 0
 
     def known_members(self) -> list[Member]:
@@ -147,15 +147,15 @@ class LocalData:
         own = self.dir
         if not own.has_wal() and (successor := successor_file.read(own)):
             return list(successor.members)
-        unreadable = (BackendError, BboltError, WalError, OSError, ValueError, KeyError)
+        unreadable = (*stored.UNREADABLE, OSError)
         for folder in (own.member, *sorted(own.path.glob("member.damaged-*"))[-1:]):
             data = DataDir(own.path, folder / "wal")
             if not own.wal.is_relative_to(own.member):
                 data.wal = Path(f"{own.wal}{folder.name.removeprefix(own.member.name)}")
             data.snap = folder / "snap"
             data.backend, data.bbolt = data.snap / own.backend.name, data.snap / own.bbolt.name
-            with suppress(*unreadable):
-                if members := _members(data):
+            with suppress(*unreadable), open_backend(data) as saved:
+                if members := stored.members_in(saved):
                     return members
             with suppress(*unreadable):
                 if members := read_log(data).peers():
@@ -165,11 +165,10 @@ class LocalData:
     def newest_revision(self) -> int:
         """Return the newest revision that can still be read from the database, or 0."""
         revision = 0
-        unreadable = (BackendError, BboltError, OSError, ValueError, struct.error)
-        with suppress(*unreadable), open_backend(self.dir) as saved:
+        with suppress(*stored.UNREADABLE, OSError), open_backend(self.dir) as saved:
+            with suppress(*stored.UNREADABLE):
+                return stored.revision_in(saved)
             for keys in (one for one in saved.buckets() if one.name == schema.KEY.encode()):
-                with suppress(*unreadable):
-                    return main_of(last[0]) if (last := keys.last()) else 0
                 for batch in keys.scan():  # as far as the damage allows
                     revision = main_of(batch[-1][0])
         return revision
@@ -216,7 +215,14 @@ class LocalData:
         return repairs.is_too_often(repairs.read(self.dir)["rejoin"].times_s)
 
     def count_rejoin(self, cause: str) -> None:
-        repairs.record(self.dir, "rejoin", cause)
+        """Record a rejoin. After a recovery it is no repair, and says nothing about the disk."""
+        if successor_file.path(self.dir).exists():
+            notes.RETURNED.write(self.dir, "after a recovery")
+        else:
+            repairs.record(self.dir, "rejoin", cause)
+
+    def has_rejoined(self) -> bool:
+        return bool(repairs.read(self.dir)["rejoin"].total or notes.RETURNED.read(self.dir))
 
     def agreement(self, name: str) -> str | None:
         """Return the text of an agreement to found a cluster, if it exists."""
@@ -252,9 +258,3 @@ def _is_any_of(entry: Entry, kinds: tuple[str, ...]) -> bool:
     request = request_of(entry)
     is_v3 = isinstance(request, raft_internal.InternalRaftRequest)
     return is_v3 and any(map(request.HasField, kinds))
-
-
-def _members(data: DataDir) -> list[Member]:
-    with open_backend(data) as saved:
-        found = (bucket for bucket in saved.buckets() if bucket.name == schema.MEMBERS.encode())
-        return [Member.from_json(row) for one in found for batch in one.scan() for _, row in batch]

@@ -7,15 +7,14 @@ from collections.abc import Sequence
 
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
-from corum.daemon.blocking_http import ask_all
+from corum.daemon import standing
 from corum.daemon.initial_members import check_version
 from corum.daemon.joining import Running, cluster_version
 from corum.daemon.rejoin.admin import Admin, Blocked
-from corum.daemon.rejoin.beacon import ASK_MS, Waiting, ask_peers
+from corum.daemon.rejoin.beacon import Waiting, ask_peers
 from corum.daemon.settings import Settings
 from corum.daemon.standing import Standing
 from corum.daemon.tls import PortTls
-from corum.membership.lineage import STANDING_PATH
 
 
 class Network(Admin):
@@ -32,9 +31,7 @@ class Network(Admin):
 
     def standings(self, peer_urls: Sequence[str]) -> dict[str, Standing]:
         """Return how far the data reaches at those URLs that tell."""
-        tls, address = self._dial_tls, self._settings.local_address
-        answers = ask_all(peer_urls, STANDING_PATH, ASK_MS, tls, address)
-        return {url: found for url, answer in answers if (found := Standing.decode(answer.body))}
+        return standing.ask(peer_urls, self._dial_tls, self._settings.local_address)
 
     def connect_error(self, url: str) -> str:
         """Return why nothing accepts a connection at the URL, or ""."""

@@ -13,6 +13,7 @@ import secrets
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -106,18 +107,23 @@ class Restoring(Founding):
             )
         self._logger("warn", "not restoring the backup", reason=reason, remedy=remedy)
 
-    def _compare(self) -> str:
-        spans = in_thread(lambda: points.spans(self._open())).result(COMPARE_S)
-        saved, own = spans[-1].last, self._data.newest_revision()
-        newer = self._newer_data(saved, own)
-        return newer or f"this member has data up to revision {own}, the backup {saved.revision}"
+    @cached_property
+    def _own_revision(self) -> int:
+        """A damaged database is scanned for this, which must not happen at every attempt."""
+        return self._data.newest_revision()
 
-    def _newer_data(self, saved: Header, own_revision: int) -> str:
+    def _compare(self) -> str:
+        saved = in_thread(lambda: points.spans(self._open())).result(COMPARE_S)[-1].last
+        return self._newer_data(saved) or (
+            f"this member has data up to revision {self._own_revision}, the backup {saved.revision}"
+        )
+
+    def _newer_data(self, saved: Header) -> str:
         """Return how this member's data is newer than the backup's end, or ""."""
-        if own_revision > saved.revision:
+        if self._own_revision > saved.revision:
             return (
                 f"this member's data is newer than the backup: the backup ends with revision "
-                f"{saved.revision}, but {self._data.dir.snap} has {own_revision}"
+                f"{saved.revision}, but {self._data.dir.snap} has {self._own_revision}"
             )
         cluster = int(saved.timeline.cluster_id, 16)
         if self._data.newest_write(cluster) > saved.revision + saved.index_lead:
@@ -158,7 +164,7 @@ class Restoring(Founding):
         if (replaced := points.replacement(spans)) and time_ns is None:
             raise BackupError(f"{replaced}. Choose: {points.choice_of_times(spans)}")
         last = points.find(log, time_ns=time_ns).span.last
-        saved, own_revision = spans[-1].last, self._data.newest_revision()
+        saved = spans[-1].last
         newest = saved.timeline.cluster_id
         if newest != last.timeline.cluster_id:
             self._require_discarded(newest, "the backup has later data than --time, of the cluster")
@@ -167,13 +173,14 @@ class Restoring(Founding):
             self._require_discarded(newest, reason, "Write a date, or remove it")
         if earlier := repairs.read(self._data.dir)["restore"].detail:
             self._require_discarded(earlier, "this member has been restored before, as the cluster")
-        if newer := self._newer_data(saved, own_revision):
+        if newer := self._newer_data(saved):
             own = f"{cluster:x}" if (cluster := self._data.cluster_id()) else earlier or newest
             self._require_discarded(own, f"{newer}, of the cluster", KEEP_DAMAGED)
             self._logger("warn", "discarding writes, as --discard-cluster allows", reason=newer)
         if replaced:
             self._logger("warn", "the backup may not hold what you expect", reason=replaced)
-        revision = max(points.unused_revision(spans, time.time_ns()), own_revision + points.BUMP)
+        unused = points.unused_revision(spans, time.time_ns())
+        revision = max(unused, self._own_revision + points.BUMP)
         return Plan(time_ns or last.time_ns, revision, secrets.randbits(32))
 
     def _require_discarded(self, cluster: str, reason: str, other_way: str = "") -> None:

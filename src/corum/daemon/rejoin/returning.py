@@ -21,7 +21,6 @@ from corum.daemon.standing import Standing
 from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Lineage, Successor
 from corum.membership.members import Member
 from corum.telemetry.logger import Logger
-from corum.wal.replay import ids_in
 
 MOVE_OUT: Final = "stop this member, move the folder `member` out of {}, and start it again"
 
@@ -107,7 +106,9 @@ class Returning:
 
     def _describe(self, running: Mapping[str, Running]) -> dict[str, Standing]:
         """Add what these members tell of their data. Go etcd and earlier releases tell nothing."""
-        told = self._others.standings(list(running)) if running else {}
+        if not running:
+            return {}
+        told = self._others.standings(list(running))
         return {
             url: told.get(url) or Standing(url, "foreign", one.cluster, members=(*one.members,))
             for url, one in running.items()
@@ -136,7 +137,7 @@ class Returning:
         if _has_later_writes(old, found.lineage):
             raise Blocked(
                 f"`corum recover` has replaced this member's cluster by {found.cluster:x}, but the "
-                f"old one ran after that, and has writes up to revision {old.revision} that the "
+                f"old one ran after that, and has writes up to revision {old.reach} that the "
                 f"new one lacks. To give them up, {MOVE_OUT.format(folder)}. To keep them instead, "
                 "stop all members, and run `corum recover --from "
                 f"{self._config.name}` on this machine"
@@ -195,7 +196,7 @@ def _continues(other: Standing, noted: Successor | None) -> bool:
 def _has_later_writes(old: Standing, lineage: Lineage) -> bool:
     """Whether replaced data has changed since the recovery, and has more than that has kept."""
     kept = lineage.revision if old.cluster == lineage.replaced[0] else 0
-    return old.time_ns > lineage.time_ns and old.revision > kept
+    return old.time_ns > lineage.time_ns and old.reach > kept
 
 
 class Recovered(Exception):
@@ -218,8 +219,7 @@ class LocalFiles:
         return self._staging.install(self._data)
 
     def cluster_id(self) -> int:
-        """Return the cluster that the log names, or 0."""
-        return ids_in(self._data.dir.wal)[1]
+        return self._data.cluster_id()
 
     def known_members(self) -> list[Member]:
         return self._data.known_members()

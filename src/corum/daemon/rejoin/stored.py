@@ -11,10 +11,9 @@ from typing import Final
 from corum.backend import BackendError, schema
 from corum.backend.bbolt_format import BboltError
 from corum.backend.saved import Saved, open_saved, value_in
-from corum.common.values import value
+from corum.common.values import MIB, value
 from corum.daemon import notes
 from corum.daemon.received_databases import index_in, whole_of
-from corum.daemon.rejoin.local_data import ALWAYS_CHECKED_BYTES
 from corum.daemon.standing import (
     IS_CORRUPT,
     Standing,
@@ -33,6 +32,8 @@ from corum.server.core.space import CORRUPT
 from corum.wal import DataDir, SnapshotFiles, WalError
 from corum.wal.replay import ids_in
 
+ALWAYS_CHECKED_BYTES: Final = 64 * MIB
+"""A larger database is read completely only after a sign of damage, to keep starts quick."""
 UNREADABLE: Final = (BackendError, BboltError, WalError, ValueError, KeyError, struct.error)
 
 
@@ -74,6 +75,9 @@ def read(data: DataDir, name: str) -> Stored:
             faults.append("its log and its database do not match")
         else:
             standing = _with_log(standing, log, applied)
+            if standing.unapplied:  # the database does not show when these writes arrived
+                times_ns = map(changed_ns, data.wal.glob("*.wal"))
+                standing = replace(standing, time_ns=max(standing.time_ns, *times_ns))
     except UNREADABLE as error:
         return Stored(replace(standing, fault=str(error)), is_damaged=True)
     damage = _damage(data, database) if database else ""
@@ -129,6 +133,10 @@ def rows_in(saved: Saved, bucket: str) -> dict[bytes, bytes]:
     return {key: row for one in found for batch in one.scan() for key, row in batch}
 
 
+def members_in(saved: Saved) -> list[Member]:
+    return [Member.from_json(row) for row in rows_in(saved, schema.MEMBERS).values()]
+
+
 def _with_database(standing: Standing, saved: Saved) -> Standing:
     alarm = value_in(saved, schema.ALARM, alarm_bytes(standing.member, CORRUPT))
     return replace(
@@ -138,7 +146,7 @@ def _with_database(standing: Standing, saved: Saved) -> Standing:
         index=consistent_index(saved),
         fault="" if alarm is None else IS_CORRUPT,
         lineage=lineage_in(saved),
-        members=tuple(map(Member.from_json, rows_in(saved, schema.MEMBERS).values())),
+        members=tuple(members_in(saved)),
         removed=tuple(int(key, 16) for key in rows_in(saved, schema.MEMBERS_REMOVED)),
     )
 

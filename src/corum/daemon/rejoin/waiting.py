@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.config import Config
-from corum.daemon import notes, repairs, tls
+from corum.daemon import notes, tls
 from corum.daemon.rejoin.admin import NO_PLACE, POLL_S, Blocked
 from corum.daemon.rejoin.beacon import Beacon, State
 from corum.daemon.rejoin.founding import Founding
@@ -76,7 +76,7 @@ def prepare(
     if config.read_replica or notes.REPLICA.read(directory):
         return False
     # A learner that an operator has added is left for the operator to promote.
-    return not repair_only or repairs.read(directory)["rejoin"].total > 0
+    return not repair_only or data.has_rejoined()
 
 
 def _settle(
