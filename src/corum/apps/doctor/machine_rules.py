@@ -192,7 +192,7 @@ def idle_flags(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         if CORUM_ONLY not in metrics:
             continue
         words = {word.lstrip("-").partition("=")[0] for word in answer.page.arguments[1:]}
-        idle = sorted(word for word in words if word in FLAGS and FLAGS[word].is_idle)
+        idle = sorted(word for word in words if word in FLAGS and FLAGS[word].has_no_effect)
         if idle:
             yield Finding(
                 "note", "flags", name, "runs with flags that have no effect: "
