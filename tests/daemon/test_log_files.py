@@ -166,7 +166,7 @@ def test_after_a_slow_sync_the_loop_does_not_wait(tmp_path: Path) -> None:
         (3, 0, False, False),
         (4, 0, True, True),
     ):
-        assert log.write(token, HardState(1, 1, token), [], sync)
+        assert log.write(token, HardState(1, 1, 0), [], sync)
         assert not log.prompt
         log.synced(token, None, took_ns)
         assert log.prompt == prompt
@@ -241,3 +241,38 @@ def test_a_segment_cut_does_not_wait_for_a_slow_commit_of_the_backend(tmp_path: 
         committed.set()
         jobs.close()
         log.close()
+
+
+@pytest.mark.parametrize(
+    ("state", "entries", "sync", "complaint"),
+    [
+        (HardState(1, 1, 2), [], True, "the term goes back"),
+        (HardState(2, 3, 2), [], True, "after a vote"),
+        (HardState(2, 0, 2), [], True, "after a vote"),
+        (HardState(3, 3, 2), [], False, "a vote is a promise"),
+        (HardState(2, 1, 1), [], True, "the commit goes back"),
+        (HardState(2, 1, 4), [], True, "in a log of 3"),
+        (None, [entry(2)], True, "replaces one of"),
+        (None, [entry(4)], False, "must be synced"),
+    ],
+)
+def test_a_write_that_breaks_a_promise_of_raft_does_not_reach_the_disk(
+    tmp_path: Path, state: HardState | None, entries: list[Entry], sync: bool, complaint: str
+) -> None:
+    wal, writer = Wal.create(tmp_path / "wal", b"\x08\x01", segment_bytes=SEGMENT), Writer()
+    log = LogFiles(wal, Saved(), writer, HandJobs(), fatal)
+    log.write(1, HardState(2, 1, 2), [entry(1), entry(2), entry(3)], True)
+    with pytest.raises(AssertionError, match=complaint):
+        log.write(2, state, entries, sync)
+    assert writer.done == [1]
+    log.close()
+
+
+def test_a_write_does_not_count_as_durable_before_an_earlier_one(tmp_path: Path) -> None:
+    wal = Wal.create(tmp_path / "wal", b"\x08\x01", segment_bytes=SEGMENT)
+    log = LogFiles(wal, Saved(), Writer(), HandJobs(), fatal)
+    for index in (1, 2):
+        log.write(index, None, [entry(index)], True)
+    with pytest.raises(AssertionError, match="a write at"):
+        log.synced(2, None, 0)
+    log.close()

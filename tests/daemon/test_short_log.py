@@ -1,5 +1,7 @@
 """Starting on a log that ends before the database's last entry."""
 
+import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -7,9 +9,11 @@ import pytest
 from corum.backend import schema
 from corum.backend.bbolt import commit, image_of
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.memory_backend import MemoryBackend
 from corum.daemon import boot
 from corum.datadir.stopped import read_log
-from corum.wal import DataDir
+from corum.raft import Entry, HardState
+from corum.wal import DataDir, WalCorrupt
 from support.releases import released
 from support.servers import Program, Server, free_port
 from support.waiting import until
@@ -104,3 +108,27 @@ def test_an_imported_go_database_may_be_ahead_of_the_log_across_restarts(
     data.bbolt.write_bytes(image)
     assert starts(server)
     assert starts(server)
+
+
+@pytest.mark.parametrize("lost", [slice(4096, 8192), slice(4608, 5120)], ids=["page", "sector"])
+def test_a_hole_ends_the_log_only_of_a_member_that_never_syncs(tmp_path: Path, lost: slice) -> None:
+    """Without syncs, a power failure may keep later pages and lose earlier ones."""
+    data, urls = DataDir(tmp_path), ["http://localhost:2380"]
+    data.create()
+    wal = boot.create(data, boot.new_members({"a": urls}, "token", "a", urls), 1 << 16).wal
+    assert wal is not None
+    ends = {}
+    with closing(wal):
+        for index in range(2, 40):
+            write = wal.save(HardState(1, 0, index), [Entry(1, index, data=b"x" * 500)], True)
+            assert write is not None
+            os.write(write.fd, write.data)
+            ends[index] = write.end
+        os.pwrite(write.fd, bytes(lost.stop - lost.start), lost.start)
+    with pytest.raises(WalCorrupt, match="synced records follow"):
+        boot.restart(data, MemoryBackend(), 1 << 16)
+    for sync in (False, True):  # the first start has removed everything behind the hole
+        booted = boot.restart(data, MemoryBackend(), 1 << 16, sync=sync)
+        assert booted.wal is not None
+        booted.wal.close()
+        assert booted.storage.last_index() == max(i for i in ends if ends[i] <= lost.start)

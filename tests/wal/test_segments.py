@@ -153,10 +153,10 @@ def test_entries_replaced_by_a_leaders_snapshot_stay_replaced(directory: Path, i
     wal.close()
     assert read(directory, start).entries == []
     backup = directory.with_name("backup")
-    wal = create(backup)
-    save(wal, entries(index + 1, 8, term=2), commit=8)
-    perform(wal.save_snapshot(start))
-    wal.close()
+    state, later = HardState(2, 1, 8), entries(index + 1, 8, term=2)
+    Wal.create(
+        backup, METADATA, hard_state=state, entries=later, snapshot=start, segment_bytes=SMALL
+    ).close()
     assert read(backup, start).entries == entries(index + 1, 8, term=2)
     own = directory.with_name("own")
     wal = create(own)
@@ -591,3 +591,21 @@ def test_creation_does_not_delete_a_log_that_was_moved_to_wal_tmp(directory: Pat
     with pytest.raises(OSError, match=r"not empty.*wal\.tmp"):
         create(directory)
     assert moved.read_bytes() == b"entries"
+
+
+def test_an_entry_after_a_gap_is_not_written(directory: Path) -> None:
+    with closing(create(directory)) as wal:
+        save(wal, entries(1, 3), commit=1)
+        for batch in (entries(5, 6), entries(4, 4) + entries(6, 6)):
+            with pytest.raises(AssertionError, match="would follow entry"):
+                wal.save(None, batch, must_sync=True)
+        save(wal, entries(4, 5) + entries(3, 3, term=2), commit=1)
+    assert read(directory).entries == entries(1, 2) + entries(3, 3, term=2)
+
+
+def test_a_segment_is_not_cut_before_its_writes_are_done(directory: Path) -> None:
+    with closing(create(directory)) as wal:
+        wal.save(None, entries(1, 1), must_sync=True)
+        with pytest.raises(AssertionError, match="a cut after"):
+            wal.cut()
+    assert names(directory) == [FIRST]

@@ -117,11 +117,11 @@ def restart(
         _check_log(data, start.index + len(found.entries), applied, is_alone=is_alone, sync=sync)
 
     try:
-        wal = Wal.open(data.wal, start, segment_bytes=segment_bytes, check=check)
+        wal = Wal.open(data.wal, start, segment_bytes=segment_bytes, check=check, syncs=sync)
     except WalTorn:
-        check(replay(segments_from(data.wal, start.index), start, forgive_torn=True))
-        repair(data.wal)
-        wal = Wal.open(data.wal, start, segment_bytes=segment_bytes)
+        check(replay(segments_from(data.wal, start.index), start, forgive_torn=True, syncs=sync))
+        repair(data.wal, syncs=sync)
+        wal = Wal.open(data.wal, start, segment_bytes=segment_bytes, syncs=sync)
     try:
         if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
             received_databases.take_over(files.database_path(snapshot.index), backend, snapshot)

@@ -1,7 +1,7 @@
 """The log on disk: `Wal` frames the records and the transport's log thread writes them.
 
-A worker rotates segments between writes. Meanwhile `ready` is False and writes queue here in order,
-bounded by Raft's limits on unacknowledged entries.
+A worker rotates segments between writes. Meanwhile `ready` is False and writes queue here in order;
+the driver stops taking entries while too many wait.
 
 A write that did not fit on the disk is truncated by the transport, and repeated every second until
 it fits. A sync that fails stops the member, whatever the error: see `corum.wal.segments`. No client
@@ -83,7 +83,6 @@ class LogFiles:
         self._jobs = jobs
         self._fatal = fatal
         self._sync = sync
-        self._in_flight = 0
         self._cutting = False
         self._housekeeping = False
         self._stopped = False
@@ -100,6 +99,8 @@ class LogFiles:
         self._full: str | None = None
         self._synced_bytes = wal.offset
         """The number of synced bytes in the current segment."""
+        self._written_bytes = wal.offset
+        """The end of the last finished write in it."""
         self._stuck_cut: Cut | None = None
         self._later: list[Callable[[], object]] = []
         self._under_way: dict[int, Write] = {}
@@ -119,7 +120,7 @@ class LogFiles:
     @property
     def idle(self) -> bool:
         """Whether no write or segment rotation is running or queued."""
-        return not (self._in_flight or self._cutting or self._later or self._failed)
+        return not (self._under_way or self._cutting or self._later or self._failed)
 
     @property
     def prompt(self) -> bool:
@@ -146,14 +147,30 @@ class LogFiles:
         return self._write(token, state, entries, sync)
 
     def _write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
-        write = self.wal.save(state, entries, sync)
+        write = self._prepare(state, entries, sync)
         if write is None:
             return False
         self._submit(token, write)
         return True
 
+    def _prepare(self, state: HardState | None, entries: list[Entry], sync: bool) -> Write | None:
+        """Frame a write that keeps Raft's promises (diss. §3.8)."""
+        before = self.wal.hard_state
+        after = before if state is None else state
+        if entries:
+            assert sync, "entries are acknowledged, so they must be synced"
+            assert entries[0].index > before.commit, f"{entries[0]!r} replaces one of {before}"
+        assert after.term >= before.term, f"the term goes back from {before} to {after}"
+        if after.vote != before.vote:
+            assert sync, "a vote is a promise, so it must be synced"
+            assert after.term > before.term or not before.vote, f"{after} after a vote: {before}"
+        assert after.commit >= before.commit, f"the commit goes back from {before} to {after}"
+        write = self.wal.save(state, entries, sync)
+        assert after.commit <= self.wal.last_index, f"{after} in a log of {self.wal.last_index}"
+        return write
+
     def _submit(self, token: int, write: Write) -> None:
-        self._in_flight += 1
+        assert token not in self._under_way, f"the token {token} is in use"
         self._metrics.wal_write_bytes_total.add(len(write.data))
         self._under_way[token] = write
         self._writer.submit(token, write.fd, write.data, write.sync and self._sync)
@@ -165,7 +182,8 @@ class LogFiles:
 
         Returns False on failure; `token` is then reported when a retry succeeds.
         """
-        write = self.wal.save(state, entries, sync)
+        assert self.idle, "a synchronous write would overtake another"
+        write = self._prepare(state, entries, sync)
         if write is not None:
             self._metrics.wal_write_bytes_total.add(len(write.data))
             try:
@@ -173,7 +191,7 @@ class LogFiles:
             except OSError as error:
                 self._write_failed(token, write, error)
                 return False
-            self._observe(took_ns, write)
+            self._finished(took_ns, write)
             self._maybe_cut()
         return True
 
@@ -207,13 +225,12 @@ class LogFiles:
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> bool:
         """Handle a finished write. False means it failed: it is retried, or the member stops."""
-        self._in_flight -= 1
         self.finished_total += 1
         write = self._under_way.pop(token)
         if error is not None:
             self._write_failed(token, write, error)
             return False
-        self._observe(took_ns, write)
+        self._finished(took_ns, write)
         self._has_space()
         recorded = self._recording.pop(token, None)
         if recorded is not None:
@@ -237,7 +254,11 @@ class LogFiles:
                 self.wal.drop_unsynced(self._synced_bytes)
             self._fatal(message, error)
 
-    def _observe(self, took_ns: int, write: Write) -> None:
+    def _finished(self, took_ns: int, write: Write) -> None:
+        """Account for a successful write, which must directly follow the previous one."""
+        start = write.end - len(write.data)
+        assert start == self._written_bytes, f"a write at {start} after {self._written_bytes} bytes"
+        self._written_bytes = write.end
         if not write.sync:
             return
         self._metrics.wal_fsync_duration_seconds.observe_ns(took_ns)
@@ -252,7 +273,7 @@ class LogFiles:
 
     def retry(self, now_ns: int) -> None:
         """Retry the failed writes in order, once per second while the disk is full."""
-        if not self._full or self._stopped or self._in_flight or now_ns < self._retry_ns:
+        if not self._full or self._stopped or self._under_way or now_ns < self._retry_ns:
             return
         self._retry_ns = now_ns + RETRY_NS
         if self._stuck_cut is not None:
@@ -287,10 +308,11 @@ class LogFiles:
     def _maybe_cut(self) -> None:
         if self.wal.housekeeping_due:
             self._housekeep()
-        if not self._in_flight and not self._cutting and self.wal.cut_due:
+        if not self._under_way and not self._cutting and self.wal.cut_due:
             self._cut()
 
     def _cut(self) -> None:
+        assert self._written_bytes == self.wal.offset, "a cut before all writes have finished"
         self._cutting = True
         cut = self.wal.begin_cut()
         self._jobs.start_log(cut.run, lambda result: self._cut_done(cut, result))
@@ -309,7 +331,7 @@ class LogFiles:
             return
         self.wal.finish_cut(cut)
         self.finished_total += 1
-        self._synced_bytes = self.wal.offset
+        self._synced_bytes = self._written_bytes = self.wal.offset
         self._cutting = False
         self._has_space()
         self._housekeep()

@@ -3,7 +3,8 @@
 In: hard states, entries and snapshots of Raft. Out: bytes that are written elsewhere (the
 transport's log thread, or the caller), so that group commit runs off the loop; and, after a
 restart, the log. Invariants: nothing is written after a gap, and a member either finds all its
-synced records or refuses to start.
+synced records or refuses to start. What is written is asserted (`Wal.save`, and Raft's rules in
+`daemon.log_files`), so a bug stops the member before it can store a log that no start would accept.
 
 `pb.codec` encodes what the log holds. Reading order: `records` (frames and the CRC chain, pure),
 `segments` (the files), `replay` (reading them back, repair), `preallocation`, `snapshot_files`,

@@ -120,13 +120,14 @@ class Segment:
         return list(map(self.frame, sorted((*self.entries, *self.notes))))
 
 
-def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
+def decode(image: bytes, crc: int, *, is_last: bool, syncs: bool = True) -> Segment:
     """Parse a segment and verify its checksums, continuing from `crc` (0 if unknown).
 
     Only the last segment of a log can be torn; in the others, a truncated record counts as
-    corruption.
+    corruption. So does a hole before synced records. If the member never `syncs`, a power failure
+    may leave a hole anywhere in the last segment, and the log ends there, as in etcd.
     """
-    return _decode_on(Segment(image, crc), is_last)
+    return _decode_on(Segment(image, crc), is_last, syncs or not is_last)
 
 
 def resume(found: Segment, *, is_last: bool) -> tuple[Segment | None, int | None]:
@@ -139,10 +140,10 @@ def resume(found: Segment, *, is_last: bool) -> tuple[Segment | None, int | None
         return None, None
     rest = Segment(found.image, frame[2])
     rest.end = end
-    return _decode_on(rest, is_last), lost
+    return _decode_on(rest, is_last, True), lost
 
 
-def _decode_on(found: Segment, is_last: bool) -> Segment:
+def _decode_on(found: Segment, is_last: bool, is_synced: bool) -> Segment:
     image = found.image
     fault = _read_on(found)
     if fault is None and _is_flipped(image, found.end, found.crc):
@@ -152,7 +153,7 @@ def _decode_on(found: Segment, is_last: bool) -> Segment:
         fault = Fault(found.end, "wal: length field of a record is gone", torn)
     elif fault is not None and fault.torn:
         fault.torn = is_last and not _is_flipped(image, fault.offset, found.crc)
-    if (fault is None or fault.torn) and _has_synced_write(image, found.end):
+    if is_synced and (fault is None or fault.torn) and _has_synced_write(image, found.end):
         fault = Fault(found.end, "wal: a record is missing, and synced records follow it")
     found.fault = fault
     return found

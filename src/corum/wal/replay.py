@@ -100,16 +100,22 @@ def segments_from(directory: Path, index: int) -> list[SegmentName]:
 
 
 def replay(
-    segments: Sequence[SegmentName], start: WalSnapshot, *, forgive_torn: bool = False
+    segments: Sequence[SegmentName],
+    start: WalSnapshot,
+    *,
+    forgive_torn: bool = False,
+    syncs: bool = True,
 ) -> Replay:
     """Read and check `segments`. Raises WalTorn, WalCorrupt, SnapshotNotFound.
 
-    With `forgive_torn`, a torn last write is ignored. Use it only if you will not append.
+    With `forgive_torn`, a torn last write is ignored. Use it only if you will not append. For
+    `syncs`, see `records.decode`.
     """
     reader = _Reader(start)
     crc, end = 0, 0
     for segment in segments:
-        found = records.decode(read_file(segment.path), crc, is_last=segment is segments[-1])
+        is_last = segment is segments[-1]
+        found = records.decode(read_file(segment.path), crc, is_last=is_last, syncs=syncs)
         if found.fault is not None and not (found.fault.torn and forgive_torn):
             kind = WalTorn if found.fault.torn else WalCorrupt
             raise kind(segment.path, found.fault.offset, found.fault.reason)
@@ -123,6 +129,9 @@ def replay(
         )
     if reader.metadata is None:
         raise WalCorrupt(segments[0].path, 0, "wal: no metadata record")
+    last = start.index + len(reader.entries)
+    assert not reader.entries or reader.entries[-1].index == last, "the entries have a gap"
+    assert last <= max(reader.last_index, start.index), "entries behind the end of the log"
     return Replay(reader.metadata, reader.hard_state, reader.entries, reader.last_index, crc, end)
 
 
@@ -283,7 +292,7 @@ def newest_snapshot(
     return None
 
 
-def repair(directory: Path) -> Path | None:
+def repair(directory: Path, *, syncs: bool = True) -> Path | None:
     """Truncate a torn last write. Returns the path of a backup copy, or None if nothing is torn.
 
     Only unsynced data is removed. Any other damage raises WalCorrupt.
@@ -292,7 +301,7 @@ def repair(directory: Path) -> Path | None:
     fd = os.open(last.path, os.O_RDWR | os.O_CLOEXEC)
     try:
         lock_file(fd, last.path)
-        fault = records.decode(read_file(last.path), 0, is_last=True).fault
+        fault = records.decode(read_file(last.path), 0, is_last=True, syncs=syncs).fault
         if fault is None:
             return None
         if not fault.torn:

@@ -83,6 +83,7 @@ class Wal:
         self._held = (
             held  # locked segments with their descriptors, oldest first; the last is written
         )
+        assert offset % records.FRAME_ALIGN == 0, f"the log ends inside a frame, at {offset}"
         self._offset = offset
         self._crc = crc
         self._hard_state = _NO_STATE
@@ -132,7 +133,8 @@ class Wal:
             directory, metadata, [(first, fd)], offset=offset, crc=crc, segment_bytes=segment_bytes
         )
         wal._hard_state = hard_state
-        wal._last_index = entries[-1].index if entries else 0
+        last = entries[-1].index if entries else 0
+        wal._last_index = max(last, snapshot.index) if snapshot else last
         return wal
 
     @classmethod
@@ -143,10 +145,12 @@ class Wal:
         *,
         segment_bytes: int = SEGMENT_BYTES,
         check: Callable[[Replay], None] = lambda _: None,
+        syncs: bool = True,
     ) -> Wal:
         """Lock, read and check the segments from `start.index` on, and open the log for appending.
 
-        `check` may refuse the contents by raising, before anything is truncated.
+        `check` may refuse the contents by raising, before anything is truncated. For `syncs`, see
+        `records.decode`.
 
         Raises WalCorrupt, WalFilesMissing, SnapshotNotFound, WalLocked. After WalTorn, call
         `repair(directory)` and open again.
@@ -158,7 +162,7 @@ class Wal:
                 fd = os.open(segment.path, os.O_RDWR | os.O_CLOEXEC)
                 held.append((segment, fd))
                 lock_file(fd, segment.path)
-            found = replay(segments, start)
+            found = replay(segments, start, syncs=syncs)
             check(found)
             with naming(segments[-1].path):
                 _reopen_tail(held[-1][1], found.end, segment_bytes)
@@ -190,13 +194,16 @@ class Wal:
         """Prepare the write of the entries, then the hard state. Return None if there are none."""
         if hard_state == _NO_STATE:
             hard_state = None
+        if hard_state is None and not entries:
+            return None
+        last = self._last_index
+        for entry in entries:  # a lower index replaces the entries from there on
+            assert 0 < entry.index <= last + 1, f"entry {entry.index} would follow entry {last}"
+            last = entry.index
+        data, crc = records.encode_batch(hard_state, entries, self._crc)
+        self._last_index = last
         if hard_state is not None:
             self._hard_state = hard_state
-        elif not entries:
-            return None
-        data, crc = records.encode_batch(hard_state, entries, self._crc)
-        if entries:
-            self._last_index = entries[-1].index
         return self._prepare(data, crc, must_sync)
 
     def save_snapshot(self, snapshot: WalSnapshot) -> Write:
@@ -209,7 +216,9 @@ class Wal:
         return self._prepare(data, crc, sync=True)
 
     def _prepare(self, data: bytes, crc: int, sync: bool) -> Write:
+        assert self._held, "a write to a closed log"
         assert self._cut is None, "a write between begin_cut and finish_cut"
+        assert len(data) % records.FRAME_ALIGN == 0, "a write that ends inside a frame"
         self._crc = crc
         self._offset += len(data)
         self._ahead.passed(self._offset)
@@ -225,12 +234,23 @@ class Wal:
         """The number of bytes used in the current segment."""
         return self._offset
 
+    @property
+    def hard_state(self) -> HardState:
+        """The newest hard state among the prepared writes."""
+        return self._hard_state
+
+    @property
+    def last_index(self) -> int:
+        """The index at which the prepared writes end, with an entry or a snapshot."""
+        return self._last_index
+
     def drop_unsynced(self, offset: int) -> None:
         """After a failed sync: truncate the segment at `offset`, the end of the synced data.
 
         Otherwise the next start would read the rest from the page cache, treat it as durable, and
         lose it in a power failure. Raises OSError.
         """
+        assert 0 < offset <= self._offset, f"{offset} of {self._offset} bytes are synced"
         os.ftruncate(self._held[-1][1], offset)
 
     # --- segments ------------------------------------------------------------------------------
@@ -270,6 +290,7 @@ class Wal:
         self._cut = None
         if cut.fd is None:
             return
+        assert cut.ended_old, "a segment follows one that is not synced"
         self._held.append((cut.segment, cut.fd))
         self._offset = len(cut.header)
         self._crc = cut.crc
@@ -352,6 +373,10 @@ class Cut:
 
     def run(self) -> OSError | None:
         """Cut the segment, in a few ms. Safe to retry after an error unless `failed_sync`."""
+        assert self.fd is None, "the cut has already succeeded"
+        assert not self.failed_sync, "a failed sync is never repeated"
+        written = os.lseek(self._old_fd, 0, os.SEEK_CUR)
+        assert written == self._old_bytes, f"a cut after {written} of {self._old_bytes} bytes"
         building = self.segment.path.with_name("0.tmp")
         try:
             fd = _begin_segment(building, self.header, self._segment_bytes)
