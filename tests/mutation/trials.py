@@ -1,0 +1,149 @@
+"""Runs collected tests in forked copies of this process, so a trial pays for no import.
+
+A survey records which statements each test reaches. A trial runs only the tests that reach the
+mutant, likely and cheap ones first, and stops at the first failure.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import json
+import os
+import resource
+import signal
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mutation.mutants import LiveCode, Mutant
+
+MEMORY_BYTES_MAX = 2 << 30
+"""Ends a mutant that allocates in an endless loop."""
+SURVEY_HANG_S = 300
+HANG_S, HANG_FACTOR = 10, 5
+"""A test hangs if it takes this long, plus this many times its duration in the survey."""
+NEAR_FACTOR = 10
+"""A test whose path names the mutated module goes before others that are this much quicker."""
+
+Row = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Test:
+    name: str
+    seconds: float
+
+
+class Bench:
+    """The collected tests and the loaded code. As a plugin, it hears of each test's result."""
+
+    def __init__(self, items: Sequence[pytest.Item], code: LiveCode) -> None:
+        self._items = {item.nodeid: item for item in items}
+        self._code = code
+        self._has_passed = False
+        self.files: dict[Path, list[Test]] = defaultdict(list)
+        for item in items:
+            self.files[item.path].append(Test(item.nodeid, SURVEY_HANG_S / HANG_FACTOR))
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._has_passed &= not report.failed
+
+    def survey(self, file: Path) -> list[Row]:
+        """Run a test file on unchanged code. Return each test's result, duration and statements."""
+
+        def rows() -> Iterator[Row]:
+            hits = self._code.instrument()
+            for row in self._run(self.files[file]):
+                lines: dict[str, list[int]] = defaultdict(list)
+                while hits:
+                    source, line = hits.pop()
+                    lines[source].append(line)
+                yield row | {"lines": lines}
+
+        return _in_child(rows)
+
+    def trial(self, mutant: Mutant, tests: list[Test], budget_s: float) -> Row:
+        """Return the test that catches the mutant, if any, and how many have passed.
+
+        A failure counts only if the same test passes without the mutant.
+        """
+        near = (mutant.file.stem, mutant.file.parent.name)
+        left = sorted(
+            tests, key=lambda t: t.seconds / NEAR_FACTOR ** sum(n in t.name for n in near)
+        )
+        end_s, passed = time.monotonic() + budget_s, 0
+        while left and time.monotonic() < end_s:
+            rows = _in_child(lambda left=left: self._until_failure(mutant, left, end_s))
+            count = sum(row.get("passed", False) for row in rows)
+            passed += count
+            if count == len(left) or rows[-1:] == [{"out_of_time": True}]:
+                break
+            suspect, left = left[count], left[count + 1 :]
+            if any(row["passed"] for row in _in_child(lambda one=suspect: self._run([one]))):
+                return {"caught_by": suspect.name, "passed": passed}
+        return {"caught_by": "", "passed": passed}
+
+    def _until_failure(self, mutant: Mutant, tests: list[Test], end_s: float) -> Iterator[Row]:
+        try:
+            self._code.plant(mutant)
+        except Exception:  # a fault of this tool, which must not count as a catch
+            yield {"error": f"cannot plant {mutant.name}"}
+            raise
+        for row in self._run(tests):
+            yield row
+            if not row["passed"]:
+                return
+            if time.monotonic() > end_s:
+                yield {"out_of_time": True}
+                return
+
+    def _run(self, tests: list[Test]) -> Iterator[Row]:
+        items = [self._items[test.name] for test in tests]
+        for test, item, following in zip(tests, items, [*items[1:], None], strict=True):
+            faulthandler.dump_traceback_later(
+                HANG_S + HANG_FACTOR * test.seconds, file=2, exit=True
+            )
+            self._has_passed, began_s = True, time.monotonic()
+            item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
+            seconds = time.monotonic() - began_s
+            yield {"test": test.name, "passed": self._has_passed, "seconds": seconds}
+
+
+def _in_child(work: Callable[[], Iterator[Row]]) -> list[Row]:
+    """Return the rows that `work` yields in a forked process, until it ends, crashes or hangs."""
+    with tempfile.TemporaryDirectory(prefix="mutation-", ignore_cleanup_errors=True) as folder:
+        path = Path(folder, "rows")
+        path.touch()
+        if (child := os.fork()) == 0:
+            try:
+                _isolate(folder)
+                with path.open("w", buffering=1) as file:
+                    file.writelines(f"{json.dumps(row)}\n" for row in work())
+            finally:
+                os._exit(0)
+        try:
+            os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(child, signal.SIGKILL)  # and any server that a test has left running
+            os.waitpid(child, 0)
+        rows = [json.loads(line) for line in path.read_text().split("\n")[:-1]]
+    if rows and "error" in rows[-1]:
+        raise RuntimeError(rows[-1]["error"])
+    return rows
+
+
+def _isolate(folder: str) -> None:
+    os.setsid()
+    os.environ["PYTEST_DEBUG_TEMPROOT"] = tempfile.tempdir = folder
+    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    nowhere = os.open(os.devnull, os.O_RDWR)
+    for descriptor in (0, 1, 2):
+        os.dup2(nowhere, descriptor)
