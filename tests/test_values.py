@@ -2,11 +2,15 @@
 
 import copy
 import dataclasses
+import importlib
 import inspect
 import pickle
+import re
+from pathlib import Path
 
 import pytest
 
+import corum
 from corum.common.values import value
 
 
@@ -68,8 +72,23 @@ def test_own_methods_stay_and_subclasses_inherit():
 
 def test_factories_and_bases_work_too():
     @value
-    class Path(Point):
+    class Route(Point):
         steps: list[int] = dataclasses.field(default_factory=list)
 
-    assert (Path(1).y, Path(1).steps) == (0, [])
-    assert Path(1).steps is not Path(1).steps
+    assert (Route(1).y, Route(1).steps) == (0, [])
+    assert Route(1).steps is not Route(1).steps
+
+
+@pytest.mark.slow
+def test_dataclasses_accept_every_value_of_the_package():
+    """A mistake such as a mutable default would otherwise show only at the class's first use."""
+    package = Path(corum.__file__).parent
+    declared = []
+    for file in package.rglob("*.py"):
+        parts = file.relative_to(package.parent).with_suffix("").parts
+        for name in re.findall(r"^@value\nclass (\w+)", file.read_text(), re.MULTILINE):
+            module = importlib.import_module(".".join(parts).removesuffix(".__init__"))
+            declared.append(getattr(module, name))
+    assert len(declared) > 100
+    for kind in declared:
+        assert dataclasses.fields(kind), kind

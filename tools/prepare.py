@@ -45,6 +45,8 @@ EXTENSION: Final = ROOT / "src/corum/_transport.abi3.so"
 OPTIMISED: Final = VENV / "_transport.optimised"
 COMPILE_MODULES: Final = (PYTHON, ROOT / "tools/compile_modules.py")
 BACKGROUND_LOG: Final = BUILD / "optimise.log"
+PIP: Final = "pip>=25.2"
+"""An older one writes launchers that import `re`, which takes a sixth of `etcdctl get`."""
 USUAL_PORT: Final = 2379
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -57,29 +59,18 @@ def build(*, for_tests: bool = False) -> None:
             _check_compiler()
         environment.create()
         toolchain.provide(with_linters=for_tests)
-        environment.install("run", requirements([]))
+        environment.install("run", [PIP, *requirements([])])
         if for_tests:
             _install_test_packages(installed)
         if not installed.is_current():
             installed.begin()
             title = "Building the Rust extension, for about a minute"
             _maturin(title, "develop", "--profile=quick")
-            _shorten_launcher(VENV / "bin/etcdctl")
             installed.finish()
         _use_optimised_extension()
         record_commit()
         # Where PYTHONDONTWRITEBYTECODE is set, each start would take three times as long.
         succeeds(PYTHON, "-m", "compileall", "-q", "src")
-
-
-def _shorten_launcher(launcher: Path) -> None:
-    """Remove the import of `re`, which takes a sixth of `etcdctl get`.
-
-    pip before 25.2 writes it into every launcher, only to cut ".exe" off the command's name.
-    """
-    lines = launcher.read_bytes().splitlines(keepends=True)
-    kept = [line for line in lines if line != b"import re\n" and b"= re.sub(" not in line]
-    launcher.write_bytes(b"".join(kept))
 
 
 def _install_test_packages(installed: Stamp) -> None:

@@ -15,13 +15,6 @@ from pathlib import Path
 STATE = Path(os.environ["STAND_IN_STATE"])
 WORDS = sys.argv[1:]
 EXTENSION = Path("src/corum/_transport.abi3.so")
-OLD_PIPS_LAUNCHER = r"""import re
-import sys
-from os import getcwd as main
-if __name__ == '__main__':
-    sys.argv[0] = re.sub(r'(-script\.pyw|\.exe)?$', '', sys.argv[0])
-    print(bool(main()), "re" in sys.modules)
-"""
 
 
 def begin(step: str) -> None:
@@ -91,7 +84,6 @@ def maturin() -> None:
     if WORDS[0] == "develop":
         EXTENSION.write_text(f"quick {rust}")
         shutil.copy(STATE / "bin/corum", ".venv/bin/corum")
-        Path(".venv/bin/etcdctl").write_text(OLD_PIPS_LAUNCHER)
     else:
         with zipfile.ZipFile(after("--out") / "corum.whl", "w") as wheel:
             wheel.writestr(f"corum/{EXTENSION.name}", f"optimised {rust}")

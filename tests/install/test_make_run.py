@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from install.checkouts import Checkout
-from support.installations import output
 from support.servers import REPOSITORY
 from support.waiting import WAIT_S, until
 
@@ -144,11 +143,12 @@ def test_an_interrupted_step_is_repeated(checkout, step):
     assert steps(checkout).count(step) == 2
 
 
-def test_the_launcher_of_etcdctl_works_without_regular_expressions(checkout):
+def test_the_launchers_are_written_by_a_pip_that_leaves_out_regular_expressions(checkout):
     checkout.add_rust("1.95.0")
     with checkout.make("build") as running:
         assert running.process.wait(WAIT_S) == 0
-    assert output((sys.executable, "-S", ".venv/bin/etcdctl"), checkout.root) == "True False\n"
+    calls = (checkout.folder / "calls").read_text()
+    assert calls.index("pip>=25.2") < calls.index("develop")
 
 
 def test_a_failed_step_shows_its_output(checkout):

@@ -12,11 +12,11 @@ pytestmark = pytest.mark.process
 IMPORT_TIMES = {"PYTHONPROFILEIMPORTTIME": "1"}
 NEVER = {
     *("asyncio", "click", "cryptography", "dns", "jwt", "logging", "rich", "ssl", "yaml"),
-    *("google.protobuf.descriptor_pb2", "google.protobuf.internal.well_known_types"),
+    "google.protobuf.descriptor_pb2",
 }
 NOT_IN_ETCDCTL = {
     *("contextlib", "dataclasses", "datetime", "enum", "importlib", "inspect", "json", "pathlib"),
-    *("re", "socket", "typing", "urllib"),
+    *("re", "socket", "typing", "urllib", "google.protobuf.internal.well_known_types"),
 }
 ETCDCTL = "from corum.cli.etcdctl import main; main()"  # some versions of pip add `import re`
 

@@ -7,6 +7,7 @@ import json
 import select
 import signal
 import socket
+from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 PORT: Final = 53
 ROOT: Final = "/skydns"
 LEASE_TTL_S: Final = 30
+POLL_S: Final = 0.05
 
 _path = click.option(
     "--path", default=ROOT, show_default=True, metavar="KEY", help="prefix of the services"
@@ -123,7 +125,6 @@ def register(name: str, host: str, keep: bool, lease_ttl: int, path: str, **opti
     If HOST is an address, or with --port, NAME can have several services. Otherwise the service is
     an alias and the only one of NAME.
     """
-    from corum.apps.dns.holding import Holder
     from corum.apps.dns.records import BadService, key_for, read_service
 
     connection = connection_of(options)
@@ -144,8 +145,42 @@ def register(name: str, host: str, keep: bool, lease_ttl: int, path: str, **opti
         click.echo(key)
         return
     with _signals() as wait, _client(connection) as client:
-        holder = Holder(client, key, value, lease_ttl)
-        holder.hold(wait, lambda: click.echo(f"{key} (until Ctrl-C)"))
+        _hold(client, key, value, lease_ttl, wait)
+
+
+def _hold(client: Client, key: str, value: str, ttl_s: int, wait: Callable[[float], bool]) -> None:
+    """Keep the key until `wait` returns true. Raises ClientError if it cannot ever be written."""
+    from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
+    from corum.recipes import Presence, Session, Standing
+
+    refusals: deque[ClientError] = deque(maxlen=1)
+
+    def announce(session: Session) -> Presence:
+        presence = Presence(session, key, value)
+        try:
+            presence.announce()
+        except ClientError as error:
+            if not isinstance(error, Unavailable | DeadlineExceeded | SessionExpired):
+                refusals.append(error)
+            raise
+        return presence
+
+    with contextlib.closing(Standing(client, ttl_s, f"the key {key}", announce)) as standing:
+        reported = ""
+        while standing.held is None:
+            try:
+                standing.open()
+            except (Unavailable, DeadlineExceeded) as error:
+                if str(error) != reported:
+                    click.echo(f"{key} is not registered: {error}; trying again", err=True)
+                reported = str(error)
+            if refusals:
+                raise refusals[0]
+            if wait(POLL_S):
+                return
+        click.echo(f"{key} (until Ctrl-C)")
+        while not wait(ttl_s):
+            pass
 
 
 @contextlib.contextmanager

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Sequence
 from importlib import import_module
 
-from corum import config, pb
+from corum import config
 from corum.common.system import rename_process
 from corum.config import Config, ConfigError
 from corum.telemetry import logs
@@ -88,7 +88,6 @@ def _run(settings: Config, words: Sequence[str], ready: Callable[[Config], None]
             "environment variables will be ignored if provided"
         )
         _log.info(text, path=settings.config_file)
-    pb.skip_well_known_types()
     # Nothing else imports these messages, and loading them takes 10 ms more once threads run.
     import_module("corum.pb.lockpb")
     from corum.daemon import process as daemon

@@ -2,34 +2,41 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, Final, NewType, TypeAlias, TypeVar, dataclass_transform
 
 T = TypeVar("T")
+
+_OF_INSTANCES: Final = ("__dict__", "__weakref__")
+_OPTIONS: Final[dict[str, dict[str, bool]]] = {
+    "__init__": {"init": True},
+    "__eq__": {"eq": True},
+    "__hash__": {"unsafe_hash": True},
+    "__repr__": {"repr": True},
+    "__dataclass_fields__": {},  # for `replace` and `asdict`
+    "__dataclass_params__": {},
+}
+"""The attributes that `dataclass` generates, and the option that asks for each."""
 
 
 @dataclass_transform(frozen_default=True)
 def value(cls: type[T]) -> type[T]:
     """Make a slotted dataclass that is frozen for the type checker only, at no run-time cost.
 
-    Each method is generated at its first use. `dataclass` would generate them at import, which
-    takes 0.5 ms for a class, and importing `dataclasses` takes 10 ms.
+    `dataclass` generates each method at its first use. At import it would add a quarter to a
+    member's start, although most classes are never compared or printed, and many are never used.
     """
     if not _is_plain(cls):
         from dataclasses import dataclass
 
         return dataclass(slots=True, unsafe_hash=True)(cls)
     names = tuple(cls.__annotations__)
-    left_out = (*names, "__dict__", "__weakref__")
+    left_out = (*names, *_OF_INSTANCES)
     body = {name: item for name, item in vars(cls).items() if name not in left_out}
     body |= {"__slots__": names, "__match_args__": names, "__qualname__": cls.__qualname__}
-    for name in ("__init__", "__eq__", "__hash__", "__repr__"):
+    for name in _OPTIONS:
         if body.get(name) is None:
-            body[name] = _Deferred(_method, cls)
-    for name in ("__dataclass_fields__", "__dataclass_params__"):  # for `replace` and `asdict`
-        body[name] = _Deferred(_dataclass_attribute, cls)
+            body[name] = _Deferred(cls)
     made: Any = type(cls.__name__, (), body | {"__replace__": _replace})
     return made
 
@@ -46,52 +53,26 @@ def _is_plain(cls: type) -> bool:
 
 
 class _Deferred:
-    """A class attribute that replaces itself by `make(declared, name)` when it is first read."""
+    """A class attribute that replaces itself by that of a dataclass when it is first read."""
 
-    def __init__(self, make: Callable[[type, str], object], declared: type) -> None:
-        self._make, self._declared = make, declared
+    def __init__(self, declared: type) -> None:
+        self._declared = declared
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._owner, self._name = owner, name
 
     def __get__(self, instance: object, kind: type | None = None) -> object:
-        made: Any = self._make(self._declared, self._name)
+        from dataclasses import dataclass
+
+        declared: type[object] = self._declared
+        # A copy, because `dataclass` changes its class, and another thread may be here too.
+        body = {name: item for name, item in vars(declared).items() if name not in _OF_INSTANCES}
+        body |= {"__qualname__": declared.__qualname__, "__doc__": "-"}  # generating one is slow
+        fresh = type(declared.__name__, (), body)
+        options = {"init": False, "repr": False, "eq": False} | _OPTIONS[self._name]
+        made: Any = vars(dataclass(**options)(fresh))[self._name]
         setattr(self._owner, self._name, made)
         return made.__get__(instance, kind) if callable(made) else made
-
-
-def _method(declared: type, name: str) -> object:
-    """Generate the method `name` as `dataclass` would."""
-    fields = declared.__annotations__
-    own = "".join(f"self.{field}, " for field in fields)
-    others = "".join(f"other.{field}, " for field in fields)
-    shown = ", ".join(f"{field}={{self.{field}!r}}" for field in fields)
-    parameters, body = {
-        "__init__": (", ".join(fields), "; ".join(f"self.{field} = {field}" for field in fields)),
-        "__eq__": (
-            "other",
-            f"return ({own}) == ({others}) if type(other) is type(self) else NotImplemented",
-        ),
-        "__hash__": ("", f"return hash(({own}))"),
-        "__repr__": ("", f"return f'{{type(self).__qualname__}}({shown})'"),
-    }[name]
-    scope: dict[str, Any] = {}
-    module = vars(sys.modules[declared.__module__])  # where `get_type_hints` finds the names
-    exec(f"def {name}(self, {parameters}): {body or 'pass'}", module, scope)
-    method = scope[name]
-    method.__qualname__ = f"{declared.__qualname__}.{name}"
-    if name == "__init__":
-        defaults = vars(declared)
-        method.__defaults__ = tuple(defaults[field] for field in fields if field in defaults)
-        method.__annotations__ = {**fields, "return": None}
-    return method
-
-
-def _dataclass_attribute(declared: type, name: str) -> object:
-    from dataclasses import dataclass
-
-    kind: type[object] = declared
-    return getattr(dataclass(init=False, repr=False, eq=False)(kind), name)
 
 
 def _replace(self: Any, /, **changes: object) -> object:

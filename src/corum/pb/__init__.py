@@ -29,7 +29,8 @@ from types import ModuleType
 def skip_well_known_types() -> None:
     """Keep protobuf from importing its helpers for `Timestamp`, `Any` and others, to save 6 ms.
 
-    etcd's messages use none of them. The effect lasts, so only corum's own programs may call this.
+    etcd's messages use none of them. Only `etcdctl` calls this, because the effect lasts, and only
+    there does that time count.
     """
     stub = ModuleType("google.protobuf.internal.well_known_types")
     vars(stub)["WKTBASES"] = {}

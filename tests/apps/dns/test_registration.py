@@ -1,58 +1,43 @@
 """`corum dns register` keeps its registration through failures of etcd."""
 
-from collections.abc import Iterator
+import threading
 
 import pytest
 
 import corum
-from corum.apps.dns import holding
-from corum.apps.dns.holding import Holder
+from corum.cli.dns import _hold
 from corum.client.errors import ClientError
 from support.servers import free_port
+from support.waiting import beside, until
 
 KEY = "/skydns/local/skydns/web"
 
 
+@pytest.mark.slow
 def test_a_registration_survives_deletions_outages_and_data_loss(
-    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    monkeypatch.setattr(holding, "CALL_S", 0.5)
     url = f"http://127.0.0.1:{free_port()}"
-    first, second = corum.Member(client_url=url), corum.Member(client_url=url)
-    told: list[str] = []
-    with corum.Client(url) as client, corum.Client(url) as other:
+    signal = threading.Event()
+    with corum.Client(url, timeout_s=1) as client, corum.Client(url) as other:
 
-        def held() -> str:
-            found = other.get(KEY)
-            return found.text if found else ""
+        def held() -> str | None:
+            return other.get_text(KEY)
 
-        def steps() -> Iterator[bool]:
-            """Steps that run between two checks of the key; True ends the test."""
-            assert not told, "nobody answers yet"
-            first.start()
-            while not told:
-                yield False
+        holding = beside(_hold, client, KEY, "mine", 6, signal.wait)
+        until(lambda: "is not registered" in capsys.readouterr().err)
+        with corum.Member(client_url=url):
+            until(lambda: "until Ctrl-C" in capsys.readouterr().out)
             assert held() == "mine"
             other.delete(KEY)
-            yield False
-            assert held() == "mine"
+            until(lambda: held() == "mine")
             other.put(KEY, "yours")
-            yield False
             assert held() == "yours", "others may write it"
-            first.stop()
-            yield False
-            second.start()
-            while not held():
-                yield False
-            assert held() == "mine"
-            yield True
-
-        happening = steps()
-        Holder(client, KEY, "mine", 30).hold(
-            lambda pause_s: next(happening), lambda: told.append(KEY)
-        )
-        assert (held(), told) == ("", [KEY])
-        second.stop()
+        with corum.Member(client_url=url):
+            until(lambda: held() == "mine")
+            signal.set()
+            holding.result(60)
+            assert held() is None
 
 
 def test_permanent_errors_are_raised() -> None:
@@ -61,4 +46,4 @@ def test_permanent_errors_are_raised() -> None:
         corum.Client(member.endpoint) as client,
         pytest.raises(ClientError, match="key is not provided"),
     ):
-        Holder(client, "", "mine", 30).hold(lambda pause_s: True, lambda: None)
+        _hold(client, "", "mine", 30, threading.Event().wait)
