@@ -8,6 +8,7 @@ import importlib
 import itertools
 import re
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -185,8 +186,13 @@ def name_of(secured: SecuredMember, token: str | None) -> str:
 
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredMember]:
+    with secured_member(tmp_path_factory.mktemp("access")) as member:
+        yield member
+
+
+@contextmanager
+def secured_member(folder: Path) -> Iterator[SecuredMember]:
     program = servers.ours()
-    folder = tmp_path_factory.mktemp("access")
     authority = Authority(folder, "ca")
     cert, key = authority.issue("server", "server")
     secure = f"127.0.0.1:{servers.free_port()}"
@@ -311,7 +317,7 @@ def test_every_route_is_in_the_table() -> None:
     probes = {f"/{name}" for name in status._CHECKS}
     assert listed == routes_of("api") - {"/v2"} | probes
     listed = {route for row in rows("The peer port") for route in ROUTE.findall(row[0])}
-    assert listed == routes_of("peer") - {"/raft"}
+    assert listed == routes_of("peer")
 
 
 def test_open_routes_are_open_to_everybody(secured: SecuredMember) -> None:
@@ -330,9 +336,11 @@ def test_open_routes_are_open_to_everybody(secured: SecuredMember) -> None:
     assert asked > len(CALLERS)
 
 
-def test_root_turns_authentication_off(secured: SecuredMember) -> None:
-    """This test is the last one, because every caller may do everything afterwards."""
+def test_root_turns_authentication_off(tmp_path: Path) -> None:
+    """On a member of its own, because every caller may do everything afterwards."""
     path = "/etcdserverpb.Auth/AuthDisable"
     assert ALLOWED[short(path)]["root"] == "yes"
-    assert not by_grpc(secured.talk._channel, path, {}, secured.root)
-    assert not by_grpc(secured.talk._channel, "/etcdserverpb.KV/Put", {"key": OTHERS}, None)
+    with secured_member(tmp_path) as secured:
+        channel = secured.talk._channel
+        assert not by_grpc(channel, path, {}, secured.root)
+        assert not by_grpc(channel, "/etcdserverpb.KV/Put", {"key": OTHERS}, None)

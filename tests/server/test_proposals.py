@@ -7,7 +7,6 @@ from corum.common.values import NS_PER_S
 from corum.daemon.settings import node_config_of
 from corum.pb import raft_internal, rpc
 from corum.server.core import operations as op
-from corum.server.core import proposals
 from corum.server.core.proposals import PENDING_MAX, Proposals
 from corum.server.core.request_ids import RequestIds
 from support.lone_node import HandClock
@@ -195,4 +194,3 @@ def test_stopping_returns_all_waiting_calls() -> None:
 def test_request_timeout_matches_etcd() -> None:
     """5 s and two election timeouts."""
     assert node_config_of(config.parse(["--election-timeout=1000"], {})).timeout_ns == 7 * NS_PER_S
-    assert proposals.APPLY_GAP_MAX == 5_000

@@ -220,3 +220,19 @@ def test_a_follower_whose_log_hangs_stops_taking_entries() -> None:
     for _ in range(BACKLOG_MAX + 10):
         append(follower, 1)
     assert log.last_index == before + BACKLOG_MAX
+
+
+def test_a_follower_whose_database_hangs_stops_taking_entries_until_it_returns() -> None:
+    """It would otherwise keep all of the cluster's writes in memory."""
+    scene = ClusterScene(segment_bytes=MIB, batch_operations_max=5)
+    follower = scene.followers[0]
+    follower.backend_hangs_until_ns = scene.world.now_ns + 20 * NS_PER_S
+    answers = scene.puts([scene.leader], every_ms=50, for_ms=5_000)
+    scene.wait(5)
+    last = follower.node.raft.status().last_index
+    scene.put(b"later", b"v")
+    scene.wait(1)
+    assert [answer.succeeded for answer in answers] == [True] * 100
+    assert follower.node.raft.status().last_index == last
+    scene.wait(15)
+    assert scene.get(b"later", at=follower) == b"v"

@@ -338,13 +338,13 @@ def test_cancelled_answers_are_not_compressed(connect: Connect) -> None:
         gzip_call(wire, 1 + 2 * number, b"/test.Echo/Never")
         unary = server.wait_for(_transport.UNARY, number + 1)[-1]
         server.transport.reply([(unary[1], pieces * 500)])
-    began = time.monotonic()
+    began = time.process_time()
     wire.send(RST_STREAM, 0, 1, struct.pack(">I", CANCEL))
     wire.call(101)
     assert wire.next(DATA)[2] == 101
     wire.socket.close()
     assert watched.are_let_go(server)
-    assert time.monotonic() - began < 20  # compressing all of it takes a minute
+    assert time.process_time() - began < 20  # compressing all of it takes a minute of CPU time
 
 
 def test_closing_does_not_wait_for_compressing(start_server: Start) -> None:
@@ -357,9 +357,9 @@ def test_closing_does_not_wait_for_compressing(start_server: Start) -> None:
         (unary,) = server.wait_for(_transport.UNARY)
         pieces = [os.urandom(MIB)] * 1000
         server.transport.reply([(unary[1], pieces)])
-        began = time.monotonic()
+        began = time.process_time()
         server.transport.close()
-        assert time.monotonic() - began < 10  # compressing takes 20 s
+        assert time.process_time() - began < 10  # compressing takes 20 s of CPU time
         assert asked.exception(timeout=20) is not None
 
 

@@ -235,19 +235,14 @@ def test_large_chunks_work_over_http1(server: EchoServer, address: str) -> None:
 
 
 def test_sending_a_large_answer_does_not_block(connect: Connect) -> None:
-    """Handing over hundreds of megabytes takes no longer than handing over references."""
+    """Hundreds of megabytes are handed over as references, not copied."""
     server, wire = connect()
     wire.call(1, b"/test.Echo/Never")
     (unary,) = server.wait_for(_transport.UNARY)
-    piece = pattern(1 << 20)
-    copied: list[float] = []
-    for _ in range(3):
-        began = time.perf_counter()
-        bytearray().join([piece] * 300)
-        copied.append(time.perf_counter() - began)
-    began = time.perf_counter()
-    server.transport.reply([(unary[1], [piece] * 300)])
-    assert time.perf_counter() - began < min(copied) / 2
+    pieces = [pattern(1 << 20)]
+    watched = Watched(pieces)
+    server.transport.reply([(unary[1], pieces * 300)])
+    assert watched.counts()[0] - watched.before[0] >= 299  # the window takes less than one
     wire.next(DATA)
 
 

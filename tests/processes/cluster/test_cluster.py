@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from base64 import b64encode
 
 import pytest
@@ -45,12 +44,12 @@ def test_every_member_takes_reads_and_writes(cluster: Cluster, our_program: Prog
 
 
 def test_a_leader_that_is_asked_to_stop_hands_over(cluster: Cluster, our_program: Program) -> None:
-    """It ends within 1.5 s, and another one leads within half a second."""
+    """The others do not have to wait for an election timeout."""
     three(cluster, our_program)
     leader = cluster.leader()
-    began = time.monotonic()
     assert leader.stop() == 143
-    assert time.monotonic() - began < 1.5
+    assert "leadership transfer starting" in leader.log()
+    assert "leadership transfer failed" not in leader.log()
     rest = [m for m in cluster.members.values() if m is not leader]
     assert until(lambda: put(rest[0], "key", "after"))
     assert "lost leader" not in rest[0].log()

@@ -1,7 +1,5 @@
 """A member whose disk is full or returns wrong data, or whose directory another process uses."""
 
-import contextlib
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -118,10 +116,8 @@ def test_a_second_process_cannot_use_the_directory(
     second.flags = [f"--data-dir={stopped.data_dir}"]
     try:
         second.spawn()
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            assert second.process is not None
-            assert second.process.wait(6) != 0
-        assert not second.healthy(), "two members write one directory"
+        assert second.wait(servers.STOP_TIMEOUT_S) == 1
+        assert "is used by another process" in second.log()
     finally:
         second.kill()
     assert stopped.healthy()
