@@ -107,6 +107,9 @@ sim: native ## the simulator with one member, with three, and on uneven machines
 planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
 	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs
 
+mutants: dev ## check that the tests catch small random faults in the core; SEED=1 COUNT=200
+	@PYTHONPATH=tests $(BIN)/python -m mutation --jobs $(JOBS) $(SEED:%=--seed=%) $(COUNT:%=--count=%) $(MUTANTS)
+
 .build/releases/%/.venv/.built:
 	@git cat-file -e $* || { echo "release $* is not in this clone: fetch its history, or pass RELEASES="; exit 1; }
 	@echo "building release $*" && mkdir -p .build/releases/$* && git archive $* | tar -x -C .build/releases/$*
@@ -167,5 +170,5 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client
-.PHONY: bench-script profile
+.PHONY: bench-script profile mutants
 .PHONY: wheel dist newest

@@ -10,7 +10,6 @@ shows what is left of it. Foreign libraries live in their own environments below
 import argparse
 import contextlib
 import json
-import os
 import resource
 import statistics
 import subprocess
@@ -197,7 +196,7 @@ def page(
     found = machine()
     lines = [
         f"Medians of {options.rounds} rounds of {options.seconds:g} s. "
-        f"Machine: {', '.join(found.values())}; load average {os.getloadavg()[1]:.1f}.",
+        f"Machine: {', '.join(found.values())}.",
         f"corum: {version(sys.executable)}.",
         *(f"{name}: {version(python_of(name, None))}." for name in PACKAGES),
         "",
@@ -206,7 +205,7 @@ def page(
         "![ratios on the stub](plots/clients.svg)",
         "",
         "| server | load | client | per second | CPU µs | against | per second | CPU µs "
-        "| rate | CPU |",
+        "| times the rate | times less CPU |",
         "|---|---|---|---|---|---|---|---|---|---|",
     ]
     for row in rows:
