@@ -29,8 +29,8 @@ SWAPS |= {new: old for old, new in SWAPS.items()}
 OPPOSITES = {"min": "max", "max": "min", "any": "all", "all": "any"}
 NOT_RUN = ("annotation", "returns", "decorator_list", "args")
 """Fields of a function or an annotated assignment that are not part of the running code."""
-HITS = "__statements_run__"
-"""The global name of the set in which instrumented code records `(file, line)`."""
+HITS = "__lines_run__"
+"""The global name of the set in which an instrumented module records its lines."""
 
 
 @dataclass(frozen=True)
@@ -147,17 +147,14 @@ class _Replace(ast.NodeTransformer):
 
 
 class _Record(ast.NodeTransformer):
-    """Puts `HITS.add((file, line))` before each statement of each function."""
-
-    def __init__(self, file: Path) -> None:
-        self._file = file
+    """Puts `HITS.add(line)` before each statement of each function."""
 
     def visit(self, node: ast.AST) -> ast.AST | list[ast.AST]:
         self.generic_visit(node)
         is_docstring = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
         if not isinstance(node, ast.stmt) or is_docstring or node.col_offset == 0:
             return node
-        (call,) = ast.parse(f"{HITS}.add({(str(self._file), node.lineno)!r})").body
+        (call,) = ast.parse(f"{HITS}.add({node.lineno})").body
         for part in ast.walk(call):
             ast.copy_location(part, node)
         return [call, node]
@@ -176,12 +173,12 @@ class LiveCode:
     def plant(self, mutant: Mutant) -> None:
         self._swap(mutant.file, mutated(mutant))
 
-    def instrument(self) -> set[tuple[str, int]]:
-        """Return a set to which each statement adds its file and line when it runs."""
-        hits: set[tuple[str, int]] = set()
+    def instrument(self) -> dict[str, set[int]]:
+        """Return, for each file, a set to which its statements add their line when they run."""
+        hits: dict[str, set[int]] = {}
         for file, functions in self._functions.items():
-            functions[0].__globals__[HITS] = hits
-            self._swap(file, _Record(file).visit(ast.parse(file.read_text())))
+            functions[0].__globals__[HITS] = hits[str(file)] = set()
+            self._swap(file, _Record().visit(ast.parse(file.read_text())))
         return hits
 
     def _swap(self, file: Path, tree: ast.Module) -> None:

@@ -61,11 +61,9 @@ class Bench:
         def rows() -> Iterator[Row]:
             hits = self._code.instrument()
             for row in self._run(self.files[file]):
-                lines: dict[str, list[int]] = defaultdict(list)
-                while hits:
-                    source, line = hits.pop()
-                    lines[source].append(line)
-                yield row | {"lines": lines}
+                yield row | {"lines": {source: list(lines) for source, lines in hits.items()}}
+                for lines in hits.values():
+                    lines.clear()
 
         return _in_child(rows)
 
