@@ -98,7 +98,7 @@ def play(
     scene: Scene, program: servers.Program, folder: Path, quick: bool
 ) -> list[tuple[Load, Figures | str]]:
     """All loads of a scene on one fresh server; a failed load is told, and the rest goes on."""
-    told: list[tuple[Load, Figures | str]] = []
+    results: list[tuple[Load, Figures | str]] = []
     kind = production_loads if scene.is_production else clusters if scene.members > 1 else single
     with ExitStack() as stack:
         try:
@@ -113,8 +113,8 @@ def play(
             except FAILURES as failed:
                 figures = str(failed)
             if load.measured or isinstance(figures, str):
-                told.append((load, figures))
-    return told
+                results.append((load, figures))
+    return results
 
 
 def run(options: argparse.Namespace, results: Results) -> int:

@@ -71,10 +71,10 @@ def test_changes_and_refusals_are_audited(our_program: servers.Program, tmp_path
         until(lambda: '"ghost"' in path.read_text())
     found = lines(path)[before:]
     assert found[4]["revision"] == found[0]["revision"] + 1, "the change is found in the history"
-    told = [(each["user"], each["method"], each["result"]) for each in found]
+    records = [(each["user"], each["method"], each["result"]) for each in found]
     put_, range_, txn = (f"/etcdserverpb.KV/{name}" for name in ("Put", "Range", "Txn"))
     login = "/etcdserverpb.Auth/Authenticate"
-    assert told == [
+    assert records == [
         ("u", put_, "done"),
         ("u", put_, "refused"),
         ("u", range_, "refused"),

@@ -121,8 +121,8 @@ def test_a_typo_gets_a_suggestion(words, meant, capfd):
         pytest.skip("does not apply: this version of click suggests only options")
     ran = CliRunner().invoke(program, words)
     assert ran.exit_code == 2
-    told = (ran.output + capfd.readouterr().err).lower()
-    assert re.search(f"(did you mean|possible options).*{meant}", told)  # click 8.1, if several
+    printed = (ran.output + capfd.readouterr().err).lower()
+    assert re.search(f"(did you mean|possible options).*{meant}", printed)  # click 8.1, if several
 
 
 def test_an_unknown_cluster_command_gets_a_suggestion():

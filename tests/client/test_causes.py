@@ -47,9 +47,9 @@ NOBODY = "127.0.0.1:1"
 )
 def test_transport_errors_are_explained(text: str, cause: str, lasts: bool) -> None:
     """The explanation also says whether the error is transient."""
-    told, is_lasting = explained(text)
-    assert cause in told
-    assert "desc" not in told
+    explanation, is_lasting = explained(text)
+    assert cause in explanation
+    assert "desc" not in explanation
     assert is_lasting is lasts
 
 
@@ -104,10 +104,10 @@ def test_a_missing_file_is_reported_at_once(tmp_path: Path) -> None:
     """
     tls = Tls(ca_file=str(tmp_path / "none.pem"))
     with Client(f"https://{NOBODY}", tls=tls, timeout_s=None) as client:
-        with pytest.raises(Unreachable, match=r"none\.pem") as told:
+        with pytest.raises(Unreachable, match=r"none\.pem") as raised:
             client.get("k")
-        assert isinstance(told.value, Unavailable)
-        assert isinstance(told.value, DeadlineExceeded)
+        assert isinstance(raised.value, Unavailable)
+        assert isinstance(raised.value, DeadlineExceeded)
         with pytest.raises(Unreachable, match=r"none\.pem"):
             next(client.watch("k"))
 
@@ -124,9 +124,9 @@ def test_a_watch_works_once_the_cause_of_unreachable_is_gone(tmp_path: Path) -> 
                 watch.receive(WAIT_S)
 
         def waits_for_the_member() -> bool:
-            with pytest.raises(TimeoutError) as told:
+            with pytest.raises(TimeoutError) as raised:
                 watch.receive(0.1)
-            return not isinstance(told.value, Unreachable)
+            return not isinstance(raised.value, Unreachable)
 
         until(waits_for_the_member)
 
@@ -155,9 +155,9 @@ def test_the_client_waits_for_a_cluster_that_it_has_reached_before() -> None:
         client.session._endpoints[0] = "https://127.0.0.1:1"
         client.session._channels[0] = client.session._current = None
         client.session.options.tls = Tls(ca_file="none.pem")
-        with pytest.raises(DeadlineExceeded, match=r"none\.pem") as told:
+        with pytest.raises(DeadlineExceeded, match=r"none\.pem") as raised:
             client.get("k")
-        assert not isinstance(told.value, Unreachable)
+        assert not isinstance(raised.value, Unreachable)
         assert time.monotonic() - begin > 0.25
 
 

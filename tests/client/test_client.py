@@ -101,9 +101,9 @@ def test_compacted_revisions_cannot_be_read_or_watched(client: Client) -> None:
     client.compact(revisions[2], physical=True)
     with pytest.raises(Compacted):
         client.get("c", revision=revisions[0])
-    with client.watch("c", revision=revisions[0]) as watch, pytest.raises(Compacted) as told:
+    with client.watch("c", revision=revisions[0]) as watch, pytest.raises(Compacted) as raised:
         next(watch)
-    assert told.value.revision == revisions[2]
+    assert raised.value.revision == revisions[2]
 
 
 def test_a_watch_delivers_past_and_new_events(client: Client) -> None:
@@ -178,10 +178,10 @@ def test_lease_is_kept_alive_and_revoked(client: Client) -> None:
 def test_lost_lease_is_reported(client: Client) -> None:
     """Revoked by somebody else: `lost` becomes true at the next renewal."""
     lease = client.lease(2)
-    told = threading.Event()
-    lease.keep_alive(told.set)
+    was_lost = threading.Event()
+    lease.keep_alive(was_lost.set)
     client.revoke(lease.lease_id)
-    assert told.wait(10)
+    assert was_lost.wait(10)
     until(lambda: lease.lost)
     lease.revoke()
 
@@ -212,10 +212,10 @@ def test_a_call_without_a_server_times_out() -> None:
     """It raises DeadlineExceeded after the timeout, with the cause as detail."""
     with Client("127.0.0.1:1", timeout_s=0.3) as client:
         begin = time.monotonic()
-        with pytest.raises(DeadlineExceeded) as told:
+        with pytest.raises(DeadlineExceeded) as raised:
             client.get("k")
         assert time.monotonic() - begin > 0.25
-        assert "connection" in told.value.detail
+        assert "connection" in raised.value.detail
 
 
 def test_failover_to_the_endpoint_that_works(endpoint: str) -> None:

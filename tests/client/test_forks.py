@@ -77,14 +77,14 @@ def test_a_child_does_not_release_the_parents_leases(client: corum.Client) -> No
         client.put("own", "", lease=own)
 
         def work() -> tuple[bool, ...]:
-            told = (session.lost, own.lost, election.is_leader)
+            inherited = (session.lost, own.lost, election.is_leader)
             with pytest.raises(SessionExpired, match="open another one here"):
                 Mutex(session, "other").acquire()
             election.resign()
             own.revoke()
             session.close()
             with Session(client, ttl_s=60) as mine:
-                return (*told, mine.lost)
+                return (*inherited, mine.lost)
 
         assert in_child(work) == (True, True, False, False)
         assert not session.lost

@@ -150,9 +150,9 @@ def test_a_compaction_during_a_disconnect_raises(own_server: servers.Server) -> 
         with Client(own_server.endpoint, timeout_s=30) as other:
             last = [other.put("g", str(n)).header.revision for n in range(5)][-1]
             other.compact(last)
-            with pytest.raises(Compacted) as told:
+            with pytest.raises(Compacted) as raised:
                 watch.receive(20)
-            assert told.value.revision == last
+            assert raised.value.revision == last
 
 
 def test_unread_watch_is_bounded_and_complete(
@@ -201,16 +201,16 @@ def test_leases_share_one_stream_and_survive_an_outage(
 
 def test_loss_of_a_lease_is_reported_once(client: Client) -> None:
     """Another client revokes one lease. The other leases on the stream stay alive."""
-    told: list[int] = []
+    lost: list[int] = []
     mine, other = client.lease(3), client.lease(3)
-    mine.keep_alive(lambda: told.append(mine.lease_id))
-    other.keep_alive(lambda: told.append(other.lease_id))
+    mine.keep_alive(lambda: lost.append(mine.lease_id))
+    other.keep_alive(lambda: lost.append(other.lease_id))
     client.revoke(mine.lease_id)
-    until(lambda: bool(told))
+    until(lambda: bool(lost))
     assert mine.lost
     assert not other.lost
     other.revoke()
-    assert told == [mine.lease_id]
+    assert lost == [mine.lease_id]
 
 
 def test_a_lease_can_be_renewed_manually(client: Client) -> None:

@@ -46,9 +46,9 @@ def test_keys_can_be_written_read_and_deleted(client: v2.Client) -> None:
     assert gone is not None
     assert gone.value == "2"
     assert "/a" not in client
-    with pytest.raises(v2.EtcdKeyNotFound) as told:
+    with pytest.raises(v2.EtcdKeyNotFound) as raised:
         client.get("/a")
-    assert told.value.payload["errorCode"] == 100
+    assert raised.value.payload["errorCode"] == 100
 
 
 def test_conditional_writes_raise_specific_errors(client: v2.Client) -> None:

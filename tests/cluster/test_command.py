@@ -120,8 +120,8 @@ def test_options_reach_the_members(tmp_path: Path) -> None:
         tmp_path, *words, "--flag=--max-txn-ops=7", "--flag=m2:--max-request-bytes=9999"
     ) as terminal:
         until(lambda: healthy(int(ports[1])))
-        told = re.findall(r"Running:.*?--name=(m\d)(.*)", terminal.shown())
-        flags = dict(told)
+        started = re.findall(r"Running:.*?--name=(m\d)(.*)", terminal.shown())
+        flags = dict(started)
         assert "--max-txn-ops=7" in flags["m1"]
         assert "--max-request-bytes" not in flags["m1"]
         assert "--max-request-bytes=9999" in flags["m2"]
@@ -149,10 +149,10 @@ def test_the_prompt_stays_below_the_output(capsys):
     screen.print("before")
     screen.prompt()
     screen.print("m2 stopped")
-    told = (
+    shown = (
         capsys.readouterr().out
     )  # which is no terminal, so that colours and the like are left out
-    assert told == f"before\n{PROMPT}\rm2 stopped\n{PROMPT}"
+    assert shown == f"before\n{PROMPT}\rm2 stopped\n{PROMPT}"
 
 
 def test_a_member_that_cannot_start_reports_why(tmp_path):

@@ -28,7 +28,7 @@ def test_unambiguous_addresses_are_parsed(typed: str, url: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "told"),
+    ("typed", "complaint"),
     [
         ("localhost", "the port is missing; write localhost:2379"),
         ("http://localhost/", "the port is missing; write localhost:2379"),
@@ -42,9 +42,9 @@ def test_unambiguous_addresses_are_parsed(typed: str, url: str) -> None:
         ("unix://", "the path of the socket is missing"),
     ],
 )
-def test_invalid_addresses_get_a_helpful_error(typed: str, told: str) -> None:
+def test_invalid_addresses_get_a_helpful_error(typed: str, complaint: str) -> None:
     """The error suggests a correction, and does not repeat a password."""
-    with pytest.raises(BadAddress, match=told):
+    with pytest.raises(BadAddress, match=complaint):
         parse(typed)
 
 

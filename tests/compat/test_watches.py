@@ -89,7 +89,7 @@ CASES: dict[str, Case] = {
 
 def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
     """The answers to each watcher: notices with their positions, and all events joined."""
-    told: dict[int, Any] = defaultdict(lambda: {"notices": [], "events": []})
+    by_watch: dict[int, Any] = defaultdict(lambda: {"notices": [], "events": []})
     seen = {"notices": 0, "events": 0, "asked": 0}
 
     def take(timeout_s: float) -> bool:
@@ -101,12 +101,12 @@ def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
         assert answer is not None, "the stream ended"
         if answer.events:
             seen["events"] += len(answer.events)
-            told[answer.watch_id]["events"] += [masked(event) for event in answer.events]
+            by_watch[answer.watch_id]["events"] += [masked(event) for event in answer.events]
         else:
             seen["notices"] += 1
             notice = masked(answer)
-            notice["after_events"] = len(told[answer.watch_id]["events"])
-            told[answer.watch_id]["notices"].append(notice)
+            notice["after_events"] = len(by_watch[answer.watch_id]["events"])
+            by_watch[answer.watch_id]["notices"].append(notice)
         return True
 
     for step in case.steps:
@@ -127,17 +127,17 @@ def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
             break
     while take(SILENCE_S):
         pass
-    assert (seen["notices"], seen["events"]) == (case.notices, case.events), dict(told)
-    return dict(told)
+    assert (seen["notices"], seen["events"]) == (case.notices, case.events), dict(by_watch)
+    return dict(by_watch)
 
 
 def compared(pair: Pair, case: Case) -> None:
     assert pair.clients
-    told = []
+    outcomes = []
     for client in pair.clients:
         with client.watch() as stream:
-            told.append(run(client, stream, case))
-    assert told[1] == told[0]
+            outcomes.append(run(client, stream, case))
+    assert outcomes[1] == outcomes[0]
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -85,16 +85,16 @@ def test_snapshot_files_and_hashes_are_measured(tmp_path: Path) -> None:
         with Client(member.endpoint) as client:
             client.call("Maintenance/Hash", rpc.HashRequest())
             client.call("Maintenance/HashKV", rpc.HashKVRequest())
-        told, deadline = found(), monotonic() + 60
+        metrics, deadline = found(), monotonic() + 60
         counts = [f"{name}_seconds_count" for name in SAVING]
-        while told[counts[0]] == "0" or len({told[count] for count in counts}) > 1:
+        while metrics[counts[0]] == "0" or len({metrics[count] for count in counts}) > 1:
             assert monotonic() < deadline, "no snapshot is saved"
             sleep(0.02)
-            told = found()
-    whole = float(told["debugging_snap_save_total_duration_seconds_sum"])
-    assert whole >= float(told["snap_fsync_duration_seconds_sum"]) > 0
-    assert told["mvcc_hash_duration_seconds_count"] == "1"
-    assert told["mvcc_hash_rev_duration_seconds_count"] == "1"
+            metrics = found()
+    whole = float(metrics["debugging_snap_save_total_duration_seconds_sum"])
+    assert whole >= float(metrics["snap_fsync_duration_seconds_sum"]) > 0
+    assert metrics["mvcc_hash_duration_seconds_count"] == "1"
+    assert metrics["mvcc_hash_rev_duration_seconds_count"] == "1"
 
 
 def test_traffic_and_maintenance_are_measured() -> None:

@@ -61,16 +61,16 @@ def fatal(message: str, error: BaseException) -> None:
 def test_nothing_is_written_after_a_failed_write(tmp_path: Path, code: int) -> None:
     """The preceding bytes may not be on disk, so no write may follow, now or later."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
-    jobs, told = HandJobs(), list[str]()
-    log = LogFiles(wal, Saved(), Writer(), jobs, lambda message, _: told.append(message))
+    jobs, reported = HandJobs(), list[str]()
+    log = LogFiles(wal, Saved(), Writer(), jobs, lambda message, _: reported.append(message))
     jobs.run()
     assert log.idle
-    log.record(Snapshot(1, 1), lambda: told.append("recorded"))
+    log.record(Snapshot(1, 1), lambda: reported.append("recorded"))
     assert not log.synced(1 << 62 | 1, OSError(code, "why"), 0)
     if code == errno.ENOSPC:
-        assert (told, log.full) == ([], f"[Errno {code}] why: '{wal.path}'")
+        assert (reported, log.full) == ([], f"[Errno {code}] why: '{wal.path}'")
     else:
-        assert (told, log.full) == (["failed to write the log"], None)
+        assert (reported, log.full) == (["failed to write the log"], None)
     assert not log.idle
     assert not log.ready
     log.close()
@@ -86,8 +86,8 @@ def test_a_failed_sync_stops_the_member_and_keeps_the_synced_data(
     Leaving them in the file would make the next start treat them as durable.
     """
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
-    jobs, writer, told = HandJobs(), Writer(), list[BaseException]()
-    log = LogFiles(wal, Saved(), writer, jobs, lambda _, error: told.append(error))
+    jobs, writer, reported = HandJobs(), Writer(), list[BaseException]()
+    log = LogFiles(wal, Saved(), writer, jobs, lambda _, error: reported.append(error))
     jobs.run()
     assert log.write(1, HardState(1, 1, 0), [entry(1)], True)
     assert log.synced(1, None, 0)
@@ -100,7 +100,7 @@ def test_a_failed_sync_stops_the_member_and_keeps_the_synced_data(
     else:
         assert log.write(3, None, [entry(2)], True)
         assert not log.synced(3, failure, 0)
-    assert told == [failure]
+    assert reported == [failure]
     assert log.full is None, "a failed sync passes for a full disk"
     assert failure.filename == str(wal.path)
     log.retry(10 * RETRY_NS)

@@ -20,7 +20,7 @@ def flags(*words):
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("words", "expected"),
     [
         (["--name=a", f"--initial-cluster=a={A},b={B}"], ""),
         (["--name=a", f"--initial-cluster=a={A}"], ""),  # it has grown since
@@ -33,11 +33,11 @@ def flags(*words):
         ),
     ],
 )
-def test_a_conflict_between_flags_and_stored_members_is_described(words, told):
+def test_a_conflict_between_flags_and_stored_members_is_described(words, expected):
     members = stored(a=A, b=B)
     found = conflict(members, flags(*words))
-    assert told in found
-    assert bool(told) == bool(found)
+    assert expected in found
+    assert bool(expected) == bool(found)
     assert set(described(members).split(",")) == {f"a={A}", f"b={B}"}
 
 

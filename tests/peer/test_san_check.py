@@ -75,7 +75,7 @@ def test_an_address_is_the_same_however_it_is_written() -> None:
 
 
 @pytest.mark.parametrize(
-    ("names", "told", "leads", "good"),
+    ("names", "dns_names", "leads", "good"),
     [
         (["a.example"], ["a.example."], [], True),
         (["*.example"], ["x.a.example"], [], True),
@@ -86,11 +86,11 @@ def test_an_address_is_the_same_however_it_is_written() -> None:
     ],
 )
 def test_a_name_matches_by_forward_or_reverse_lookup(
-    names: list[str], told: list[str], leads: list[str], good: bool
+    names: list[str], dns_names: list[str], leads: list[str], good: bool
 ) -> None:
     """The address may resolve to the name, or the name to the address. Wildcards work only the
     first way."""
-    why = fits(HERE, names, told, leads.__contains__)
+    why = fits(HERE, names, dns_names, leads.__contains__)
     assert (why == "") == good
     if len(names) > 1:
         assert why == 'tls: "10.0.0.1" does not match any of DNSNames ["a" "b"]'

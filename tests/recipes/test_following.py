@@ -78,10 +78,10 @@ def test_a_mirror_shows_current_and_complete_transactions(client: Client, name: 
         mirror.wait_revision(done.header.revision, WAIT_S)
         assert mirror.revision == done.header.revision
         assert mirror.get(f"{name}/a") is None
-        told = {change.key[-1:]: change for change in changes.receive(WAIT_S)}
-        assert set(told) == {b"a", b"b", b"c"}
-        assert told[b"a"].new is None
-        assert next_value(told[b"b"].new) == b"199"
+        by_key = {change.key[-1:]: change for change in changes.receive(WAIT_S)}
+        assert set(by_key) == {b"a", b"b", b"c"}
+        assert by_key[b"a"].new is None
+        assert next_value(by_key[b"b"].new) == b"199"
         with pytest.raises(TimeoutError):
             changes.receive(0.02)
         waiting = beside(list, changes)
@@ -109,8 +109,8 @@ def test_a_non_text_setting_is_skipped(
         client.put(f"{name}/currency", "USD")
         assert config.wait_for(lambda all: all.get("currency") == "USD", WAIT_S)
         assert config.changed(WAIT_S) == {"currency": "USD"}
-    (told,) = caplog.records
-    assert f"{name}/logo is no UTF-8 text" in told.message
+    (record,) = caplog.records
+    assert f"{name}/logo is no UTF-8 text" in record.message
 
 
 def test_mirror_of_many_keys_survives_compaction(client: Client, name: str) -> None:
@@ -170,9 +170,9 @@ def test_balancers_pick_round_robin_or_by_load() -> None:
     assert turns.pick([one, three], {}).key == b"3"
     assert turns.pick([one, two], {}).key == b"1"
     least = LeastLoaded()
-    told = Instance(b"2", "2", None, load=1.5)
-    assert least.pick([one, told], {b"1": 1}).key == b"1"
-    assert least.pick([one, told], {b"1": 2}).key == b"2"
+    loaded = Instance(b"2", "2", None, load=1.5)
+    assert least.pick([one, loaded], {b"1": 1}).key == b"1"
+    assert least.pick([one, loaded], {b"1": 2}).key == b"2"
     assert {least.pick([one, two, three], {b"3": 1}).key for _ in range(2)} == {b"1", b"2"}
     for metadata, load in (({"load": 2}, 2), ({"load": "x"}, 0), ([1], 0), ("text", 0), (None, 0)):
         found = instance_of(kv(b"k", json.dumps({"Addr": "a", "Metadata": metadata}).encode(), 1))

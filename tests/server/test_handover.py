@@ -20,26 +20,26 @@ def asked(*targets: int) -> tuple[Any, Handover, list[list[BaseException | None]
     state: Any = SimpleNamespace(leader=ME, now_ns=0)
     raft: Any = SimpleNamespace(transfer_leader=lambda target: None)
     handover = Handover(NS_PER_S, state, raft, Members(ClusterId(1), MemberId(ME)), Network())
-    told: list[list[BaseException | None]] = [[] for _ in targets]
-    for target, mine in zip(targets, told, strict=True):
+    results: list[list[BaseException | None]] = [[] for _ in targets]
+    for target, mine in zip(targets, results, strict=True):
         handover.start(target, mine.append)
-    return state, handover, told
+    return state, handover, results
 
 
 def test_a_transfer_fails_if_another_member_becomes_leader() -> None:
     """For example, a leader that is being removed may hand over to another member meanwhile."""
-    state, handover, told = asked(WANTED, OTHER)
+    state, handover, results = asked(WANTED, OTHER)
     state.leader = OTHER
     handover.leader_changed()
-    assert "leader transfer took too long" in str(told[0])
-    assert told[1] == [None]
+    assert "leader transfer took too long" in str(results[0])
+    assert results[1] == [None]
 
 
 def test_a_transfer_waits_one_election_timeout_for_a_leader() -> None:
-    state, handover, told = asked(WANTED)
+    state, handover, results = asked(WANTED)
     state.leader = 0
     handover.leader_changed()
     handover.tick(999_999_999)
-    assert told == [[]]
+    assert results == [[]]
     handover.tick(1_000_000_000)
-    assert "leader transfer took too long" in str(told[0])
+    assert "leader transfer took too long" in str(results[0])

@@ -24,7 +24,7 @@ class RecordingLog(MemoryLog):
 
     def __init__(self) -> None:
         super().__init__()
-        self.told: list[str] = []
+        self.steps: list[str] = []
         self.saved: list[Snapshot] = []
         self.backend_index: Callable[[], int] = lambda: 0
         self.error: OSError | None = None
@@ -32,13 +32,13 @@ class RecordingLog(MemoryLog):
         self.held: list[Callable[[], None]] = []
 
     def save(self, snapshot: Snapshot) -> None:
-        self.told.append(f"save {snapshot.index} behind {self.backend_index()}")
+        self.steps.append(f"save {snapshot.index} behind {self.backend_index()}")
         if self.error is not None:
             raise self.error
         self.saved.append(snapshot)
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
-        self.told.append(f"record {snapshot.index}")
+        self.steps.append(f"record {snapshot.index}")
         if self.hold:
             self.held.append(done)
         else:
@@ -81,7 +81,7 @@ def test_a_large_tree_is_saved_less_often(lone: Lone, log: RecordingLog) -> None
 def test_a_snapshot_is_taken_after_snapshot_count_entries(lone: Lone, log: RecordingLog) -> None:
     """More than --snapshot-count of them since the last one."""
     fill(lone, COUNT)
-    assert log.told == []
+    assert log.steps == []
     fill(lone, COUNT + 1)
     assert [snapshot.index for snapshot in log.saved] == [COUNT + 1]
     fill(lone, 2 * COUNT + 1)
@@ -110,7 +110,7 @@ def test_a_snapshot_writes_the_backend_then_its_file_then_the_log_record(
     """After a crash between any two steps, the log still has all entries needed to recover."""
     fill(lone, COUNT + 1)
     index = COUNT + 1
-    assert log.told == [f"save {index} behind {index}", f"record {index}"]
+    assert log.steps == [f"save {index} behind {index}", f"record {index}"]
 
 
 def test_entries_stay_until_the_record_is_durable(lone: Lone, log: RecordingLog) -> None:
@@ -132,7 +132,7 @@ def test_a_snapshot_that_cannot_be_saved_is_tried_again(lone: Lone, log: Recordi
     fill(lone, COUNT + 1)
     lone.turn(500)
     assert lone.lines.count("failed to save snapshot") == 1
-    assert not any(line.startswith("record") for line in log.told)
+    assert not any(line.startswith("record") for line in log.steps)
     assert lone.node.raft_storage.first_index() == 1
     log.error = None
     lone.turn(500)

@@ -32,7 +32,7 @@ class Silent:
         return self.member.transport.failures[call]
 
 
-def told(kind: type[errors.EtcdError]) -> tuple[int, str]:
+def failure_of(kind: type[errors.EtcdError]) -> tuple[int, str]:
     error = kind()
     return error.code, error.text
 
@@ -42,7 +42,7 @@ def test_timeout_error_without_a_leader() -> None:
     member = Lone(elect=False)
     call = propose(member)
     member.turn(TIMEOUT_MS + 200)
-    assert member.transport.failures[call] == told(errors.DEADLINE_PASSED)
+    assert member.transport.failures[call] == failure_of(errors.DEADLINE_PASSED)
     assert member.transport.failures[call] == (4, "context deadline exceeded")
     assert member.node.proposals.queued == []
 
@@ -51,7 +51,7 @@ def test_timeout_error_under_a_stable_leader() -> None:
     silent = Silent()
     silent.member.turn(10_000)
     call = propose(silent.member)
-    assert silent.times_out(call) == told(errors.TIMEOUT)
+    assert silent.times_out(call) == failure_of(errors.TIMEOUT)
 
 
 def test_timeout_error_after_a_leader_change() -> None:
@@ -65,7 +65,7 @@ def test_timeout_error_after_a_leader_change() -> None:
     node.leadership.changed(SoftState(0, Role.FOLLOWER))
     node.leadership.changed(SoftState(77, Role.FOLLOWER))
     silent.member.turn(TIMEOUT_MS - 1_400)
-    assert silent.member.transport.failures[call] == told(errors.TIMEOUT_DUE_TO_LEADER_FAIL)
+    assert silent.member.transport.failures[call] == failure_of(errors.TIMEOUT_DUE_TO_LEADER_FAIL)
 
 
 def test_timeout_error_after_losing_the_connection_to_the_leader() -> None:
@@ -75,4 +75,4 @@ def test_timeout_error_after_losing_the_connection_to_the_leader() -> None:
     node.leadership.changed(SoftState(77, Role.FOLLOWER))
     silent.member.turn(10_000)
     call = propose(silent.member)
-    assert silent.times_out(call) == told(errors.TIMEOUT_DUE_TO_CONNECTION_LOST)
+    assert silent.times_out(call) == failure_of(errors.TIMEOUT_DUE_TO_CONNECTION_LOST)

@@ -22,14 +22,14 @@ class Client:
     """Asks once, and remembers what it was told."""
 
     def __init__(self, lone: Lone, key: str = "/1/k") -> None:
-        self.told: list[Any] = []
+        self.answers: list[Any] = []
         request = Request("PUT", key, "v")
         lone.turn(
-            0, lambda: lone.node.v2.propose(request, self, lambda _, it: self.told.append(it))
+            0, lambda: lone.node.v2.propose(request, self, lambda _, it: self.answers.append(it))
         )
 
     def fail(self, error: errors.EtcdError) -> None:
-        self.told.append(error)
+        self.answers.append(error)
 
 
 @pytest.fixture
@@ -54,8 +54,8 @@ def publishes(lone: Lone) -> None:
 
 
 def carried_out(client: Client) -> bool:
-    assert len(client.told) == 1, client.told
-    return isinstance(client.told[0], Event)
+    assert len(client.answers) == 1, client.answers
+    return isinstance(client.answers[0], Event)
 
 
 def forget(lone: Lone) -> None:
@@ -75,7 +75,7 @@ def test_a_request_waits_until_a_new_members_version_is_known(
     add(lone)
     client = Client(lone)
     lone.turn(HOLD_MS // 2)
-    assert not client.told
+    assert not client.answers
     runs(lone, version, corum=corum)
     assert carried_out(client)
     assert carried_out(Client(lone))
@@ -86,7 +86,7 @@ def test_a_request_is_refused_if_it_would_crash_a_member(lone: Lone) -> None:
     add(lone)
     waiting = Client(lone)
     runs(lone, "3.7.3")
-    assert "runs etcd 3.7.3" in str(waiting.told)
+    assert "runs etcd 3.7.3" in str(waiting.answers)
     with pytest.raises(errors.EtcdError, match=r"runs etcd 3\.7\.3"):
         Client(lone)
     forget(lone)
@@ -99,7 +99,7 @@ def test_a_request_is_refused_if_the_version_stays_unknown(lone: Lone) -> None:
     client = Client(lone)
     lone.turn(HOLD_MS + 1)
     lone.turn(1_000)
-    assert "was not reached yet" in str(client.told)
+    assert "was not reached yet" in str(client.answers)
     with pytest.raises(errors.EtcdError, match="was not reached yet"):
         Client(lone)
 
@@ -110,7 +110,7 @@ def test_the_wait_is_timed_from_process_start(lone: Lone) -> None:
     lone.node.members.by_id[OTHER] = Member(OTHER, ["http://127.0.0.1:1"])
     lone.node.v2.guard.members_changed()
     client = Client(lone)
-    assert not client.told
+    assert not client.answers
     runs(lone, "3.5.1")
     assert carried_out(client)
 
@@ -124,7 +124,7 @@ def test_a_held_request_is_refused_when_too_many_are_pending(lone: Lone) -> None
         pending.wait(request_id, None, 0, None, proposals.nobody_waits)
     runs(lone, "3.5.1")
     assert carried_out(clients[0])
-    assert "too many requests" in str(clients[1].told)
+    assert "too many requests" in str(clients[1].answers)
 
 
 def test_the_log_is_searched_once(lone: Lone) -> None:
@@ -141,7 +141,7 @@ def test_the_log_is_searched_once(lone: Lone) -> None:
         entries=counted, first_index=storage.first_index, last_index=storage.last_index
     )
     for _ in range(3):
-        assert not Client(lone).told
+        assert not Client(lone).answers
     assert len(searched) == 1, searched
 
 
@@ -163,7 +163,7 @@ def test_an_unstarted_member_delays_requests_only_if_v2_is_unused(lone: Lone) ->
     forget(lone)
     lone.node.members.by_id[OTHER] = Member(OTHER, ["http://u:1"], "o", ["http://127.0.0.1:2"])
     lone.node.v2.guard.members_changed()
-    assert not Client(lone).told
+    assert not Client(lone).answers
 
 
 def test_a_member_that_applied_v2_before_is_assumed_to_support_it(lone: Lone) -> None:
@@ -177,7 +177,7 @@ def test_a_member_that_applied_v2_before_is_assumed_to_support_it(lone: Lone) ->
     publishes_again = Client(lone)
     assert carried_out(publishes_again)
     publishes(lone)  # it was started anew, perhaps as something else
-    assert not Client(lone).told
+    assert not Client(lone).answers
 
 
 def test_the_guard_also_holds_sync_requests(lone: Lone) -> None:
@@ -206,7 +206,7 @@ def test_a_silent_learner_that_took_v2_before_a_restart_only_delays_the_first_re
     lone = with_learner(saved[-1], saved)
     publishes(lone)
     waiting = Client(lone)
-    assert not waiting.told
+    assert not waiting.answers
     lone.turn(HOLD_MS)
     assert carried_out(waiting)
     runs(lone, "3.7.3")

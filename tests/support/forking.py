@@ -23,10 +23,10 @@ def in_child(work: Callable[[], Any]) -> Any:
         pid = os.fork()
     if pid == 0:
         try:
-            told = pickle.dumps((True, work()))
+            outcome = pickle.dumps((True, work()))
         except BaseException:
-            told = pickle.dumps((False, traceback.format_exc()))
-        os.write(write, told)
+            outcome = pickle.dumps((False, traceback.format_exc()))
+        os.write(write, outcome)
         os._exit(0)
     os.close(write)
     end = time.monotonic() + CHILD_S

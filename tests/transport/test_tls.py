@@ -308,7 +308,7 @@ def test_every_refused_handshake_is_reported(
     other = Authority(tmp_path, "other")
     stranger = dict(zip(("cert_file", "key_file"), other.issue("mallory", "mallory"), strict=True))
     old = dict(zip(("cert_file", "key_file"), authority.itself(days=-0.5), strict=True))
-    told: list[str] = []
+    reasons: list[str] = []
     for tls, reason in (
         ({}, "tls: client didn't provide a certificate"),
         (stranger, "x509: certificate signed by unknown authority"),
@@ -317,8 +317,8 @@ def test_every_refused_handshake_is_reported(
     ):
         with pytest.raises(_transport.RpcError):
             call(channel_to(client, address, **{"ca_file": authority.file, **tls}))
-        told.append(reason)
-        server.wait_for(_transport.HANDSHAKE_FAILED, len(told))  # threads report in any order
+        reasons.append(reason)
+        server.wait_for(_transport.HANDSHAKE_FAILED, len(reasons))  # threads report in any order
     host, port = address.split(":")
     for begin, reason in (
         (b"GET / HTTP/1.1\r\n\r\n", "tls: first record does not look like a TLS handshake"),
@@ -329,14 +329,14 @@ def test_every_refused_handshake_is_reported(
             own = "{}:{}".format(*wire.getsockname())
             wire.sendall(begin)
         if reason:
-            told.append(reason)
-            *_, event = server.wait_for(_transport.HANDSHAKE_FAILED, len(told))
+            reasons.append(reason)
+            *_, event = server.wait_for(_transport.HANDSHAKE_FAILED, len(reasons))
             assert (event[2].address, event[4]) == (own, 0)
     Path(authority.folder / "server.key").write_text("nonsense")
     socket.create_connection((host, int(port)), timeout=10).close()
-    told.append("server.key: ")
-    events = server.wait_for(_transport.HANDSHAKE_FAILED, len(told))
-    assert all(reason in event[3] for reason, event in zip(told, events, strict=True)), events
+    reasons.append("server.key: ")
+    events = server.wait_for(_transport.HANDSHAKE_FAILED, len(reasons))
+    assert all(reason in event[3] for reason, event in zip(reasons, events, strict=True)), events
 
 
 def test_one_port_serves_tls_and_plaintext(

@@ -43,8 +43,8 @@ def _true(step_: Step, name: str) -> bool:
 
 def ours(store: Store, step_: Step, recorded: str, now_ns: int | None = None) -> Answer:
     """Our answer. The expiry and, where it shows, the time are read off the `recorded` body."""
-    expire_ns, told_now_ns = times(recorded)
-    now_ns = now_ns if told_now_ns is None else told_now_ns
+    expire_ns, recorded_now_ns = times(recorded)
+    now_ns = now_ns if recorded_now_ns is None else recorded_now_ns
     path = KEYS_PREFIX + step_.path
     if step_.verb == "GET":
         return _ours_get(store, step_, path, now_ns or 0)

@@ -110,8 +110,8 @@ def test_waiters_below_a_deleted_directory_are_notified(how: str, waiters_elsewh
         assert store.has_ttl_keys
         apply(store, Request("SYNC", time_ns=NOW + 1), NOW + 1)
         assert not store.has_ttl_keys
-    told = [[event.action for event in waiter.take()] for waiter in below]
-    assert told == [[how]] * 4 + [[]] * 2
+    actions = [[event.action for event in waiter.take()] for waiter in below]
+    assert actions == [[how]] * 4 + [[]] * 2
     assert refusal(store, DEEP) == (100, TOP)
 
 
@@ -123,7 +123,7 @@ def test_recursive_waiters_are_notified_of_a_deep_change(waiters_elsewhere: int)
         store.watch(f"/1/other{number}", recursive=True, stream=True, since=0)
     half = "/1/xy" + "/x" * (DEPTH // 2)
     deep = half + "/x" * (DEPTH // 2)
-    told = [
+    expected = [
         store.watch(path, recursive=recursive, stream=False, since=0)
         for path, recursive in (("/", True), ("/1", True), (half, True), (deep, False))
     ]
@@ -132,7 +132,7 @@ def test_recursive_waiters_are_notified_of_a_deep_change(waiters_elsewhere: int)
         for path, recursive in ((half, False), (half + "/xx", True), ("/1/x", True))
     ]
     done(store, "PUT", deep, "new")
-    assert [[event.node.key for event in waiter.take()] for waiter in told] == [[deep]] * 4
+    assert [[event.node.key for event in waiter.take()] for waiter in expected] == [[deep]] * 4
     assert [waiter.take() for waiter in deaf] == [[]] * 3
 
 

@@ -27,7 +27,7 @@ def wait(store: Store, path: str, since: int = 0, **how: bool) -> Waiter:
     )
 
 
-def told(waiter: Waiter) -> list[tuple[str, str]]:
+def events_of(waiter: Waiter) -> list[tuple[str, str]]:
     return [(event.action, event.node.key) for event in waiter.take()]
 
 
@@ -41,7 +41,7 @@ def test_a_waiter_is_removed_after_one_event() -> None:
     put(store, "/1/a")
     assert store.hub.take_notified() == [waiter]
     assert waiter.removed
-    assert told(waiter) == [("set", "/1/a")]
+    assert events_of(waiter) == [("set", "/1/a")]
     assert store.hub.count == 0
 
 
@@ -54,7 +54,7 @@ def test_a_future_index_waits_and_the_start_index_is_reported() -> None:
     put(store, "/1/a")
     assert waiter.events == []
     assert put(store, "/1/a").index == 3
-    assert told(waiter) == [("set", "/1/a")]
+    assert events_of(waiter) == [("set", "/1/a")]
 
 
 def test_recursive_waiters_see_descendants_except_hidden_ones() -> None:
@@ -66,10 +66,10 @@ def test_recursive_waiters_see_descendants_except_hidden_ones() -> None:
     flat = wait(store, "/1/a", stream=True)
     for path in ("/1/a/b", "/1/a/_h/x", "/1/a/c/_h", "/1/ab"):
         put(store, path)
-    assert told(above) == [("set", "/1/a/b")]
-    assert told(root) == [("set", "/1/a/b"), ("set", "/1/ab")]
-    assert told(inside) == [("set", "/1/a/_h/x")]
-    assert told(flat) == []
+    assert events_of(above) == [("set", "/1/a/b")]
+    assert events_of(root) == [("set", "/1/a/b"), ("set", "/1/ab")]
+    assert events_of(inside) == [("set", "/1/a/_h/x")]
+    assert events_of(flat) == []
 
 
 def test_a_stream_gets_two_events_for_its_own_deletion() -> None:
@@ -78,7 +78,7 @@ def test_a_stream_gets_two_events_for_its_own_deletion() -> None:
     put(store, "/1/a")
     stream = wait(store, "/1/a", stream=True)
     store.delete("/1/a", directory=False, recursive=False, now_ns=NOW)
-    assert told(stream) == [("delete", "/1/a")] * 2
+    assert events_of(stream) == [("delete", "/1/a")] * 2
 
 
 @pytest.mark.parametrize("how", ["delete", "expire"])
@@ -93,9 +93,9 @@ def test_waiters_below_a_vanishing_directory_are_notified(how: str) -> None:
         store.delete("/1/d", directory=True, recursive=True, now_ns=NOW)
     else:
         store.delete_expired(NOW + S, NOW + S)
-    assert told(waiter) == [(how, "/1/d")]
-    assert told(absent) == []
-    assert told(wait(store, "/1/d/a/b", since=3)) == [(how, "/1/d")], "and so says the history"
+    assert events_of(waiter) == [(how, "/1/d")]
+    assert events_of(absent) == []
+    assert events_of(wait(store, "/1/d/a/b", since=3)) == [(how, "/1/d")], "and so says the history"
 
 
 @pytest.mark.parametrize(("count", "dropped"), [(100, False), (101, True)])
@@ -137,7 +137,7 @@ def test_refreshes_notify_no_waiter_and_are_skipped_in_the_history() -> None:
     assert wait(store, "/1/a", since=2).events == []
     assert store.delete_expired(NOW + 8 * S, NOW) == []
     assert [each.node.key for each in store.delete_expired(NOW + 9 * S, NOW)] == ["/1/a"]
-    assert told(waiter) == [("expire", "/1/a")]
+    assert events_of(waiter) == [("expire", "/1/a")]
 
 
 def test_nodes_expire_in_order_with_their_children() -> None:

@@ -128,12 +128,12 @@ def register(name: str, host: str, keep: bool, lease_ttl: int, path: str, **opti
     from corum.apps.dns.records import BadService, key_for, read_service
 
     connection = connection_of(options)
-    told = {field: found for field, found in options.items() if found}
+    service = {field: found for field, found in options.items() if found}
     if host:
-        told["host"] = host
-    if not host and "text" not in told:
+        service["host"] = host
+    if not host and "text" not in service:
         raise click.UsageError("give a HOST or --text")
-    value = json.dumps(told)
+    value = json.dumps(service)
     key = key_for(_name(name), host, options["port"], path.rstrip("/"))
     try:
         read_service(key, value.encode(), 0, path.rstrip("/"))

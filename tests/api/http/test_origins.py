@@ -100,9 +100,9 @@ def test_cors_lists_the_allowed_origins(cors: tuple[str, ...], allowed: bool) ->
     member = corum.Member()
     member._settings.http = Rules(cors=cors)
     with member:
-        status, told = ask(member.endpoint, "POST", "/v3/kv/range", '{"key":"YQ=="}', EVIL)
+        status, cors_headers = ask(member.endpoint, "POST", "/v3/kv/range", '{"key":"YQ=="}', EVIL)
         assert status == (200 if allowed else 403)
-        assert bool(told) == allowed
+        assert bool(cors_headers) == allowed
 
 
 def test_the_v2_proxy_enforces_the_origin_policy(

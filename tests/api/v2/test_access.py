@@ -142,16 +142,16 @@ def test_v2_access_matches_the_table(asked: Asked, who: str) -> None:
     """All other requests get 401 with the text of etcd's v2 API."""
     for group, routes in ROUTES.items():
         for verb, path, body in routes:
-            status, told = asked.ask(verb, path, body, asked.callers[who])
+            status, content = asked.ask(verb, path, body, asked.callers[who])
             allowed = group in ALLOWED[who]
-            assert (status != 401) == allowed, (verb, path, status, told)
-            assert allowed or verb == "HEAD" or b"Insufficient credentials" in told
+            assert (status != 401) == allowed, (verb, path, status, content)
+            assert allowed or verb == "HEAD" or b"Insufficient credentials" in content
 
 
 def test_guests_have_no_permissions_while_v3_authentication_is_on(asked: Asked) -> None:
     """This holds even though v2's guest role may read and write everything by default."""
-    status, told = asked.ask("GET", "/v2/auth/roles/guest", None, "Basic root:v2-root")
-    assert (status, json.loads(told)["permissions"]["kv"]["write"]) == (200, ["/*"])
+    status, content = asked.ask("GET", "/v2/auth/roles/guest", None, "Basic root:v2-root")
+    assert (status, json.loads(content)["permissions"]["kv"]["write"]) == (200, ["/*"])
     assert asked.ask("PUT", "/v2/keys/pub/a", "value=3")[0] == 401
 
 

@@ -272,9 +272,12 @@ def test_allowed_origins_get_cors_headers() -> None:
     member._settings.http = Rules(cors=("http://a.com:80",))
     with member:
         client = Http(member.endpoint)
-        for origin, told in (("http://a.com:80", "http://a.com:80"), ("http://b.com", None)):
+        for origin, allowed_origin in (
+            ("http://a.com:80", "http://a.com:80"),
+            ("http://b.com", None),
+        ):
             client.connection.request("GET", "/v2/keys/", headers={"Origin": origin})
             answer = client.connection.getresponse()
             answer.read()
-            assert answer.headers["Access-Control-Allow-Origin"] == told
+            assert answer.headers["Access-Control-Allow-Origin"] == allowed_origin
         client.connection.close()

@@ -184,12 +184,12 @@ def test_a_compacted_revision_ends_a_watch_with_an_error(
     for number in range(3):
         revision = client.put("/a/x", str(number)).header.revision
     client.compact(revision)
-    told: list[Change] = []
+    reported: list[Change] = []
     source = V3Source(corum.Client(endpoint))
     with contextlib.closing(source):
-        source.watch(["/a"], 1, told.append)
-        until(lambda: told)
-    assert "compacted" in told[0].error
+        source.watch(["/a"], 1, reported.append)
+        until(lambda: reported)
+    assert "compacted" in reported[0].error
 
 
 def test_a_denied_resource_does_not_block_the_others(files: Files) -> None:

@@ -65,8 +65,10 @@ def world(client: corum.Client, port: int, rng: random.Random) -> dict[str, Any]
     services = {some_name(rng): some_service(rng) for _ in range(rng.randint(3, 14))}
     services |= {"n1.ns.dns.skydns.local": {"host": "10.1.0.53"}} if rng.random() < 0.5 else {}
     client.delete("/skydns/", prefix=True)
-    keys = {"/skydns/" + "/".join(name.split(".")[::-1]): told for name, told in services.items()}
-    client.txn([], [put(key, json.dumps(told)) for key, told in keys.items()])
+    keys = {
+        "/skydns/" + "/".join(name.split(".")[::-1]): service for name, service in services.items()
+    }
+    client.txn([], [put(key, json.dumps(service)) for key, service in keys.items()])
     names = {*services, *ZONES, some_name(rng), f"*.{ZONES[0]}", f"any.web.{ZONES[1]}"}
     questions = [f"{name} {rdtype}" for name in sorted(names) for rdtype in TYPES]
     return {"services": services, "answers": {q: asked(port, *q.split()) for q in questions}}

@@ -16,10 +16,10 @@ ROOT = "/skydns"
 ZONES = ("skydns.local", "other.test", "10.in-addr.arpa")
 
 
-def change(key: str, told: Any, lease: int = 0) -> Change:
+def change(key: str, service: Any, lease: int = 0) -> Change:
     """A key that has got a value; None: it is gone."""
-    told = told if isinstance(told, bytes | None) else json.dumps(told).encode()
-    new = None if told is None else KeyValue(key.encode(), told, 1, 1, 1, lease)
+    service = service if isinstance(service, bytes | None) else json.dumps(service).encode()
+    new = None if service is None else KeyValue(key.encode(), service, 1, 1, 1, lease)
     return Change(key.encode(), None, new)
 
 
@@ -27,7 +27,8 @@ def record_set_of(services: Mapping[str, Any]) -> RecordSet:
     """Services by their names."""
     record_set = RecordSet(ROOT)
     changes = [
-        change(path_of(dns.name.from_text(name), ROOT), told) for name, told in services.items()
+        change(path_of(dns.name.from_text(name), ROOT), service)
+        for name, service in services.items()
     ]
     assert record_set.apply(changes) == []
     return record_set

@@ -96,8 +96,11 @@ def test_external_names_are_resolved_once_and_reused() -> None:
     web = dns.name.from_text("web.example")
     first = ask(record_set, "web.skydns.local", "SRV")
     assert list(first.wanted) == [Question(web, A), Question(web, AAAA)]
-    told = {Question(web, A): [Record(web, 9, Ipv4("IN", "A", "192.0.2.1"))], first.wanted[1]: ()}
-    then = ask(record_set, "web.skydns.local", "SRV", told)
+    resolved = {
+        Question(web, A): [Record(web, 9, Ipv4("IN", "A", "192.0.2.1"))],
+        first.wanted[1]: (),
+    }
+    then = ask(record_set, "web.skydns.local", "SRV", resolved)
     assert (len(then.answer), lines(then.additional)) == (2, ["web.example. 9 A 192.0.2.1"])
     assert not then.wanted
 
@@ -254,10 +257,10 @@ FIELDS = ("host", "port", "priority", "weight", "text", "mail", "ttl", "targetst
     st.lists(st.dictionaries(st.sampled_from(FIELDS), JSON), max_size=4),
     st.sampled_from(["10.0.0.1", "web.skydns.local", ""]),
 )
-def test_no_stored_value_crashes_a_lookup(told: list[dict[str, Any]], host: str) -> None:
+def test_no_stored_value_crashes_a_lookup(stored: list[dict[str, Any]], host: str) -> None:
     """Any stored value is either refused when it is read, or can be sent in an answer."""
     record_set = RecordSet(ROOT)
-    services = [{"host": host, **fields} for fields in told]
+    services = [{"host": host, **fields} for fields in stored]
     record_set.apply(
         [change(f"{ROOT}/local/skydns/web/{n}", one) for n, one in enumerate(services)]
     )

@@ -31,9 +31,9 @@ def run(client: corum.Client, *words: str, status: int = 0) -> str:
 def test_services_are_written_shown_and_deleted(client: corum.Client) -> None:
     web = ("web.skydns.local", "10.0.0.1", "--port", "80", "--ttl", "60")
     assert run(client, "register", *web, "--keep") == "/skydns/local/skydns/web/10-0-0-1-80\n"
-    told = client.get("/skydns/local/skydns/web/10-0-0-1-80")
-    assert told is not None
-    assert told.text == '{"port": 80, "ttl": 60, "host": "10.0.0.1"}'
+    stored = client.get("/skydns/local/skydns/web/10-0-0-1-80")
+    assert stored is not None
+    assert stored.text == '{"port": 80, "ttl": 60, "host": "10.0.0.1"}'
     run(client, "register", "WWW.skydns.local", "web.skydns.local", "--keep")
     client.put("/skydns/local/skydns/zzz", "oops")
     rows = [line.split()[:3] for line in run(client, "list").splitlines()[1:]]

@@ -64,8 +64,8 @@ def serving(endpoint: str, *zones: str, **settings: Any) -> Iterator[Served]:
         yield served
 
 
-def put(client: corum.Client, key: str, lease: int = 0, **told: Any) -> None:
-    client.put(f"/skydns/local/skydns/{key}", json.dumps(told), lease=lease)
+def put(client: corum.Client, key: str, lease: int = 0, **service: Any) -> None:
+    client.put(f"/skydns/local/skydns/{key}", json.dumps(service), lease=lease)
 
 
 @pytest.fixture

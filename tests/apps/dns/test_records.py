@@ -17,7 +17,7 @@ from corum.apps.dns.records import (
 
 
 @pytest.mark.parametrize(
-    ("told", "why"),
+    ("stored", "why"),
     [
         (b"10.0.0.1", "the value is no JSON"),
         (b"\xff", "the value is no JSON"),
@@ -32,9 +32,9 @@ from corum.apps.dns.records import (
         (b"[" * 100_000, "the value is no JSON"),
     ],
 )
-def test_an_invalid_service_is_refused_with_a_reason(told: bytes, why: str) -> None:
+def test_an_invalid_service_is_refused_with_a_reason(stored: bytes, why: str) -> None:
     with pytest.raises(BadService, match=why.replace(".", r"\.")):
-        read_service("/skydns/local/x", told, 0, ROOT)
+        read_service("/skydns/local/x", stored, 0, ROOT)
 
 
 def test_a_key_that_is_not_a_dns_name_is_refused() -> None:
@@ -54,14 +54,14 @@ def test_a_bad_value_is_reported_and_other_values_are_loaded() -> None:
 
 
 def test_ip_addresses_are_normalized_and_other_hosts_are_not_addresses() -> None:
-    for told, found in (
+    for stored, found in (
         ("10.0.0.1", "10.0.0.1"),
         ("FD00:0::1", "fd00::1"),
         ("::ffff:10.0.0.1", "10.0.0.1"),
         ("10.0.0.256", ""),
         ("web", ""),
     ):
-        assert address_of(told) == found
+        assert address_of(stored) == found
 
 
 def test_addresses_are_stored_under_subkeys_and_aliases_under_the_name_itself() -> None:
@@ -127,9 +127,9 @@ def test_a_large_batch_of_changes_stays_sorted() -> None:
 
 
 def test_instances_of_the_discovery_recipe_are_services() -> None:
-    told = {"Op": 0, "Addr": "10.0.0.1:25", "Metadata": None}
+    instance = {"Op": 0, "Addr": "10.0.0.1:25", "Metadata": None}
     (found,) = as_services(
-        [change("services/eu/mail/10.0.0.1:25", told)], "services", ROOT, zones()[0]
+        [change("services/eu/mail/10.0.0.1:25", instance)], "services", ROOT, zones()[0]
     )
     assert found.key == b"/skydns/local/skydns/eu/mail/10-0-0-1-25"
     assert found.new is not None

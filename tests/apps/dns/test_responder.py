@@ -28,7 +28,7 @@ def responder() -> Responder:
     return made
 
 
-def told(responder: Responder, data: bytes, *, tcp: bool = False) -> dns.message.Message:
+def answer_of(responder: Responder, data: bytes, *, tcp: bool = False) -> dns.message.Message:
     answer = responder.at_once(data, tcp=tcp)
     assert answer is not None
     return dns.message.from_wire(answer)
@@ -42,7 +42,7 @@ def test_the_case_of_a_question_is_kept(responder: Responder) -> None:
     """This also holds for a cached answer, because resolvers check the case."""
     for name in ("web.SkyDNS.local.", "WEB.skydns.LOCAL.", "web.skydns.local.") * (REPEATS + 1):
         asked = query(name)
-        answer = told(responder, asked)
+        answer = answer_of(responder, asked)
         assert str(answer.question[0].name) == str(answer.answer[0].name) == name
         assert (answer.id, len(answer.answer[0])) == (int.from_bytes(asked[:2]), 2)
 
@@ -52,8 +52,8 @@ def test_a_cached_answer_equals_a_fresh_one(responder: Responder) -> None:
     for options in ({}, {"use_edns": 0, "payload": 600}, {"use_edns": 0, "payload": 4096}):
         for rdtype in ("A", "SRV", "TXT"):
             asked = query("a.web.skydns.local", rdtype, **options)
-            first = told(responder, asked)
-            assert [told(responder, asked) for _ in range(REPEATS)] == [first] * REPEATS
+            first = answer_of(responder, asked)
+            assert [answer_of(responder, asked) for _ in range(REPEATS)] == [first] * REPEATS
             assert first.edns == (0 if options else -1)
 
 
@@ -62,7 +62,7 @@ def test_edns_cookies_do_not_affect_the_cache(responder: Responder) -> None:
     plain = query("web.skydns.local", use_edns=0)
     for number in range(KEPT_MAX // 100):
         cookie = b"\0\x0a\0\x08" + number.to_bytes(8)
-        answer = told(responder, plain[:-2] + len(cookie).to_bytes(2) + cookie)
+        answer = answer_of(responder, plain[:-2] + len(cookie).to_bytes(2) + cookie)
         assert (len(answer.answer[0]), answer.options) == (2, ())
     assert len(responder._kept) == 1
 
@@ -70,7 +70,7 @@ def test_edns_cookies_do_not_affect_the_cache(responder: Responder) -> None:
 def test_not_every_answer_is_cached(responder: Responder, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(responder_module, "KEPT_MAX", 5)
     for number in range(11):
-        told(responder, query(f"i{number}.many.skydns.local"))
+        answer_of(responder, query(f"i{number}.many.skydns.local"))
         assert len(responder._kept) == number % 5 + 1
 
 
@@ -95,7 +95,7 @@ def test_other_queries_and_changes_do_not_disturb_the_rotation(responder: Respon
     firsts = []
     for serial in range(6):
         firsts.append(first_record(responder, "web.skydns.local"))
-        told(responder, query("web.skydns.local", "AAAA"))
+        answer_of(responder, query("web.skydns.local", "AAAA"))
         responder.changed(serial)
     assert firsts == firsts[:2] * 3
     assert set(firsts) == {"10.0.0.1", "10.0.0.2"}
@@ -105,13 +105,13 @@ def test_changes_are_answered_at_once() -> None:
     record_set = record_set_of(WEB)
     responder = Responder(record_set, zones(), Upstream(()))
     asked = query("web.skydns.local", "SRV")
-    assert told(responder, asked).rcode() == dns.rcode.SERVFAIL  # nothing is known yet
+    assert answer_of(responder, asked).rcode() == dns.rcode.SERVFAIL  # nothing is known yet
     responder.is_ready = True
     for _ in range(REPEATS + 1):
-        assert len(told(responder, asked).answer[0]) == 2
+        assert len(answer_of(responder, asked).answer[0]) == 2
     record_set.apply([change(f"{ROOT}/local/skydns/web/a", None)])
     responder.changed(8)
-    assert len(told(responder, asked).answer[0]) == 1
+    assert len(answer_of(responder, asked).answer[0]) == 1
 
 
 def test_long_answers_are_truncated(responder: Responder) -> None:
@@ -123,7 +123,7 @@ def test_long_answers_are_truncated(responder: Responder) -> None:
         message = dns.message.from_wire(answer)
         assert message.flags & dns.flags.TC
         assert limit - 16 - 11 <= len(answer) <= limit
-    whole = told(responder, query("many.skydns.local"), tcp=True)
+    whole = answer_of(responder, query("many.skydns.local"), tcp=True)
     assert (len(whole.answer[0]), whole.flags & dns.flags.TC) == (300, 0)
 
 
@@ -143,7 +143,7 @@ def test_invalid_queries_are_refused(responder: Responder) -> None:
         (query("example.org"), dns.rcode.REFUSED),
         (good[:-5] + b"\1" + good[-4:], dns.rcode.BADVERS),
     ):
-        answer = told(responder, data)
+        answer = answer_of(responder, data)
         assert (answer.rcode(), answer.id) == (rcode, int.from_bytes(data[:2])), data
     assert responder.at_once(b"", tcp=False) == b""
     assert responder.at_once(good[:2] + b"\x80" + good[3:], tcp=False) == b""
@@ -198,14 +198,14 @@ def test_the_next_server_is_asked_after_a_failure(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(upstream, "_by_udp", answered)
     others = Upstream([first, second])
 
-    def told() -> int:
+    def rcode() -> int:
         answer = asyncio.run(others.relay(query("example.org"), tcp=False))
         assert answer is not None
         return dns.message.from_wire(answer).rcode()
 
-    assert (told(), asked) == (dns.rcode.NOERROR, [first, second])
+    assert (rcode(), asked) == (dns.rcode.NOERROR, [first, second])
     rcodes[second] = dns.rcode.REFUSED
-    assert told() == dns.rcode.SERVFAIL
+    assert rcode() == dns.rcode.SERVFAIL
     rcodes[first] = dns.rcode.NXDOMAIN
     asked.clear()
-    assert (told(), asked) == (dns.rcode.NXDOMAIN, [first])
+    assert (rcode(), asked) == (dns.rcode.NXDOMAIN, [first])

@@ -48,8 +48,10 @@ MANAGED = ("/data", "/data/nodes/1/", "/data/nope", "/mapping", "/mapping/192.16
 def ask(port: int, verb: str, path: str, body: Any = None, **headers: str) -> tuple[int, str]:
     """Status and text."""
     link = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
-    told = None if body is None else json.dumps(body)
-    link.request(verb, path, told, {name.replace("_", "-"): text for name, text in headers.items()})
+    payload = None if body is None else json.dumps(body)
+    link.request(
+        verb, path, payload, {name.replace("_", "-"): text for name, text in headers.items()}
+    )
     reply = link.getresponse()
     found = reply.status, reply.read().decode()
     link.close()
@@ -61,7 +63,7 @@ def write(manage_port: int) -> None:
         assert ask(manage_port, "POST", f"/v1{path}", body) == (200, "OK")
 
 
-def told(port: int, manage_port: int) -> dict[str, tuple[int, str]]:
+def answers_of(port: int, manage_port: int) -> dict[str, tuple[int, str]]:
     """The answers to every host for every path and format, and those of the management port."""
     answers = {
         f"{host} {path} {accept}": ask(port, "GET", path, Accept=accept, X_Forwarded_For=host)
@@ -78,5 +80,5 @@ if __name__ == "__main__":
     ports = int(sys.argv[1]), int(sys.argv[2])
     write(ports[1])
     time.sleep(0.5)  # Metad says that it has written before it knows what
-    text = json.dumps(told(*ports), indent=0, ensure_ascii=False)
+    text = json.dumps(answers_of(*ports), indent=0, ensure_ascii=False)
     Path(__file__).with_name("metad.json").write_text(f"{text}\n")

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 import corum
-from apps.metadata.record_metad import ask, told, write
+from apps.metadata.record_metad import answers_of, ask, write
 from corum.apps import key_follower as following
 from corum.apps.metadata.daemon import MetadataDaemon, MetadataSettings
 from support.app_service import running
@@ -86,7 +86,7 @@ def test_responses_match_metad(client: corum.Client) -> None:
     recorded = json.loads(METAD.read_text())
     with serving(client.endpoints[0], prefix="/data", xff=True) as served:
         write(served.manage_port)
-        found = told(served.port, served.manage_port)
+        found = answers_of(served.port, served.manage_port)
     assert found.keys() == recorded.keys()
     for question, (status, text) in recorded.items():
         assert found[question][0] == status, question
@@ -211,8 +211,8 @@ def test_reads_work_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> No
         first.stop()
         until(lambda: served.manage("GET", "/health")[1]["etcd_silent_s"])
         assert served.get("/self") == {"me": "A"}
-        status, told = served.manage("PUT", "/v1/data", {"a": "B"})
-        assert (status, told["message"][:5]) == (503, "etcd:")
+        status, refusal = served.manage("PUT", "/v1/data", {"a": "B"})
+        assert (status, refusal["message"][:5]) == (503, "etcd:")
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,7 @@ def test_parents_of_an_allowed_path_stay_hidden() -> None:
 
 
 @pytest.mark.parametrize(
-    ("told", "keys"),
+    ("content", "keys"),
     [
         ({"a": {"b": [1, 2.50, None]}}, {"/a/b/0": "1", "/a/b/1": "2.5", "/a/b/2": ""}),
         ({"a": True, "": "x", "/": "y"}, {"/a": "true"}),
@@ -67,8 +67,8 @@ def test_parents_of_an_allowed_path_stay_hidden() -> None:
         ("x", {"": "x"}),
     ],
 )
-def test_json_becomes_keys(told: Any, keys: dict[str, str]) -> None:
-    assert keys_of(told) == keys
+def test_json_becomes_keys(content: Any, keys: dict[str, str]) -> None:
+    assert keys_of(content) == keys
 
 
 def test_excessive_nesting_is_refused() -> None:
@@ -81,7 +81,7 @@ def test_excessive_nesting_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("told", "path", "why"),
+    ("mapping", "path", "why"),
     [
         ([], "", "json object"),
         ({"web": {}}, "", "should be ip"),
@@ -95,12 +95,12 @@ def test_excessive_nesting_is_refused() -> None:
         ({"b": "/c"}, "10.0.0.1/a", None),
     ],
 )
-def test_mappings_are_validated(told: Any, path: str, why: str | None) -> None:
+def test_mappings_are_validated(mapping: Any, path: str, why: str | None) -> None:
     if why is None:
-        check_mapping(told, parts_of(path))
+        check_mapping(mapping, parts_of(path))
         return
     with pytest.raises(BadRequest, match=why):
-        check_mapping(told, parts_of(path))
+        check_mapping(mapping, parts_of(path))
 
 
 @pytest.mark.parametrize(

@@ -54,11 +54,11 @@ def test_a_proxy_certificate_with_a_common_name_is_refused(
 ) -> None:
     """Members would take every client of the proxy for that user."""
     cert, key = Authority(tmp_path, "ca").issue("client", "root")
-    told = refused(
+    complaint = refused(
         capsys,
         *("grpc-proxy", "start", "--listen-addr=127.0.0.1:0", f"--cert={cert}", f"--key={key}"),
     )
-    assert told == f"cert has non empty Common Name (root): {cert}"
+    assert complaint == f"cert has non empty Common Name (root): {cert}"
 
 
 def answers(records: dict[str, list[tuple[int, int, int, str]]]) -> Any:

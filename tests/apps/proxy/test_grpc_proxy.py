@@ -62,8 +62,8 @@ def test_many_watchers_share_one_upstream_watch(etcd: Server, proxy: Proxy, clie
                 watch(stream, b"shared")
         client.call("KV/Put", rpc.PutRequest(key=b"shared", value=b"1"))
         for stream in (one, other):
-            told = [stream.receive() for _ in range(50)]
-            assert sorted(each.watch_id for each in told) == list(range(50))
+            created = [stream.receive() for _ in range(50)]
+            assert sorted(each.watch_id for each in created) == list(range(50))
         assert metric(etcd, "etcd_debugging_mvcc_watcher_total") == before + 1
         name = "etcd_grpc_proxy_watchers_coalescing_total"
         assert metric(proxy, name, "/proxy/metrics") == 99
@@ -74,8 +74,8 @@ def test_progress_is_reported_when_asked_for(client: Client) -> None:
         watch(stream, b"progress")
         revision = client.call("KV/Put", rpc.PutRequest(key=b"other")).header.revision
         stream.send(rpc.WatchRequest(progress_request=rpc.WatchProgressRequest()))
-        told = stream.receive()
-        assert (told.watch_id, told.header.revision >= revision) == (-1, True)
+        notice = stream.receive()
+        assert (notice.watch_id, notice.header.revision >= revision) == (-1, True)
 
 
 def test_a_watch_of_compacted_history_ends(client: Client) -> None:
@@ -173,8 +173,8 @@ def test_clients_see_only_their_namespace(
         assert [event.kv.key for event in events] == [b"inside", b"inside"]
         assert events[1].prev_kv.key == b"inside"
         etcdctl(tool, proxy, "put", "inside", "2")
-        told = etcdctl(tool, proxy, "get", "", "--from-key", "--keys-only").stdout.split()
-        assert told == ["inside", f"proxies/{proxy.endpoint}"]
+        keys = etcdctl(tool, proxy, "get", "", "--from-key", "--keys-only").stdout.split()
+        assert keys == ["inside", f"proxies/{proxy.endpoint}"]
         assert etcdctl(tool, etcd, "get", "ns/inside").stdout == "ns/inside\n2\n"
         assert proxy.endpoint in etcdctl(tool, proxy, "member", "list").stdout
 

@@ -43,8 +43,8 @@ def entry(lease: int, mark: bytes = b"") -> Any:
 
 def answer(leasing: Leasing, plan: Plan, revision: int, *parts: Any, good: bool = True) -> Any:
     """etcd's answer to a transaction."""
-    told = rpc.TxnResponse(header=header(revision), succeeded=good, responses=parts)
-    return leasing.answered(plan, told.SerializeToString(), revision)
+    response = rpc.TxnResponse(header=header(revision), succeeded=good, responses=parts)
+    return leasing.answered(plan, response.SerializeToString(), revision)
 
 
 def own(leasing: Leasing, text: bytes, revision: int) -> None:

@@ -44,18 +44,18 @@ class Both:
         tools = go_tools()
         assert tools is not None
         go, ours = (
-            self._told(etcdctl(tools / "etcdctl", proxy, *words, stdin=stdin), proxy)
+            self._printed(etcdctl(tools / "etcdctl", proxy, *words, stdin=stdin), proxy)
             for proxy in self.proxies
         )
         assert ours == go, words
         return go
 
     @staticmethod
-    def _told(done: subprocess.CompletedProcess[str], proxy: Server) -> str:
+    def _printed(done: subprocess.CompletedProcess[str], proxy: Server) -> str:
         """Exit code, output, and the last line of complaint, without what differs by server."""
         complaint = done.stderr.splitlines()[-1:]
-        told = f"{done.returncode} {done.stdout}{complaint}".replace(proxy.endpoint, "ENDPOINT")
-        return re.sub(r'("(?:Cluster|Member)ID" :) \d+|code = \w+', r"\1", told)
+        output = f"{done.returncode} {done.stdout}{complaint}".replace(proxy.endpoint, "ENDPOINT")
+        return re.sub(r'("(?:Cluster|Member)ID" :) \d+|code = \w+', r"\1", output)
 
 
 @pytest.fixture(scope="module")
@@ -131,7 +131,7 @@ def test_watches_match_the_go_proxy(both: Both) -> None:
     base = both.same("KV/Put", rpc.PutRequest(key=b"w", value=b"0"))["header"]["revision"]
     found = []
     for client in both.clients:
-        told: dict[int, list[Any]] = {}
+        by_watch: dict[int, list[Any]] = {}
         with client.watch() as stream:
             for options in (
                 {},
@@ -142,17 +142,17 @@ def test_watches_match_the_go_proxy(both: Both) -> None:
                 create = rpc.WatchCreateRequest(key=b"w", range_end=b"x", **options)
                 stream.send(rpc.WatchRequest(create_request=create))
                 while not (answer := stream.receive()).created:  # past events may come first
-                    told[answer.watch_id] += [masked(event) for event in answer.events]
-                told[answer.watch_id] = []
+                    by_watch[answer.watch_id] += [masked(event) for event in answer.events]
+                by_watch[answer.watch_id] = []
             client.call("KV/Put", rpc.PutRequest(key=b"w", value=b"1"))
             client.call("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"w"))
             client.call("KV/Put", rpc.PutRequest(key=b"w", value=b"2"))
-            while any(_newest(events) < base + 3 for events in told.values()):
+            while any(_newest(events) < base + 3 for events in by_watch.values()):
                 answer = stream.receive()
-                told[answer.watch_id] += [masked(event) for event in answer.events]
+                by_watch[answer.watch_id] += [masked(event) for event in answer.events]
             stream.send(rpc.WatchRequest(cancel_request=rpc.WatchCancelRequest(watch_id=1)))
             assert stream.receive().canceled
-        found.append(told)
+        found.append(by_watch)
     assert found[0] == found[1]
 
 
@@ -244,7 +244,7 @@ def test_help_and_flag_errors_match_the_go_proxy(go_program: Program, our_progra
         "gateway start --endpoints=127.0.0.1:23790",
         "grpc-proxy start --resolver-ttl=5",
     ):
-        told = []
+        outcomes = []
         for program in (go_program, our_program):
             done = subprocess.run(
                 [*program.argv, *words.split()],
@@ -256,5 +256,5 @@ def test_help_and_flag_errors_match_the_go_proxy(go_program: Program, our_progra
             )
             lines = f"{done.stdout}\n{done.stderr}".splitlines()
             kept = [line for line in lines if line and not line.startswith("{")]
-            told.append((done.returncode, kept[:1] if done.returncode else kept))
-        assert told[0] == told[1], words
+            outcomes.append((done.returncode, kept[:1] if done.returncode else kept))
+        assert outcomes[0] == outcomes[1], words

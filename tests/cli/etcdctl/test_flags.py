@@ -86,9 +86,9 @@ def test_flags_may_stand_between_arguments_until_the_separator() -> None:
     ],
 )
 def test_flag_errors_match_pflag(words: list[str], complaint: str) -> None:
-    with pytest.raises(FlagError) as told:
+    with pytest.raises(FlagError) as raised:
         parse(FLAGS, words)
-    assert str(told.value) == complaint
+    assert str(raised.value) == complaint
 
 
 def test_commands_are_found_after_flags_and_by_prefix() -> None:
@@ -107,16 +107,16 @@ def test_a_typo_gets_suggestions() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("words", "expected"),
     [
         (["member", "lst"], ['unknown command "lst" for "etcdctl member"', "\tlist\n"]),
         (["gte", "a"], ['unknown command "gte" for "etcdctl"', "\tget\n"]),
     ],
 )
-def test_an_unknown_command_gets_a_suggestion(words, told, capfdbinary):
+def test_an_unknown_command_gets_a_suggestion(words, expected, capfdbinary):
     assert run(PROGRAM, words) == 1
     shown = capfdbinary.readouterr().err.decode()
-    assert all(part in shown for part in told)
+    assert all(part in shown for part in expected)
 
 
 @pytest.mark.parametrize("program", [PROGRAM, ETCDUTL])

@@ -78,11 +78,11 @@ def test_good_data_is_replaced_only_when_told_and_only_once(tmp_path: Path, back
     assert run(every) == {old, 0}
     assert all(f"--discard-cluster={old:x}" in machine.said for machine in every)
 
-    told = replace(backup[0], discarded=(old,))
-    (new,) = run(machines(tmp_path, told))
+    discarding = replace(backup[0], discarded=(old,))
+    (new,) = run(machines(tmp_path, discarding))
     assert new not in (0, old)
     assert any(tmp_path.glob("m1/member.replaced-*/wal/*.wal"))
-    assert run(machines(tmp_path, told)) == {new}
+    assert run(machines(tmp_path, discarding)) == {new}
 
 
 def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) -> None:

@@ -295,15 +295,15 @@ def test_a_notification_sends_a_bounded_number_of_bytes(store: FakeStore) -> Non
         hub.create(1, b"a")
     output = put(hub, store, b"a", b"x" * 1_000)
     assert sum(len(data) for _, data in output) <= 11_000
-    told = {answer.watch_id for answer in answers(output)}
+    notified = {answer.watch_id for answer in answers(output)}
     while hub.has_work:
         piece = hub.sync_slice()
         assert sum(len(data) for _, data in piece) <= 4_500
         ids = {answer.watch_id for answer in answers(piece)}
         assert ids
-        assert not ids & told
-        told |= ids
-    assert told == set(range(30))
+        assert not ids & notified
+        notified |= ids
+    assert notified == set(range(30))
 
 
 def test_long_batches_are_cut_between_revisions(store: FakeStore) -> None:

@@ -73,17 +73,17 @@ def test_a_learner_becomes_a_voter(cluster: Cluster, our_program: Program) -> No
     first, *_ = start(cluster, our_program, "a")
     assert put(first, "key", "value")
     learner = add(cluster, our_program, "b", learner=True)
-    (told,) = (m for m in members(first) if m.get("isLearner"))
+    (listed,) = (m for m in members(first) if m.get("isLearner"))
     request = {"peerURLs": ["http://127.0.0.1:1"], "isLearner": True}
     assert refusal(first, "cluster/member/add", request).endswith(
         "too many learner members in cluster"
     )
     assert refusal(learner, "kv/put", {"key": "aw=="}).endswith("rpc not supported for learner")
-    until(lambda: call(first, "cluster/member/promote", {"ID": told["ID"]}))
+    until(lambda: call(first, "cluster/member/promote", {"ID": listed["ID"]}))
     until(learner.healthy)
     assert voters(learner) == {"a", "b"}
     assert get(learner, "key") == "value"
-    again = refusal(first, "cluster/member/promote", {"ID": told["ID"]})
+    again = refusal(first, "cluster/member/promote", {"ID": listed["ID"]})
     assert again.endswith("can only promote a learner member")
 
 

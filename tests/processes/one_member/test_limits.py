@@ -69,7 +69,7 @@ def test_calls_over_the_stream_limit_wait(our_program: servers.Program, tmp_path
 
 def fill_up(program: servers.Program, folder: Path) -> list[Any]:
     """The story of a quota: full, what still works, and the way back."""
-    told: list[Any] = []
+    answers: list[Any] = []
     quota = 16 * 1024 * 1024
     with (
         servers.running(program, folder, f"--quota-backend-bytes={quota}") as server,
@@ -78,27 +78,27 @@ def fill_up(program: servers.Program, folder: Path) -> list[Any]:
         for _ in range(1_000):
             answer = client.call("KV/Put", put("big", b"x" * 1_000_000))
             if isinstance(answer, Refused):
-                told.append(answer)
+                answers.append(answer)
                 break
         until(lambda: alarms(client))
-        told.append(client.call("KV/Put", put("small", "1")))
-        told.append([alarm.alarm for alarm in alarms(client)])
-        told.append(server.http("GET", "/health")[0])
-        told.append(client.call("KV/Range", get("small")).count)
-        told.append(client.call("Lease/LeaseGrant", rpc.LeaseGrantRequest(TTL=10, ID=3)))
+        answers.append(client.call("KV/Put", put("small", "1")))
+        answers.append([alarm.alarm for alarm in alarms(client)])
+        answers.append(server.http("GET", "/health")[0])
+        answers.append(client.call("KV/Range", get("small")).count)
+        answers.append(client.call("Lease/LeaseGrant", rpc.LeaseGrantRequest(TTL=10, ID=3)))
         deleted = client.call("KV/DeleteRange", delete("big"))
-        told.append(deleted.deleted)
+        answers.append(deleted.deleted)
         compaction = rpc.CompactionRequest(revision=deleted.header.revision, physical=True)
-        told.append(isinstance(client.call("KV/Compact", compaction), Refused))
-        told.append(
+        answers.append(isinstance(client.call("KV/Compact", compaction), Refused))
+        answers.append(
             isinstance(client.call("Maintenance/Defragment", rpc.DefragmentRequest()), Refused)
         )
         for alarm in alarms(client):
             disarm = rpc.AlarmRequest(action=2, alarm=alarm.alarm, memberID=alarm.memberID)
             client.call("Maintenance/Alarm", disarm)
-        told.append(len(alarms(client)))
-        told.append(isinstance(client.call("KV/Put", put("small", "1")), Refused))
-    return told
+        answers.append(len(alarms(client)))
+        answers.append(isinstance(client.call("KV/Put", put("small", "1")), Refused))
+    return answers
 
 
 def alarms(client: Client) -> Any:

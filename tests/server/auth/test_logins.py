@@ -37,13 +37,13 @@ class Guesses:
         self.answered: list[str] = []
 
     def start(self, who: LoginAttempt, *, right: bool = False, name: str = "") -> None:
-        told = name or who.user
+        label = name or who.user
 
         def run() -> bool:
-            self.checked.append(told)
+            self.checked.append(label)
             return right
 
-        self.logins.start(who, run, lambda result: self.answered.append(told))
+        self.logins.start(who, run, lambda result: self.answered.append(label))
 
     def fail(self, who: LoginAttempt, times: int) -> None:
         for _ in range(times):
@@ -137,8 +137,8 @@ def test_a_member_reports_failed_logins() -> None:
         start = jobs.start_login
         jobs.start_login = lambda run, done: (checks.append(run), start(run, done))
         for name in ("u", "ghost"):
-            told = talk.call("Auth/Authenticate", name=name, password="guess")
-            assert told.text.endswith("authentication failed, invalid user ID or password")
+            refusal = talk.call("Auth/Authenticate", name=name, password="guess")
+            assert refusal.text.endswith("authentication failed, invalid user ID or password")
         costs = {run.__self__.password_hashes[0][:7] for run in checks}
         assert (len(checks), costs) == (2, {b"$2a$04$"})
         trace = [fields for message, fields in said if message.startswith("invalid auth")]

@@ -121,10 +121,10 @@ def _permissions_of(client: Client, user: str) -> Steps[Permissions | None]:
     if not listed.succeeded:
         return None
     for role in listed.response.roles:
-        told: Operation = yield client.ask("Auth/RoleGet", rpc.AuthRoleGetRequest(role=role))
-        if not told.succeeded:
+        role_get: Operation = yield client.ask("Auth/RoleGet", rpc.AuthRoleGetRequest(role=role))
+        if not role_get.succeeded:
             return None
-        for right in told.response.perm:
+        for right in role_get.response.perm:
             for kind in KINDS[right.permType]:
                 found[kind].append((right.key, right.range_end))
     return found

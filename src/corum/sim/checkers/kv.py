@@ -105,9 +105,9 @@ class Attribution:
         """Find the request that caused a revision of deletions. A revocation of a lease without
         keys reports the same revision, so other requests are tried first."""
         for operation in sorted(self._operations, key=lambda each: each.name == _REVOKE):
-            told = operation.succeeded and operation.revision == revision
-            told = told and operation.invoked < self._known_by[revision]
-            if told and not self.owns(operation) and self._deletes(operation, revision):
+            is_known = operation.succeeded and operation.revision == revision
+            is_known = is_known and operation.invoked < self._known_by[revision]
+            if is_known and not self.owns(operation) and self._deletes(operation, revision):
                 self._own(revision, operation)
                 return True
         return False

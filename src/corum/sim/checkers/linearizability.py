@@ -66,8 +66,8 @@ def check_linearizable(operations: Sequence[Operation]) -> int:
     for key, found in sorted(_by_key(operations).items()):
         verdict = is_linearizable(found)
         if verdict is False:
-            told = [str(each) for each in operations if _touches(each.request, key)]
-            raise Violation(f"the history of {key!r} is not linearizable:\n" + "\n".join(told))
+            history = [str(each) for each in operations if _touches(each.request, key)]
+            raise Violation(f"the history of {key!r} is not linearizable:\n" + "\n".join(history))
         decided += verdict is True
     return decided
 
@@ -183,8 +183,8 @@ def _ways(operation: Operation, key: bytes) -> list[Effects]:
         return [way] if way else []
     if response is not None:
         branch = _parts(request.success if response.succeeded else request.failure)
-        told = [getattr(one, one.WhichOneof("response")) for one in response.responses]
-        pairs = zip(branch, told, strict=True)
+        answers = [getattr(one, one.WhichOneof("response")) for one in response.responses]
+        pairs = zip(branch, answers, strict=True)
         return [tuple(e for part, one in pairs for e in _effects(part, one, key))]
     return [
         way

@@ -124,10 +124,10 @@ def _would(ask: V2Request, index: int, change: Change, tree: V2Tree) -> bool:
 def _check_told(maker: V2Operation, change: Change) -> None:
     """Check that the answer describes the change."""
     body = maker.body
-    told = (body["action"], path_of(body["node"]), _told(body["node"]))
-    before = _told(body["prevNode"]) if "prevNode" in body else None
+    reported = (body["action"], path_of(body["node"]), _node_of(body["node"]))
+    before = _node_of(body["prevNode"]) if "prevNode" in body else None
     # A removed node's value is reported only in `prevNode`.
-    if (*told, before) != (change.action, change.path, change.node, change.before):
+    if (*reported, before) != (change.action, change.path, change.node, change.before):
         raise Violation(f"v2: {change}: told otherwise: {maker}")
 
 
@@ -136,7 +136,7 @@ def path_of(node: JsonObject) -> str:
     return ROOT + node.get("key", "")
 
 
-def _told(node: JsonObject) -> Content:
+def _node_of(node: JsonObject) -> Content:
     is_dir = bool(node.get("dir"))
     return Content(
         None if is_dir else node.get("value"),
@@ -176,7 +176,7 @@ def _check_sorted(operation: V2Operation, node: JsonObject) -> None:
 
 
 def _all_nodes(node: JsonObject) -> Iterable[tuple[str, Content]]:
-    yield path_of(node), _told(node)
+    yield path_of(node), _node_of(node)
     for child in node.get("nodes", ()):
         yield from _all_nodes(child)
 
@@ -186,14 +186,14 @@ def _check_order(operations: Sequence[V2Operation], makers: _Makers) -> None:
     moments: list[tuple[int, bool, V2Operation, int, bool]] = []
     made = {id(each): index for index, each in makers.by_index.items()}
     for each in operations:
-        told = each.returned and not each.text
-        if each.request.verb == "GET" and not (told and each.request.quorum):
+        is_answered = each.returned and not each.text
+        if each.request.verb == "GET" and not (is_answered and each.request.quorum):
             continue
-        index = made.get(id(each), each.index if told else 0)
+        index = made.get(id(each), each.index if is_answered else 0)
         if not index:
             continue
         moments.append((each.invoked, True, each, index, id(each) in made))
-        if told:
+        if is_answered:
             moments.append((each.returned, False, each, index, True))
     high, last = 0, None
     for _, begins, each, index, makes in sorted(moments, key=lambda one: one[0]):
@@ -225,14 +225,14 @@ def _check_received(record: V2Record, name: str, request: V2Request, received: R
         if concerns(record, request, index)
         and not any(start <= index < end for start, end in received.gaps)
     ]
-    told = [int(each["node"]["modifiedIndex"]) for each in received.events]
-    if told != (expected[: len(told)] if received.over else expected):
+    delivered = [int(each["node"]["modifiedIndex"]) for each in received.events]
+    if delivered != (expected[: len(delivered)] if received.over else expected):
         raise Violation(
-            f"{name} from {received.begin}: {told}, not {expected}; over: {received.over}"
+            f"{name} from {received.begin}: {delivered}, not {expected}; over: {received.over}"
         )
     for each in received.events:
         change = record.changes[int(each["node"]["modifiedIndex"])]
         if (each["action"], path_of(each["node"])) != (change.action, change.path):
             raise Violation(f"{name}: {each} is {change}")
-        if _told(each["node"]) != change.node:
+        if _node_of(each["node"]) != change.node:
             raise Violation(f"{name}: {each} is {change}")

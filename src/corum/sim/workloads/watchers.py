@@ -183,11 +183,11 @@ class WatchStream:
                 events = list(watch.partial)
                 watch.partial.clear()
                 watch.events(events, revision)
-                self.told(watch, events)
+                self.on_events(watch, events)
         else:
             watch.progress(revision)
 
-    def told(self, watch: Watch, events: Sequence[Any]) -> None:
+    def on_events(self, watch: Watch, events: Sequence[Any]) -> None:
         """A hook for subclasses that handle events as they arrive."""
 
 
@@ -200,7 +200,7 @@ class Auditor(WatchStream):
         self.seen: dict[int, tuple[int, int]] = {}
         """Revision -> (ticket, time) of its arrival."""
 
-    def told(self, watch: Watch, events: Sequence[Any]) -> None:
+    def on_events(self, watch: Watch, events: Sequence[Any]) -> None:
         """Add events to the history, and check that no revision is skipped."""
         by_revision: dict[int, list[Any]] = {}
         for event in events:
