@@ -167,7 +167,7 @@ def test_go_etcd_serves_every_console_call(go_program: servers.Program, tmp_path
     with servers.running(go_program, tmp_path / "go", "--bcrypt-cost=4") as server:
         theirs = [(name, shape(found)) for name, _, found in converse(server.endpoint, script)]
     member = corum.Member(bcrypt_cost=4)
-    member._settings.emulate_version = "3.5"
+    member._settings.flags.emulate_version = "3.5"
     with member:
         ours = [(name, shape(found)) for name, _, found in converse(member.endpoint, script)]
     differing = [both for both in zip(ours, theirs, strict=True) if not has(both[0][1], both[1][1])]

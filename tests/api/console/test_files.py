@@ -10,7 +10,6 @@ import pytest
 
 import corum
 from corum.api.console import app, judging
-from corum.api.http.routes import Rules
 from corum.config.model import FLAGS
 
 TYPES = {"html": "text/html", "css": "text/css", "mjs": "text/javascript", "svg": "image/svg+xml"}
@@ -138,7 +137,7 @@ def test_gzip_follows_accept_encoding() -> None:
 def test_the_host_whitelist_applies_to_the_console() -> None:
     """--host-whitelist protects the console against DNS rebinding."""
     member = corum.Member()
-    member._settings.http = Rules(host_whitelist=("localhost",))
+    member._settings.flags.host_whitelist = ("localhost",)
     with member:
         assert ask(member.endpoint, "/console/")[0].status == 421
         assert ask(member.endpoint, "/console/", host="localhost:1")[0].status == 200
@@ -147,7 +146,7 @@ def test_the_host_whitelist_applies_to_the_console() -> None:
 def test_a_disabled_console_is_not_served() -> None:
     """The path is not found, as in etcd."""
     member = corum.Member()
-    member._settings.http = Rules(console=False)
+    member._settings.flags.enable_console = False
     with member:
         answer, body = ask(member.endpoint, "/console/")
     assert (answer.status, body) == (404, b"404 page not found\n")

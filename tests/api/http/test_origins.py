@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 import corum
-from corum.api.http.routes import Rules
 from support import servers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -98,7 +97,7 @@ def test_consoles_may_query_other_members_of_their_cluster(member: corum.Member)
 def test_cors_lists_the_allowed_origins(cors: tuple[str, ...], allowed: bool) -> None:
     """`*` allows all origins, as in etcd. A listed origin is echoed in the response."""
     member = corum.Member()
-    member._settings.http = Rules(cors=cors)
+    member._settings.flags.cors = cors
     with member:
         status, cors_headers = ask(member.endpoint, "POST", "/v3/kv/range", '{"key":"YQ=="}', EVIL)
         assert status == (200 if allowed else 403)

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 import corum
-from corum.api.http.routes import Rules
 from support.talk import Talk
 
 pytestmark = pytest.mark.slow
@@ -166,7 +165,7 @@ def test_without_authentication_v2_needs_no_login() -> None:
 def test_a_flag_lets_guests_use_keys() -> None:
     """`--enable-v2-guests`: programs without a login go on using v2 keys, and nothing else."""
     member = corum.Member(bcrypt_cost=4)
-    member._settings.http = Rules(v2_guests=True)
+    member._settings.flags.enable_v2_guests = True
     with member:
         asked = Asked.__new__(Asked)
         asked.member = member

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 import corum
-from corum.api.http.routes import Rules
 
 pytestmark = pytest.mark.slow
 
@@ -269,7 +268,7 @@ def test_a_member_survives_an_undialable_peer_url() -> None:
 def test_allowed_origins_get_cors_headers() -> None:
     """--cors echoes a listed origin. Other origins get no CORS header."""
     member = corum.Member()
-    member._settings.http = Rules(cors=("http://a.com:80",))
+    member._settings.flags.cors = ("http://a.com:80",)
     with member:
         client = Http(member.endpoint)
         for origin, allowed_origin in (
