@@ -63,7 +63,7 @@ def test_a_removed_program_stays_out_when_its_name_returns(
         for one in json.loads(ok("access", "list", "--json", *machines.at("m1")))
         if one["name"] == "shop"
     ]
-    assert listed["rights"] == ["read /shared/", "readwrite /shop/"]
+    assert listed["permissions"] == ["read /shared/", "readwrite /shop/"]
     assert listed["expires"][0][:10] in ok("access", "list", *machines.at("m1"))
     with machines.program(tmp_path / "old", through="m1") as old:
         old.put("/shop/a", "1")

@@ -16,7 +16,7 @@ from corum.backend.saved import open_saved, value_in
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import contents, layout, machine, steps
 from corum.home.layout import Home, Refused
-from corum.home.office import Office, remember
+from corum.home.manager import Manager, remember
 from corum.home.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused
 from support.organisations import intermediate
@@ -77,10 +77,10 @@ def test_a_change_outlasts_a_replay_of_the_roster_before_it(tmp_path: Path) -> N
     unchanging = SimpleNamespace(
         get=lambda _: SimpleNamespace(value=earlier), replace=lambda *_: True
     )
-    office = Office(home, unchanging)
-    office.change(steps.Backup("/store", {}).record)
+    manager = Manager(home, unchanging)
+    manager.change(steps.Backup("/store", {}).record)
     with pytest.raises(Blocked, match="not authentic"):
-        office.roster()
+        manager.roster()
     remember(home, earlier)
     assert contents.own_roster(home).store == "/store"
 

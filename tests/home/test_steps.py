@@ -19,7 +19,7 @@ from corum.client.results import Member
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import admissions, certificates, checkup, contents, keys, layout, steps
 from corum.home.layout import Home, Refused
-from corum.home.office import verified
+from corum.home.manager import verified
 from corum.home.roster import KEY, Issued, Place, Program, Roster, request_key, signed
 
 NOW_S = 1_800_000_000.0

@@ -134,7 +134,7 @@ class Machines:
         def serves(name: str) -> bool:
             home = self.home(name)
             own = contents.own_machine(home, contents.own_roster(home))
-            if not own.place.is_replica and not own.is_keeper:
+            if not own.place.is_replica and not own.has_voted:
                 return False
             with self.client(name) as client:
                 is_learner = client.status().is_learner

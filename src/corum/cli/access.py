@@ -14,11 +14,12 @@ import click
 from corum.cli.homes import (
     WAIT_S,
     home_option,
-    in_office,
+    manage,
     pem_file,
     plain_errors,
     supplied_authority,
 )
+from corum.common.plain_text import table
 
 if TYPE_CHECKING:
     from corum.home.layout import Home
@@ -63,16 +64,16 @@ def add(
     """Make a user, a role and a certificate for the program NAME.
 
     The files are ca.crt, client.crt, client.key, and env with the ETCDCTL_* variables. For a
-    program that exists, the command makes another certificate, and replaces the rights if you give
-    any. Earlier certificates last until they expire, or until `corum access remove`.
+    program that exists, the command makes another certificate, and replaces the permissions if you
+    give any. Earlier certificates last until they expire, or until `corum access remove`.
     """
     from corum.home import access as programs
 
     prefixes: dict[str, Literal["read", "readwrite"]] = dict.fromkeys(read_prefix, "read")
     prefixes |= dict.fromkeys(prefix, "readwrite")
-    rights = programs.Rights(prefixes, admin) if prefixes or admin else None
+    permissions = programs.Permissions(prefixes, admin) if prefixes or admin else None
     folder, until_s = Path(os.path.abspath(output or name)), time.time() + days * DAY_S
-    user = in_office(home, lambda office: programs.add(office, name, rights, until_s, folder))
+    user = manage(home, lambda manager: programs.add(manager, name, permissions, until_s, folder))
     click.echo(f"{name} logs in as the user {user} with the settings in {folder / 'env'}.")
 
 
@@ -80,27 +81,25 @@ def add(
 @click.option("--json", "as_json", is_flag=True, help="print a JSON array")
 @home_option
 def list_programs(as_json: bool, home: Home) -> None:
-    """Show each program's rights, and when its certificates expire."""
+    """Show each program's permissions, and when its certificates expire."""
     from corum.home.access import entries
 
-    found, now_s = in_office(home, entries), time.time()
+    found, now_s = manage(home, entries), time.time()
     if as_json:
         listed = [
-            {"name": one.name, "user": one.user, "rights": one.rights}
+            {"name": one.name, "user": one.user, "permissions": one.permissions}
             | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in one.expires_s]}
             for one in found
         ]
         click.echo(json.dumps(listed, indent=2))
         return
-    rows = [("NAME", "USER", "EXPIRES", "RIGHTS")]
+    rows = [("NAME", "USER", "EXPIRES", "PERMISSIONS")]
     for one in found:
         valid_s = [end_s for end_s in one.expires_s if end_s > now_s] or one.expires_s[-1:]
         ends = [f"{_moment(end_s):%F}{' (expired)' * (end_s <= now_s)}" for end_s in valid_s]
         expires = ", ".join(dict.fromkeys(ends)) or "no valid certificate"
-        rows.append((one.name, one.user, expires, ", ".join(one.rights) or "none"))
-    widths = [max(len(row[column]) for row in rows) for column in range(4)]
-    for row in rows:
-        click.echo("  ".join(map(str.ljust, row, widths)).rstrip())
+        rows.append((one.name, one.user, expires, ", ".join(one.permissions) or "none"))
+    click.echo(table(rows))
 
 
 def _moment(time_s: float) -> datetime:
@@ -117,7 +116,7 @@ def remove(name: str, home: Home) -> None:
     """
     from corum.home import access as programs
 
-    in_office(home, lambda office: programs.remove(office, name))
+    manage(home, lambda manager: programs.remove(manager, name))
     click.echo(f"{name} has no access any more.")
 
 
@@ -151,12 +150,12 @@ def rotate(
 
     If programs need certificates of the new authority, it pauses after step 1 with exit status 3.
     """
-    from corum.home.office import office_of
+    from corum.home.manager import manager_of
     from corum.home.rotation import Rotation
 
     supplied = supplied_authority(ca, ca_key, "--ca")
-    with plain_errors(), office_of(home) as office:
-        waiting = Rotation(office, side, click.echo, timeout_s).run(supplied, force=force)
+    with plain_errors(), manager_of(home) as manager:
+        waiting = Rotation(manager, side, click.echo, timeout_s).run(supplied, force=force)
     if waiting:
         click.echo("Give these programs new files, and when they use them, run this command again:")
         for name in waiting:

@@ -116,6 +116,12 @@ def chosen_home() -> Home | None:
     return named_home() or (Home(layout.DEFAULT) if is_there else None)
 
 
+def member_home(has_flags: bool) -> Home | None:
+    """Return the home of a command that takes etcd's settings, which override the default home."""
+    has_settings = has_flags or any(name.startswith("ETCD_") for name in os.environ)
+    return named_home() if has_settings else chosen_home()
+
+
 def login_home() -> Home | None:
     """Return the home whose cluster a command with `cluster_options` talks to."""
     return click.get_current_context().meta.get(_LOGGED_IN)

@@ -21,7 +21,7 @@ from corum.home.layout import Home, Refused
 if TYPE_CHECKING:
     from corum.home.certificates import Authority
     from corum.home.machine import ThisMachine
-    from corum.home.office import Office
+    from corum.home.manager import Manager
     from corum.home.roster import Place, Roster, Secrets, Side
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -70,12 +70,12 @@ def note(text: str) -> None:
     click.echo(text, err=True)
 
 
-def in_office(home: Home, work: Callable[[Office], T]) -> T:
+def manage(home: Home, work: Callable[[Manager], T]) -> T:
     """Repeat `work` on a voter's cluster until it is done. Raises ClickException."""
-    from corum.home.office import office_of, persist
+    from corum.home.manager import manager_of, retry
 
-    with plain_errors(), office_of(home) as office:
-        return persist(partial(work, office), note, WAIT_S)
+    with plain_errors(), manager_of(home) as manager:
+        return retry(partial(work, manager), note, WAIT_S)
 
 
 def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Authority | None:
@@ -142,15 +142,15 @@ def _finish(home: Home, machine: ThisMachine, place: Place) -> None:
     from corum import Client
     from corum.daemon.rejoin.admin import Blocked
     from corum.home import contents
-    from corum.home.office import Keys, persist
+    from corum.home.manager import ClientMailbox, retry
     from corum.home.roster import KEY
 
     def serves() -> None:
-        is_keeper = contents.own_machine(home, contents.own_roster(home)).is_keeper
-        if is_keeper or place.is_replica:
+        has_voted = contents.own_machine(home, contents.own_roster(home)).has_voted
+        if has_voted or place.is_replica:
             options = home.connection().replace(endpoints=[place.client_url])
             with Client.from_options(options) as client:
-                if Keys(client).get(KEY):
+                if ClientMailbox(client).get(KEY):
                     return
         raise Blocked(f"{place.name} is still starting or catching up")
 
@@ -159,7 +159,7 @@ def _finish(home: Home, machine: ThisMachine, place: Place) -> None:
         click.echo(f"Start the member with: corum member run --home {path}")
         return
     try:
-        persist(serves, note, 5 * WAIT_S)
+        retry(serves, note, 5 * WAIT_S)
     except Refused:
         raise Refused(
             "the home is complete, but its member does not serve yet: see `journalctl -u corum`"
@@ -193,8 +193,8 @@ def invite(
         place = asked if name or not known else Place(known.place.name, asked.host, port, replica)
         return admissions.invite(roster, secrets, place, time.time() + ttl).encode()
 
-    invitation = in_office(home, lambda office: office.change(edit))
-    in_office(home, lambda office: office.match_users())
+    invitation = manage(home, lambda manager: manager.change(edit))
+    manage(home, lambda manager: manager.match_users())
     click.echo(invitation)
 
 
@@ -213,7 +213,7 @@ def join(file: str, home: Home) -> None:
     from corum.daemon.rejoin.admin import REVOKED
     from corum.home import contents, steps
     from corum.home.machine import ThisMachine, make_store
-    from corum.home.office import Keys, passing_login, persist
+    from corum.home.manager import ClientMailbox, retry, temporary_login
 
     if file.startswith(steps.INVITATION):
         raise click.UsageError("other users can read arguments: pipe the invitation to `join -`")
@@ -224,10 +224,10 @@ def join(file: str, home: Home) -> None:
         invitation, machine = steps.Invitation.decode(text), ThisMachine(home)
         with (
             home.setting_up(),
-            passing_login(invitation.ca, invitation.certificate, invitation.key) as tls,
+            temporary_login(invitation.ca, invitation.certificate, invitation.key) as tls,
             Client.from_options(Options(invitation.endpoints, tls=tls)) as client,
         ):
-            joining = steps.Join(home, machine, invitation, Keys(client))
+            joining = steps.Join(home, machine, invitation, ClientMailbox(client))
 
             def attempt() -> None:
                 try:
@@ -241,7 +241,7 @@ def join(file: str, home: Home) -> None:
                         raise Refused(f"{error}. Compare the clocks, and invite again") from None
                     raise
 
-            persist(attempt, note, WAIT_S)
+            retry(attempt, note, WAIT_S)
         place = invitation.place
         try:
             make_store(home, "" if place.is_replica else contents.own_roster(home).store)
@@ -267,8 +267,8 @@ def remove_member(name: str, home: Home) -> None:
     def forget(roster: Roster, _: Secrets) -> None:
         roster.dismiss(one for one in (*roster.machines, *roster.invited) if one.place.name == name)
 
-    def find(office: Office) -> Place:
-        roster = office.roster()
+    def find(manager: Manager) -> Place:
+        roster = manager.roster()
         places = {one.place.name: one.place for one in (*roster.invited, *roster.machines)}
         if name not in places:
             raise Refused(f"no machine is called {name}; the cluster has {', '.join(places)}")
@@ -276,18 +276,18 @@ def remove_member(name: str, home: Home) -> None:
             raise Refused(f"this machine is {name}: run the command on another voter")
         return places[name]
 
-    def remove(office: Office) -> None:
+    def remove(manager: Manager) -> None:
         try:
-            if member := member_at(office.client.members(), place):
-                office.client.remove_member(member.member_id)
+            if member := member_at(manager.client.members(), place):
+                manager.client.remove_member(member.member_id)
         except (errors.UNHEALTHY, errors.MEMBER_NOT_FOUND) as error:
             raise Blocked(str(error)) from None
 
-    place = in_office(home, find)
-    in_office(home, remove)
-    in_office(home, lambda office: office.change(forget))
-    in_office(home, lambda office: office.match_users())
-    in_office(home, remove)  # it may have rejoined meanwhile
+    place = manage(home, find)
+    manage(home, remove)
+    manage(home, lambda manager: manager.change(forget))
+    manage(home, lambda manager: manager.match_users())
+    manage(home, remove)  # it may have rejoined meanwhile
     click.echo(f"Removed {name}. Its disk still holds the data and keys: erase it.")
 
 
@@ -303,14 +303,14 @@ def use_store(store: str, home: Home) -> None:
     from corum.home import contents
     from corum.home.machine import checked_backup
 
-    current = in_office(home, lambda office: office.roster().store)
+    current = manage(home, lambda manager: manager.roster().store)
     with plain_errors():
         backup = checked_backup(home, store, current)
-    in_office(home, lambda office: office.change(backup.record))
+    manage(home, lambda manager: manager.change(backup.record))
 
-    def applied(office: Office) -> None:
-        roster = office.roster()
-        office.require_applied(roster, [contents.own_machine(home, roster).user])
+    def applied(manager: Manager) -> None:
+        roster = manager.roster()
+        manager.require_applied(roster, [contents.own_machine(home, roster).user])
 
-    in_office(home, applied)
+    manage(home, applied)
     _name_backup_key(home)

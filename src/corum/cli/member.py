@@ -14,11 +14,10 @@ from click.core import ParameterSource
 
 from corum.cli.backup import moment
 from corum.cli.connection import (
-    chosen_home,
     cluster_options,
     connection_of,
     login_options,
-    named_home,
+    member_home,
 )
 from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system import rename_process
@@ -86,8 +85,7 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     for number in (signal.SIGTERM, signal.SIGINT):  # PID 1 ignores signals without a handler
         signal.signal(number, lambda received, _: os._exit(128 + received))
     restore = _restore_request(options)
-    has_settings = flags or repair_only or any(name.startswith("ETCD_") for name in os.environ)
-    if home := named_home() if has_settings else chosen_home():
+    if home := member_home(bool(flags) or repair_only):
         if restore is not None or repair_only:
             raise click.UsageError("a home never founds or restores a cluster: see corum recover")
         sys.exit(_start_at_home(home, flags))

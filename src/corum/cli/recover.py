@@ -13,10 +13,10 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option
-from corum.cli.connection import chosen_home, connection_of, home_backup, login_options, named_home
+from corum.cli.connection import connection_of, home_backup, login_options, member_home
 from corum.cli.homes import plain_errors
 from corum.cli.progress import progress_bar
-from corum.common.plain_text import printable
+from corum.common.plain_text import printable, table
 from corum.home import layout
 from corum.home.layout import Home
 
@@ -57,9 +57,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
     """
     from corum.daemon.recovery.backups import NAME
 
-    has_settings = flags or any(name.startswith("ETCD_") for name in os.environ)
-    home = named_home() if has_settings else chosen_home()
-    home = home or (Home(layout.DEFAULT) if options["address"] else None)
+    home = member_home(bool(flags)) or (Home(layout.DEFAULT) if options["address"] else None)
     backups = _backups(options, home)
     if options["time_ns"] is not None:
         if backups is None or options["wanted"] not in (None, NAME):
@@ -158,10 +156,7 @@ def _ask(
     from corum.daemon.recovery.survey import COLUMNS
 
     seen = machine.survey()
-    rows = [COLUMNS, *(tuple(map(printable, row)) for row in seen.rows())]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        click.echo("  ".join(map(str.ljust, row, widths)).rstrip())
+    click.echo(table([COLUMNS, *(tuple(map(printable, row)) for row in seen.rows())]))
     click.echo()
     if machine.is_committed() or (seen.is_recovered and not options["wanted"]):
         click.echo("This machine has been recovered already.")

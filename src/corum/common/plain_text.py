@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 KEY_CHARS_MAX: Final = 60
@@ -20,6 +21,12 @@ def shortened(key: str) -> str:
     """Leave out the middle of a long key, so that it fits into a table's row."""
     half = (KEY_CHARS_MAX - 3) // 2
     return key if len(key) <= KEY_CHARS_MAX else f"{key[:half]}...{key[-half:]}"
+
+
+def table(rows: Sequence[Sequence[str]]) -> str:
+    """Return the rows as lines, with each column as wide as its longest cell."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
 
 
 def _visible(char: str) -> str:

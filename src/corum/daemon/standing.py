@@ -1,4 +1,4 @@
-"""How far a member's data reaches. Members tell `corum recover` on their peer port."""
+"""Describes how far a member's data reaches. `corum recover` reads that on the peer port."""
 
 from __future__ import annotations
 

@@ -16,35 +16,38 @@ from corum.common.files import make_directories, replacing
 from corum.common.values import value
 from corum.home import certificates, contents, keys
 from corum.home.layout import Refused, lines_of
-from corum.home.office import Office
+from corum.home.manager import Manager
 from corum.home.roster import NAME, Issued, Program, Roster, Secrets
 
 
 @value
-class Rights:
+class Permissions:
     prefixes: Mapping[str, Literal["read", "readwrite"]]
     is_admin: bool = False
 
 
-def add(office: Office, name: str, rights: Rights | None, until_s: float, output: Path) -> str:
+def add(
+    manager: Manager, name: str, permissions: Permissions | None, until_s: float, output: Path
+) -> str:
     """Write a new certificate for a program, and return its user.
 
-    Without `rights`, the program must exist and keeps its own. Its earlier certificates stay valid.
+    Without `permissions`, the program must exist and keeps its own. Its earlier certificates stay
+    valid.
     """
     if not NAME.fullmatch(name) or name == "root" or name.startswith("corum-"):
         raise Refused(
             f"{name!r} cannot name a program: use up to 40 letters, digits and . _ -, but neither "
             "root nor corum-…"
         )
-    auth = office.client.auth
-    office.roster()
+    auth = manager.client.auth
+    manager.roster()
     users, roles = set(auth.users()), set(auth.roles())
 
     def enrol(roster: Roster, _: Secrets) -> str:
         program = roster.programs.setdefault(name, Program("", 0, []))
         if program.issued and program.user not in users:  # someone has deleted it with etcdctl
             _end(roster, program)
-        if rights is None and not program.issued:
+        if permissions is None and not program.issued:
             raise Refused(f"say what {name} may do, with --prefix, --read-prefix or --admin")
         if not program.user:
             program.lives += 1
@@ -54,9 +57,9 @@ def add(office: Office, name: str, rights: Rights | None, until_s: float, output
         make_directories(output)
         return program.user
 
-    user, key = office.change(enrol), keys.new_key()
-    if rights is not None:
-        _grant(office, user, rights)
+    user, key = manager.change(enrol), keys.new_key()
+    if permissions is not None:
+        _grant(manager, user, permissions)
 
     def issue(roster: Roster, secrets: Secrets) -> dict[str, str]:
         trust, program = roster.trust["clients"], roster.programs[name]
@@ -69,10 +72,10 @@ def add(office: Office, name: str, rights: Rights | None, until_s: float, output
         program.issued = [*earlier, issued]
         return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
 
-    for file, text in office.change(issue).items():
+    for file, text in manager.change(issue).items():
         _write(output / file, text.encode())
     variables = {
-        "ETCDCTL_ENDPOINTS": ",".join(_endpoints(office.roster())),
+        "ETCDCTL_ENDPOINTS": ",".join(_endpoints(manager.roster())),
         "ETCDCTL_CACERT": str(output / "ca.crt"),
         "ETCDCTL_CERT": str(output / "client.crt"),
         "ETCDCTL_KEY": str(output / "client.key"),
@@ -94,36 +97,38 @@ def _write(path: Path, content: bytes) -> None:
 
 def _endpoints(roster: Roster) -> list[str]:
     """Include the voters that have joined a moment ago, and do not vote yet."""
-    joining = [m.place for m in roster.machines if not m.is_keeper and not m.place.is_replica]
+    joining = [m.place for m in roster.machines if not m.has_voted and not m.place.is_replica]
     return [*contents.endpoints(roster), *(place.client_url for place in joining)]
 
 
-def _grant(office: Office, user: str, rights: Rights) -> None:
-    """Give the user exactly these rights, through the role of the same name."""
-    auth = office.client.auth
+def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
+    """Give the user exactly these permissions, through the role of the same name."""
+    auth = manager.client.auth
     with suppress(errors.ROLE_ALREADY_EXIST):
         auth.add_role(user)
-    for prefix, access in rights.prefixes.items():
+    for prefix, access in permissions.prefixes.items():
         auth.permit(user, access, prefix, prefix=True)
-    wanted = {key_range(prefix, None, prefix=True, from_key=False) for prefix in rights.prefixes}
+    wanted = {
+        key_range(prefix, None, prefix=True, from_key=False) for prefix in permissions.prefixes
+    }
     for _, key, end in auth.permissions_of(user):
         if (key, end) not in wanted:
             auth.forbid(user, key, end or None)
-    office.add_user(user, user)
-    if rights.is_admin:
+    manager.add_user(user, user)
+    if permissions.is_admin:
         auth.grant_role(user, "root")
     elif "root" in auth.roles_of(user):
         auth.revoke_role(user, "root")
 
 
-def remove(office: Office, name: str) -> None:
-    """Delete a program's user, which ends its open connections' rights, and revoke its logins."""
-    program = office.roster().programs.get(name)
+def remove(manager: Manager, name: str) -> None:
+    """Delete a program's user, which also affects its open connections, and revoke its logins."""
+    program = manager.roster().programs.get(name)
     if program is None:
         raise Refused(f"no program is called {name}: see `corum access list`")
     if program.user:
-        office.delete_user(program.user)
-        office.change(lambda roster, _: _end(roster, roster.programs[name]))
+        manager.delete_user(program.user)
+        manager.change(lambda roster, _: _end(roster, roster.programs[name]))
 
 
 def _end(roster: Roster, program: Program) -> None:
@@ -135,25 +140,25 @@ def _end(roster: Roster, program: Program) -> None:
 class Entry:
     name: str
     user: str
-    rights: list[str]
+    permissions: list[str]
     expires_s: list[float]
     """The ends of its certificates whose authority is still trusted, the newest last."""
 
 
-def entries(office: Office) -> list[Entry]:
-    roster, auth = office.roster(), office.client.auth
+def entries(manager: Manager) -> list[Entry]:
+    roster, auth = manager.roster(), manager.client.auth
     trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
     found: list[Entry] = []
     for name, program in sorted(roster.programs.items()):
         if program.user:
-            rights: list[str] = []
+            permissions: list[str] = []
             with suppress(errors.USER_NOT_FOUND):
                 for role in auth.roles_of(program.user):
                     permitted = [] if role == "root" else auth.permissions_of(role)
-                    rights += ["admin"] * (role == "root")
-                    rights += [f"{how} {_shown(key)}" for how, key, _ in permitted]
+                    permissions += ["admin"] * (role == "root")
+                    permissions += [f"{how} {_shown(key)}" for how, key, _ in permitted]
             ends_s = [one.expires_s for one in program.issued if one.authority in trusted]
-            found.append(Entry(name, program.user, rights, ends_s))
+            found.append(Entry(name, program.user, permissions, ends_s))
     return found
 
 

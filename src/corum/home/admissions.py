@@ -92,7 +92,7 @@ def tend(
     settled: Container[str],
     now_s: float,
 ) -> None:
-    """End invitations, make keepers of new voters, and renew the other machines' certificates.
+    """End invitations, give new voters the secrets, and renew the other machines' certificates.
 
     `settled` has the users of the machines that have used their own login.
     """
@@ -103,8 +103,8 @@ def tend(
         member = member_at(members, machine.place)
         # The leader has reached it at this address, which an invitation alone does not prove.
         if member and not member.is_learner and member.member_id != machine.earlier_member:
-            machine.is_keeper |= bool(member.client_urls) and not machine.place.is_replica
-        if machine.is_keeper:
+            machine.has_voted |= bool(member.client_urls) and not machine.place.is_replica
+        if machine.has_voted:
             machine.certificates = {}
             continue
         for name in contents.SIGNERS:

@@ -1,4 +1,4 @@
-"""What `corum doctor` can say beyond its rules when it runs on a machine with a home."""
+"""Adds the roster's findings to those of `corum doctor`, and fits its advice to a home."""
 
 from __future__ import annotations
 

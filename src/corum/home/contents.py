@@ -67,7 +67,7 @@ def own_machine(home: Home, roster: Roster) -> Machine:
 
 
 def own_secrets(home: Home, roster: Roster) -> Secrets | None:
-    """Return the secrets if this machine is a keeper. Raises Refused."""
+    """Return the secrets if this machine has voted. Raises Refused."""
     return roster.secrets(own_machine(home, roster).user, own_key(home, "sealing"))
 
 
@@ -143,7 +143,7 @@ def _install_backup(home: Home, roster: Roster, secrets: Secrets) -> None:
 
 def endpoints(roster: Roster) -> list[str]:
     """Return the client URLs of the voters."""
-    return [machine.place.client_url for machine in roster.machines if machine.is_keeper]
+    return [machine.place.client_url for machine in roster.machines if machine.has_voted]
 
 
 def login(home: Home, roster: Roster) -> dict[str, str]:
@@ -156,7 +156,7 @@ def login(home: Home, roster: Roster) -> dict[str, str]:
 
 
 def initial_cluster(roster: Roster, own: Place) -> str:
-    places = [one.place for one in roster.machines if one.is_keeper or one.place == own]
+    places = [one.place for one in roster.machines if one.has_voted or one.place == own]
     return ",".join(f"{place.name}={place.peer_url}" for place in places)
 
 

@@ -1,4 +1,4 @@
-"""What a keeper's steward does for the other machines. Several may do it at once."""
+"""Answers the other machines' requests. Several voters' stewards may do that at once."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from corum.client.sockets import connect_error
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import admissions
 from corum.home.layout import Refused
-from corum.home.office import Office
+from corum.home.manager import Manager
 from corum.home.roster import Invited, Machine, Roster, Secrets, applied_key, opened, request_key
 from corum.home.steps import REFUSAL, TAKEN
 from corum.telemetry import logs
@@ -17,7 +17,7 @@ from corum.telemetry import logs
 _log = logs.get("steward")
 
 
-def attend(office: Office, roster: Roster, stored: Mapping[str, bytes], now_s: float) -> None:
+def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s: float) -> None:
     """Answer the requests among the `stored` keys, and bring roster and users up to date.
 
     Raises Blocked, Refused, ClientError.
@@ -27,16 +27,16 @@ def attend(office: Office, roster: Roster, stored: Mapping[str, bytes], now_s: f
         request = stored.get(request_key(asker.user), TAKEN)
         if request != TAKEN and not request.startswith(REFUSAL):
             if isinstance(asker, Invited):
-                _admit(office, asker.user, request, now_s)
+                _admit(manager, asker.user, request, now_s)
             else:
-                _change_members(office, asker, request)
-    members = office.client.members()
-    office.change(lambda new, secrets: admissions.tend(new, secrets, members, settled, now_s))
-    office.match_users()
+                _change_members(manager, asker, request)
+    members = manager.client.members()
+    manager.change(lambda new, secrets: admissions.tend(new, secrets, members, settled, now_s))
+    manager.match_users()
 
 
-def _admit(office: Office, user: str, request: bytes, now_s: float) -> None:
-    members = office.client.members()
+def _admit(manager: Manager, user: str, request: bytes, now_s: float) -> None:
+    members = manager.client.members()
 
     def edit(roster: Roster, secrets: Secrets) -> None:
         for invited in roster.invited:
@@ -47,15 +47,15 @@ def _admit(office: Office, user: str, request: bytes, now_s: float) -> None:
                 _log.info("admitting a machine", name=invited.place.name)
 
     try:
-        office.change(edit)
+        manager.change(edit)
     except Refused as error:
-        office.swap(request_key(user), request, REFUSAL + str(error).encode())
+        manager.swap(request_key(user), request, REFUSAL + str(error).encode())
 
 
-def _change_members(office: Office, machine: Machine, request: bytes) -> None:
+def _change_members(manager: Manager, machine: Machine, request: bytes) -> None:
     """Remove the stopped member at the machine's own peer URL, or add a learner there."""
-    key, client, place = request_key(machine.user), office.client, machine.place
-    if not office.swap(key, request, TAKEN):  # a request acts at most once
+    key, client, place = request_key(machine.user), manager.client, machine.place
+    if not manager.swap(key, request, TAKEN):  # a request acts at most once
         return
     try:
         asked = opened("rejoin", request, [machine.keys["peer"]])
@@ -71,4 +71,4 @@ def _change_members(office: Office, machine: Machine, request: bytes) -> None:
         else:
             raise Blocked(f"a member still runs at {place.client_url}")
     except (ValueError, Blocked, ClientError) as error:
-        office.swap(key, TAKEN, REFUSAL + str(error).encode())
+        manager.swap(key, TAKEN, REFUSAL + str(error).encode())

@@ -1,4 +1,4 @@
-"""What `corum recover` adds for a home: its settings, and a voter's home where there is none."""
+"""Gives `corum recover` a home's settings, and makes a voter's home where there is none."""
 
 from __future__ import annotations
 

@@ -92,8 +92,8 @@ class Machine:
     """The login of this machine. No user name is ever given out twice."""
     keys: dict[str, str]
     """Its public keys, by the names of their files."""
-    is_keeper: bool = False
-    """Whether it gets the secrets and the role root: a voter, once it has voted."""
+    has_voted: bool = False
+    """Only such a machine gets the secrets and the role root."""
     certificates: dict[str, str] = field(default_factory=dict[str, str])
     """Chains for a machine that cannot sign its own."""
     invitation: str = ""
@@ -128,7 +128,7 @@ class Program:
     user: str
     """Empty once the access is removed."""
     lives: int
-    """How often the name was added. Each time it gets another user, so old logins stay dead."""
+    """How often the name was added. Each time it gets another user, so old logins stay invalid."""
     issued: list[Issued]
 
 
@@ -182,11 +182,11 @@ class Roster:
     signed_ns: int = 0
     revocation_list: str = ""
     sealed: dict[str, str] = field(default_factory=dict[str, str])
-    """The secrets, encrypted for each keeper's user and for `BACKUP`."""
+    """The secrets, encrypted for each voter's user and for `BACKUP`."""
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Of two rosters of one generation, the later was made from an outdated copy, and loses."""
+        """Within a generation the first roster wins: a later one was made from an outdated copy."""
         return self.generation, -self.signed_ns
 
     def at(self, place: Place) -> Machine | None:
@@ -224,7 +224,7 @@ class Roster:
         chains = [chain for one in self.trust.values() for chain in (one.current, one.other)]
         used = {certificates.fingerprint(chain) for chain in chains if chain}
         secrets.authorities = {name: secrets.authorities[name] for name in sorted(used)}
-        recipients = {one.user: one.keys["sealing"] for one in self.machines if one.is_keeper}
+        recipients = {one.user: one.keys["sealing"] for one in self.machines if one.has_voted}
         if secrets.backup_key:
             recipients[BACKUP] = keys.public_of(keys.sealing_key(secrets.backup_key))
         plain = json.dumps(asdict(secrets)).encode()

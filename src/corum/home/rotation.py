@@ -19,7 +19,7 @@ from corum.home import certificates, keys
 from corum.home.admissions import member_at
 from corum.home.certificates import Authority
 from corum.home.layout import Refused
-from corum.home.office import Office, passing_login, persist
+from corum.home.manager import Manager, retry, temporary_login
 from corum.home.roster import SIDES, Roster, Secrets, Side, Trust
 
 PROBE_LIFE_S: Final = 3_600
@@ -35,41 +35,41 @@ class Rotation:
     """Methods raise Refused, ClientError, OSError."""
 
     def __init__(
-        self, office: Office, side: Side, report: Callable[[str], None], timeout_s: float
+        self, manager: Manager, side: Side, report: Callable[[str], None], timeout_s: float
     ) -> None:
-        self._office = office
+        self._manager = manager
         self._side: Side = side
         self._report = report
-        self._persist = partial(persist, report=report, timeout_s=timeout_s)
+        self._retry = partial(retry, report=report, timeout_s=timeout_s)
 
     def run(self, supplied: Authority | None, *, force: bool) -> list[str]:
         """Go on as far as possible. Return the programs that need new certificates first."""
-        office = self._office
-        before = self._persist(office.roster)
+        manager = self._manager
+        before = self._retry(manager.roster)
         if not before.trust[self._side].step:
-            self._persist(partial(self._require_all, before))
+            self._retry(partial(self._require_all, before))
             new = supplied or Authority.create(self._side, time.time())
-            self._persist(partial(office.change, partial(self._begin, new)))
+            self._retry(partial(manager.change, partial(self._begin, new)))
         elif supplied and supplied.chain != before.trust[self._side].newest:
             raise Refused("a rotation to another authority is under way: finish it without --ca")
-        while step := (roster := self._persist(office.roster)).trust[self._side].step:
-            self._persist(self._check)
+        while step := (roster := self._retry(manager.roster)).trust[self._side].step:
+            self._retry(self._check)
             self._report(f"Step {step} of 3: {STEPS[step]}.")
             if step == 1 and not force and (waiting := self._waiting_programs(roster)):
                 return waiting
-            self._persist(partial(office.change, partial(self._advance, step)))
+            self._retry(partial(manager.change, partial(self._advance, step)))
         return []
 
     def _require_all(self, roster: Roster) -> None:
         """Raise Blocked if a machine is down, and Refused if a member would be left behind."""
         known = {machine.place.peer_url for machine in roster.machines}
-        for member in self._office.client.members():
+        for member in self._manager.client.members():
             if known.isdisjoint(member.peer_urls):
                 raise Refused(
                     f"the member at {member.peer_urls[0]} has no home, so it would be cut off: "
                     f"run `etcdctl member remove {member.member_id:x}`, and invite it"
                 )
-        self._office.require_applied(roster)
+        self._manager.require_applied(roster)
 
     def _begin(self, new: Authority, roster: Roster, secrets: Secrets) -> None:
         trust = roster.trust[self._side]
@@ -102,11 +102,11 @@ class Rotation:
 
     def _check(self) -> None:
         """Connect to each machine as this step must allow, and in the last as it must not."""
-        office = self._office
-        roster = office.roster()
-        trust, secrets = roster.trust[self._side], office.secrets(roster)
+        manager = self._manager
+        roster = manager.roster()
+        trust, secrets = roster.trust[self._side], manager.secrets(roster)
         self._require_all(roster)
-        members = office.client.members()
+        members = manager.client.members()
         ca = certificates.anchors(trust.trusted if trust.step == 1 else [trust.current])
         for place in (machine.place for machine in roster.machines):
             url = place.peer_url if self._side == "members" else place.client_url
@@ -121,7 +121,7 @@ class Rotation:
 def _answers(url: str, ca: str, authority: Authority) -> bool:
     key = keys.new_key()
     chain = authority.issue("corum-probe", keys.public_of(key), time.time() + PROBE_LIFE_S)
-    with passing_login(ca, chain, key) as tls:
+    with temporary_login(ca, chain, key) as tls:
         dial = _transport.ClientTls(
             ca_file=tls.ca_file, cert_file=tls.cert_file, key_file=tls.key_file
         )
@@ -136,7 +136,7 @@ def require_usable(authority: Authority, hosts: Iterable[str]) -> None:
     """
     key, names = keys.new_key(), sorted(hosts)
     chain = authority.issue("corum-probe", keys.public_of(key), time.time() + PROBE_LIFE_S, names)
-    with passing_login(authority.chain, chain, key) as tls, _transport.Transport() as transport:
+    with temporary_login(authority.chain, chain, key) as tls, _transport.Transport() as transport:
         server = _transport.ServerTls(cert_file=tls.cert_file or "", key_file=tls.key_file or "")
         listener = transport.listen("https://127.0.0.1:0", tls=server, grpc=False)
         try:

@@ -1,4 +1,4 @@
-"""What `corum member run --home` adds to a start: fresh certificates, and a rejoin without root."""
+"""Starts a member from a home, with fresh certificates and a way to rejoin without root."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from corum.daemon.settings import Settings
 from corum.home import companions, contents, layout
 from corum.home.admissions import member_at
 from corum.home.layout import Home, Refused
-from corum.home.office import PAUSE_S, Keys, connection
+from corum.home.manager import PAUSE_S, ClientMailbox, connection
 from corum.home.roster import request_key, signed
 from corum.home.steps import REFUSAL
 
@@ -97,7 +97,7 @@ class OwnPlace(Network):
                 found = member_at(client.members(), machine.place)
                 if (found.member_id if found else 0) != old_id:
                     return found
-                if (answer := Keys(client).get(key) or b"").startswith(REFUSAL):
+                if (answer := ClientMailbox(client).get(key) or b"").startswith(REFUSAL):
                     raise Blocked(answer.removeprefix(REFUSAL).decode(errors="replace"))
             client.delete(key)
         raise Blocked("no voter has answered: they must run with `corum member run --home`")

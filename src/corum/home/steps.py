@@ -87,8 +87,8 @@ class Backup:
         secrets.backup_variables = self.variables
 
 
-def new_machine(place: Place, public_keys: dict[str, str], *, is_keeper: bool = False) -> Machine:
-    return Machine(place, f"{MACHINE_USER}{place.name}-{token_hex(4)}", public_keys, is_keeper)
+def new_machine(place: Place, public_keys: dict[str, str], *, has_voted: bool = False) -> Machine:
+    return Machine(place, f"{MACHINE_USER}{place.name}-{token_hex(4)}", public_keys, has_voted)
 
 
 def init(
@@ -103,7 +103,7 @@ def init(
     if not home.has(layout.SETTINGS):
         host.claim(place)
         home.write(layout.FOUNDING, b"corum init has not finished here\n")
-        machine = new_machine(place, contents.make_keys(home), is_keeper=True)
+        machine = new_machine(place, contents.make_keys(home), has_voted=True)
         roster, secrets = Roster(token_hex(8), {}, [machine]), Secrets()
         for side in SIDES:
             authority = supplied.get(side) or Authority.create(side, host.now_s())
@@ -159,7 +159,7 @@ def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: fl
     if old := roster.at(place):
         place = replace(old.place, is_replica=False)
     roster.dismiss([*roster.invited, *(m for m in roster.machines if m.place.name == place.name)])
-    roster.machines.insert(0, new_machine(place, contents.make_keys(home), is_keeper=True))
+    roster.machines.insert(0, new_machine(place, contents.make_keys(home), has_voted=True))
     roster.generation += REBUILT_AHEAD
     _complete(home, roster.sign_next(secrets), now_s)
 
@@ -175,7 +175,7 @@ def _require_same_cluster(home: Home, cluster: str) -> None:
 
 @dataclass
 class Invitation:
-    """What `corum invite` hands to `corum join`."""
+    """The output of `corum invite`, and the input of `corum join`."""
 
     cluster: str
     place: Place

@@ -17,7 +17,14 @@ from corum.client.sockets import connect_error
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import certificates, contents, duties, keys, layout
 from corum.home.layout import Home, Refused
-from corum.home.office import Keys, Office, connection, passing_login, remember, verified
+from corum.home.manager import (
+    ClientMailbox,
+    Manager,
+    connection,
+    remember,
+    temporary_login,
+    verified,
+)
 from corum.home.roster import KEY, PREFIX, Machine, Roster, Secrets, applied_key
 from corum.telemetry import logs
 
@@ -69,10 +76,10 @@ class Steward:
         assert machine is not None
         everyone = connection(self._home, roster)
         # Only a member that serves proves that this home is not an outdated copy.
-        if machine.is_keeper and (self._seen or not connect_error(machine.place.client_url)):
+        if machine.has_voted and (self._seen or not connect_error(machine.place.client_url)):
             own = everyone.replace(endpoints=[machine.place.client_url])
             try:
-                return self._keep(Office(self._home, self._client(own)), roster, machine, now_s)
+                return self._keep(Manager(self._home, self._client(own)), roster, machine, now_s)
             except errors.AUTH_PERMISSION_DENIED:
                 return self._repair_login(own, roster, machine, now_s)
             except ClientError:
@@ -95,17 +102,17 @@ class Steward:
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
         state = _revisions(client.range(KEY, keys_only=True))
         if state != self._seen:
-            stored = Keys(client).get(KEY)
+            stored = ClientMailbox(client).get(KEY)
             if stored is None or verified(stored, roster) is None:
                 raise Blocked(f"{KEY} is missing or not authentic. If that lasts, invite again")
             if not self._adopt(stored):
                 self._confirm(client, roster, machine)
-                self._seen = None if machine.is_keeper else state
+                self._seen = None if machine.has_voted else state
 
-    def _keep(self, office: Office, roster: Roster, machine: Machine, now_s: float) -> None:
-        client = office.client
+    def _keep(self, manager: Manager, roster: Roster, machine: Machine, now_s: float) -> None:
+        client = manager.client
         state = _revisions(client.range(PREFIX, prefix=True, keys_only=True))
-        if not all(one.is_keeper or one.place.is_replica for one in roster.machines):
+        if not all(one.has_voted or one.place.is_replica for one in roster.machines):
             state += client.members()  # a new voter shows only there
         if state == self._seen:
             return
@@ -113,14 +120,14 @@ class Steward:
         found = client.range(PREFIX, prefix=True)
         stored = {one.key.decode(errors="replace"): one.value for one in found}
         if verified(stored.get(KEY), roster) is None:
-            self._publish(office, stored.get(KEY))
+            self._publish(manager, stored.get(KEY))
         elif not self._adopt(stored[KEY]):
-            duties.attend(office, roster, stored, now_s)
+            duties.attend(manager, roster, stored, now_s)
             self._confirm(client, roster, machine)
             self._seen = state
 
-    def _publish(self, office: Office, stored: bytes | None) -> None:
-        if office.swap(KEY, stored, self._home.read(layout.ROSTER) or b""):
+    def _publish(self, manager: Manager, stored: bytes | None) -> None:
+        if manager.swap(KEY, stored, self._home.read(layout.ROSTER) or b""):
             _log.info("stored this machine's roster in the cluster, which had no valid one")
 
     def _adopt(self, document: bytes) -> bool:
@@ -137,7 +144,7 @@ class Steward:
 
     def _confirm(self, client: Client, roster: Roster, machine: Machine) -> None:
         key, generation = applied_key(machine.user), b"%d" % roster.generation
-        if Keys(client).get(key) != generation:
+        if ClientMailbox(client).get(key) != generation:
             client.put(key, generation)
 
     def _repair_login(self, own: Options, roster: Roster, machine: Machine, now_s: float) -> None:
@@ -148,16 +155,16 @@ class Steward:
         root = authority.issue("root", keys.public_of(key), now_s + REPAIR_LOGIN_S)
         _log.warn("this machine's login is refused; repairing it as root", user=machine.user)
         with (
-            passing_login(certificates.anchors(trust.trusted), root, key) as tls,
+            temporary_login(certificates.anchors(trust.trusted), root, key) as tls,
             Client.from_options(own.replace(tls=tls)) as client,
         ):
-            office = Office(self._home, client)
-            stored = office.get(KEY)
+            manager = Manager(self._home, client)
+            stored = manager.get(KEY)
             if stored is None or verified(stored, roster) is None:
-                self._publish(office, stored)
+                self._publish(manager, stored)
             else:
                 self._adopt(stored)
-            office.match_users()
+            manager.match_users()
 
 
 def _revisions(found: Iterable[KeyValue]) -> list[object]:

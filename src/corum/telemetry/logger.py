@@ -9,3 +9,7 @@ class Logger(Protocol):
     """Writes a line for operators: `logger(level, message, **fields)`."""
 
     def __call__(self, level: str, message: str, /, **fields: object) -> None: ...
+
+
+def no_log(level: str, message: str, /, **fields: object) -> None:
+    """A `Logger` that writes nothing."""

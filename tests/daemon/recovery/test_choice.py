@@ -74,7 +74,7 @@ def test_the_copy_with_most_acknowledged_writes_is_proposed(copies: Any, best: s
             [member(1, 9, cluster=0xB, lineage=Lineage((0xA,), 5)), backup(50, created_ns=6)],
             "different histories",
         ),
-        ([EMPTY, member(2, 0, state="foreign")], "does not tell its revision"),
+        ([EMPTY, member(2, 0, state="foreign")], "does not report its revision"),
         ([member(1, 1)], "empty or damaged"),
         ([EMPTY], "no copy"),
     ],
@@ -94,12 +94,12 @@ def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
 
 
 def test_another_cluster_at_a_reused_address_is_left_alone_once_a_copy_is_named() -> None:
-    own, stranger = member(1, 50), member(2, 9, cluster=0xF, members=(), has_leader=True)
-    assert is_unrelated(stranger, [own], "http://m1")
-    assert not is_unrelated(replace(stranger, members=MEMBERS), [own], "http://m1")
-    assert not is_unrelated(replace(stranger, lineage=Lineage((0xA,))), [own], "http://m1")
-    assert not is_unrelated(stranger, [EMPTY], "http://m1")
-    seen = survey(own, strangers=(stranger,))
+    own, other = member(1, 50), member(2, 9, cluster=0xF, members=(), has_leader=True)
+    assert is_unrelated(other, [own], "http://m1")
+    assert not is_unrelated(replace(other, members=MEMBERS), [own], "http://m1")
+    assert not is_unrelated(replace(other, lineage=Lineage((0xA,))), [own], "http://m1")
+    assert not is_unrelated(other, [EMPTY], "http://m1")
+    seen = survey(own, unrelated=(other,))
     with pytest.raises(Refused, match="only reuses an address"):
         choose(seen, "", NOW_NS)
     assert choose(seen, "m1", NOW_NS).lineage.replaced == (0xA,)

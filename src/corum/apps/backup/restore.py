@@ -27,6 +27,8 @@ from corum.pb.codec.records import decode_lease, encode_lease
 
 UNKNOWN_TTL_S: Final = 60
 """The TTL given to a lease that ended before the agent could look it up."""
+V2_KEYS: Final = "restored.v2.json"
+"""The file in a data directory that a restore leaves for `corum import --v2`."""
 _META: Final = schema.META.encode()
 _LOOK_AHEAD_FILES: Final = 120
 _RELEASE_PAGES: Final = 64

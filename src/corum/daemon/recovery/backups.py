@@ -17,7 +17,6 @@ from corum.membership.lineage import Lineage
 from corum.pb import kv
 
 NAME: Final = "backup"
-V2_KEYS: Final = "restored.v2.json"
 
 
 class Backups:

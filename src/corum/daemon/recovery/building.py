@@ -28,6 +28,7 @@ from corum.membership import bootstrap
 from corum.membership.lineage import REPLACED_MAX, Lineage, Successor
 from corum.peer.links import NOWHERE
 from corum.raft import ConfState, Entry, EntryType, HardState, Snapshot
+from corum.telemetry.logger import no_log
 from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX
 from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
@@ -135,11 +136,7 @@ def _run_alone(data: DataDir, config: Config) -> None:
         max_learners=config.max_learners,
         emulate_version=config.emulate_version,
     )
-    runtime = _Alone(settings, _ignore, embedded=True)
+    runtime = _Alone(settings, no_log, embedded=True)
     runtime.run()
     if runtime.failure is not None:
         raise ValueError(f"its log cannot be applied: {runtime.failure}")
-
-
-def _ignore(*_: object, **__: object) -> None:
-    """Drop a log line of the copy."""

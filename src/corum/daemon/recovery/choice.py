@@ -30,9 +30,9 @@ class Plan:
 def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
     """Plan a recovery from the copy named `wanted`, or else from the best. Raises Refused."""
     require_no_quorum(survey)
-    if survey.strangers and not wanted:
+    if survey.unrelated and not wanted:
         raise Refused(
-            f"{_strangers(survey)}. If it has taken this cluster's place, there is nothing to "
+            f"{_unrelated(survey)}. If it has taken this cluster's place, there is nothing to "
             "recover. If it only reuses an address, name the copy to keep with --from"
         )
     source = _named(survey, wanted) if wanted else _best(survey)
@@ -132,7 +132,7 @@ def _named(survey: Survey, wanted: str) -> Standing:
 def _best(survey: Survey) -> Standing:
     if unknown := [one for one in survey.copies if one.state == "foreign" and not one.revision]:
         raise Refused(
-            f"{unknown[0].name} does not tell its revision: log in with --cert and --key, "
+            f"{unknown[0].name} does not report its revision: log in with --cert and --key, "
             "or choose a copy with --from"
         )
     older = survey.backups[1:]
@@ -227,8 +227,8 @@ def _warnings(survey: Survey) -> Iterator[str]:
         yield f"The backup may be newer, but cannot be read: {survey.store_error}"
     elif not survey.backups:
         yield "No backup was compared. If there is one, give --store."
-    if survey.strangers:
-        yield f"{_strangers(survey)}. It is left alone."
+    if survey.unrelated:
+        yield f"{_unrelated(survey)}. It is left alone."
     if survey.silent:
         yield (
             f"No answer from {_names([name_of(one) for one in survey.silent])}. If such a machine "
@@ -251,8 +251,8 @@ def _warnings(survey: Survey) -> Iterator[str]:
         yield f"A recovery was begun on {name}. If it was finished, start {name} instead."
 
 
-def _strangers(survey: Survey) -> str:
-    names = _names([one.name for one in survey.strangers])
+def _unrelated(survey: Survey) -> str:
+    names = _names([one.name for one in survey.unrelated])
     return f"{names}, at this cluster's addresses, has a quorum in another cluster"
 
 

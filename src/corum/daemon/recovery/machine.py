@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.apps.backup.errors import BackupError
+from corum.apps.backup.restore import V2_KEYS
 from corum.apps.progress import Progress, no_progress
 from corum.client.errors import ClientError
 from corum.client.options import Options
@@ -22,7 +23,7 @@ from corum.config import Config
 from corum.daemon import successor_file, tls
 from corum.daemon.recovery import building
 from corum.daemon.recovery.asking import Asking
-from corum.daemon.recovery.backups import V2_KEYS, Backups
+from corum.daemon.recovery.backups import Backups
 from corum.daemon.recovery.choice import Plan
 from corum.daemon.recovery.survey import Refused, Survey, is_unrelated, silent_among
 from corum.daemon.rejoin import stored
@@ -35,6 +36,7 @@ from corum.datadir.restore import Refused as BadSnapshot
 from corum.datadir.restore import check_snapshot
 from corum.membership.lineage import Successor
 from corum.membership.members import Member
+from corum.telemetry.logger import no_log
 from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir, DataDirLocked
 from corum.wal.replay import ids_in
@@ -57,11 +59,11 @@ class Machine:
         backups: Backups | None,
     ) -> None:
         """`given` are the client endpoints that the user has named. Raises TlsError."""
-        client_tls, peer_tls = tls.prepare(config, config.data_dir, _ignore)
+        client_tls, peer_tls = tls.prepare(config, config.data_dir, no_log)
         settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
         self.data = DataDir(Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None)
         self.notes: list[str] = []
-        """What the operator should know about the new data."""
+        """Warnings about the new data, for the operator."""
         self.progress: Progress = no_progress
         self._config = config
         self._asking = Asking(settings, connection, given)
@@ -89,11 +91,11 @@ class Machine:
             backups, store_error = self._backups.standings() if self._backups else (), ""
         except (BackupError, OSError) as error:
             backups, store_error = (), str(error)
-        answers, listed, strangers = self._ask_all(files, backups)
+        answers, listed, unrelated = self._ask_all(files, backups)
         led = [url for url, one in answers.items() if one.has_leader or one.state == "foreign"]
         live = self._asking.with_quorum(led) if led else ""
         if led and not live:
-            answers, listed, strangers = self._ask_all(files, backups)
+            answers, listed, unrelated = self._ask_all(files, backups)
         live = answers[live].name if live else self._asking.led_endpoint()
         known = [one for one in listed if answers.keys().isdisjoint(one.peer_urls)]
         local = answers.pop(self._own_url, files)
@@ -104,20 +106,20 @@ class Machine:
         others = {url: answers[url] for url in by_name.values()}
         known = [one for one in known if self._own_url not in one.peer_urls]
         silent = silent_among(known, [local, *others.values()])
-        self._last = Survey(local, others, silent, backups, live, store_error, strangers)
+        self._last = Survey(local, others, silent, backups, live, store_error, unrelated)
         return self._last
 
     def _ask_all(
         self, files: Standing, backups: Sequence[Standing]
     ) -> tuple[dict[str, Standing], list[Member], tuple[Standing, ...]]:
-        """Return the answers by URL, the members that are expected to answer, and the strangers."""
+        """Return the answers by URL, the expected members, and those of unrelated clusters."""
         flagged = [Member(MemberId(0), [*urls], name=n) for n, urls in self._config.members.items()]
         if "initial-cluster" not in self._config.given:
             flagged = []
         answers: dict[str, Standing] = {}
         asked: set[str] = set()
         listed: list[Member] = []
-        strangers: list[Standing] = []
+        unrelated: list[Standing] = []
         for _ in range(ROUNDS_MAX):
             copies = (files, *answers.values())
             listed = [member for one in copies for member in one.members]
@@ -128,12 +130,12 @@ class Machine:
             for url, one in self._asking.copies(sorted(urls - asked)).items():
                 is_foreign = is_unrelated(one, (files, *backups), self._own_url)
                 if is_foreign and self._asking.with_quorum([url]):
-                    strangers.append(one)
+                    unrelated.append(one)
                 else:
                     answers[url] = one
             asked |= urls
         # The data of a lone member may be a package's default, or lack members that never joined.
-        return answers, listed if len(listed) > 1 else [*listed, *flagged], tuple(strangers)
+        return answers, listed if len(listed) > 1 else [*listed, *flagged], tuple(unrelated)
 
     def _check_own(self, local: Standing) -> None:
         if local.state == "foreign":
@@ -262,7 +264,7 @@ class Machine:
             )
         if staging.is_ready():
             with as_owner_of(self.data.path):
-                staging.install(LocalData(self.data, _ignore))
+                staging.install(LocalData(self.data, no_log))
 
 
 def _wait(is_done: Callable[[], bool]) -> bool:
@@ -282,7 +284,3 @@ def _give_to_owner(of: Path, *paths: Path) -> None:
             for name in (*folders, *files):
                 os.chown(name, owner.st_uid, owner.st_gid, dir_fd=fd, follow_symlinks=False)
         os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
-
-
-def _ignore(*_: object, **__: object) -> None:
-    """Drop a log line that etcd will log itself."""

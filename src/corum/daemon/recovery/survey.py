@@ -28,7 +28,7 @@ class Survey:
     live: str = ""
     """Names a member that has a quorum, if there is one."""
     store_error: str = ""
-    strangers: tuple[Standing, ...] = ()
+    unrelated: tuple[Standing, ...] = ()
     """Members of unrelated clusters with a quorum, at addresses that this cluster has used."""
 
     @property
@@ -49,7 +49,7 @@ class Survey:
         """Return the cells below `COLUMNS`."""
         rows = [_row(self.local, " (here)"), *map(_row, self.others.values())]
         rows += [(name_of(member), "no answer", "", "", "") for member in self.silent]
-        rows += [(one.name, "unrelated", f"{one.cluster:x}", "", "") for one in self.strangers]
+        rows += [(one.name, "unrelated", f"{one.cluster:x}", "", "") for one in self.unrelated]
         unread = [("backup", "unreadable", "", "", "")] * bool(self.store_error)
         return [*sorted(rows), *map(_row, self.backups), *unread]
 

@@ -1,4 +1,4 @@
-"""What a member's flags say about its place in a cluster, and how they fit its old data."""
+"""Reads a member's place in a cluster from its flags, and compares that with its old data."""
 
 from __future__ import annotations
 

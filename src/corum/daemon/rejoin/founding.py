@@ -25,7 +25,7 @@ class Founding:
         self._logger = logger
         self._token = config.initial_cluster_token
         self.offer = ""
-        """What the other members must know beyond the cluster's id: one word, or nothing."""
+        """One word that the other members must know besides the cluster's id, or nothing."""
         self.is_agreed = data.agreement(self._agreement) is not None
 
     @property
@@ -45,7 +45,7 @@ class Founding:
         return False
 
     def declined(self, cluster: int, *, has_quorum: bool) -> None:
-        """Hear that nothing is founded: that cluster has a quorum, or else data on this machine."""
+        """Log why nothing is founded: that cluster has a quorum, or else data on this machine."""
 
     def prepare(self, offers: Mapping[str, str]) -> None:
         """Settle what to found, given the offers of all other members by name. Raises Blocked."""

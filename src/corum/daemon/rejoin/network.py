@@ -30,7 +30,7 @@ class Network(Admin):
         return ask_peers(peer_urls, self._dial_tls, self._settings.local_address)
 
     def standings(self, peer_urls: Sequence[str]) -> dict[str, Standing]:
-        """Return how far the data reaches at those URLs that tell."""
+        """Return how far the data reaches at each URL that answers."""
         return standing.ask(peer_urls, self._dial_tls, self._settings.local_address)
 
     def connect_error(self, url: str) -> str:

@@ -21,7 +21,7 @@ from corum.apps.backup import points
 from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Header, Log
-from corum.apps.backup.restore import restored
+from corum.apps.backup.restore import V2_KEYS, restored
 from corum.apps.backup.stores import open_store
 from corum.apps.backup.times import format_time, is_relative
 from corum.apps.backup.upkeep import in_thread
@@ -40,19 +40,18 @@ COMPARE_S: Final = 5.0
 """How long a member with good data delays its start to compare that with the backup."""
 AGREEMENT: Final = "restoring.json"
 SNAPSHOT: Final = "restoring.db"
-V2_KEYS: Final = "restored.v2.json"
 KEEP_DAMAGED: Final = "To keep it, use etcdutl snapshot restore --skip-hash-check on the database"
 
 
 @value
 class Request:
-    """What the operator asks for."""
+    """The options of a restore."""
 
     store: str
     """Empty if only the other options are left."""
     key_file: Path | None = None
     time: str = ""
-    """As it was typed; empty for the newest point."""
+    """The text as typed; empty for the newest point."""
     time_ns: int | None = None
     discarded: tuple[int, ...] = ()
     """The ids of clusters whose data may be replaced."""

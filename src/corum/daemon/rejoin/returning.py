@@ -1,4 +1,4 @@
-"""What `corum member run` does first: it follows a recovery that has replaced its cluster.
+"""The first step of `corum member run`: follows a recovery that has replaced its cluster.
 
 The decisions do no I/O of their own, so that the simulator can run them.
 """
@@ -105,7 +105,7 @@ class Returning:
         return files.note(None)
 
     def _describe(self, running: Mapping[str, Running]) -> dict[str, Standing]:
-        """Add what these members tell of their data. Go etcd and earlier releases tell nothing."""
+        """Return the members' standings. Go etcd and earlier releases report only their members."""
         if not running:
             return {}
         told = self._others.standings(list(running))

@@ -171,7 +171,7 @@ class Start:
             return self._logger("warn", "starting with damaged data, so that there is a quorum")
         if self._is_left_to_etcd:
             exists = has_run(answers, self._urls) or is_left_out(answers, self._flags.own_urls)
-            if not exists and not (self._strangers(beacon) and self._reaches_endpoint()):
+            if not exists and not (self._unlisted_callers(beacon) and self._reaches_endpoint()):
                 return None if running(answers) else self._require_no_caller(beacon)
             self._is_left_to_etcd, self._cause = False, LOST
         clusters = {answer.cluster for answer in running(answers).values()}
@@ -261,7 +261,7 @@ class Start:
                 )
         self._require_no_caller(beacon)
 
-    def _strangers(self, beacon: Beacon) -> list[str]:
+    def _unlisted_callers(self, beacon: Beacon) -> list[str]:
         """Return the callers that --initial-cluster does not name."""
         return [
             one for one in beacon.callers if set(one.split(",")).isdisjoint(self._flags.other_urls)
@@ -269,7 +269,7 @@ class Start:
 
     def _require_no_caller(self, beacon: Beacon) -> None:
         """Raise Blocked if a member that the flags do not name has called, or might yet call."""
-        for caller in self._strangers(beacon):
+        for caller in self._unlisted_callers(beacon):
             called = f"a member at {caller} has called this one, so a cluster exists"
             if not self._founding.replaces_data:
                 raise Blocked(

@@ -24,6 +24,7 @@ from corum.daemon.settings import Settings, settings_of
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
 from corum.telemetry import logs
+from corum.telemetry.logger import no_log
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
 
@@ -59,7 +60,7 @@ def prepare(
         raise BootstrapError("a proxy is not a member: start it with etcd")
     if config.discovery and restore is None and directory.contents() is not Contents.MEMBER:
         return False  # create nothing: discovery may turn it into a proxy
-    client_tls, peer_tls = tls.prepare(config, config.data_dir, _ignore)
+    client_tls, peer_tls = tls.prepare(config, config.data_dir, no_log)
     settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
     network = (connect or Network)(settings, connection, given)
     directory.create()
@@ -129,7 +130,3 @@ def _repeat(attempt: Callable[[], None]) -> None:
             _log.warn("waiting to start this member", reason=reason)
             reported, remind_s = reason, time.monotonic() + REMIND_S
         time.sleep(pause_s)
-
-
-def _ignore(*_: object, **__: object) -> None:
-    """Drop a log line that etcd will log itself."""

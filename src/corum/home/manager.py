@@ -34,7 +34,7 @@ PAUSE_S: Final = 0.25
 TEMPORARY: Final = (Blocked, Unavailable, DeadlineExceeded)
 
 
-def persist(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: float) -> T:
+def retry(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: float) -> T:
     """Repeat `attempt` while it meets temporary obstacles, and report those that last.
 
     Raises Refused, ClientError.
@@ -53,7 +53,7 @@ def persist(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: 
 
 
 @contextmanager
-def passing_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
+def temporary_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
     """Put PEM texts into private files until the block ends."""
     with TemporaryDirectory(prefix="corum-") as folder:
         paths = [Path(folder, name) for name in ("ca.crt", "login.crt", "login.key")]
@@ -62,7 +62,7 @@ def passing_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
         yield Tls(ca_file=paths[0], cert_file=paths[1], key_file=paths[2])
 
 
-class Keys:
+class ClientMailbox:
     """A `steps.Mailbox` on a client."""
 
     def __init__(self, client: Client) -> None:
@@ -93,8 +93,8 @@ def remember(home: Home, document: bytes) -> None:
             home.write(layout.ROSTER, document)
 
 
-class Office(Keys):
-    """A keeper's access to its cluster. Methods raise Blocked, Refused, ClientError."""
+class Manager(ClientMailbox):
+    """A voter's access to its cluster. Methods raise Blocked, Refused, ClientError."""
 
     def __init__(self, home: Home, client: Client) -> None:
         super().__init__(client)
@@ -142,25 +142,25 @@ class Office(Keys):
         return result
 
     def match_users(self) -> None:
-        """Give each machine and invitation its user and rights, and delete those that ended."""
+        """Give each machine and invitation its user and role, and delete those that have ended."""
         auth = self.client.auth
         # Users are made after their roster, so one that a later roster lacks has ended.
         users = auth.users()
         names = {*users, *auth.roles()}
         roster = self.roster()
-        wanted = {one.user: one.is_keeper for one in roster.machines}
+        wanted = {one.user: one.has_voted for one in roster.machines}
         wanted |= {one.user: False for one in roster.invited}
         for user in names - set(wanted):
             if user.startswith((MACHINE_USER, INVITED_USER)):
                 self.client.delete(request_key(user))
                 self.client.delete(applied_key(user))
                 self.delete_user(user)
-        for user, is_keeper in wanted.items():
-            role = "root" if is_keeper else user
+        for user, has_voted in wanted.items():
+            role = "root" if has_voted else user
             # Another machine may be deleting it, because of a later roster.
             with suppress(errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND):
                 if user not in users or role not in auth.roles_of(user):
-                    if not is_keeper:
+                    if not has_voted:
                         self._add_mailbox_role(user)
                     self.add_user(user, role)
 
@@ -201,12 +201,12 @@ class Office(Keys):
 def connection(home: Home, roster: Roster) -> Options:
     """Return the machine's login for all machines: voters first, and itself before them."""
     own = contents.own_machine(home, roster)
-    machines = sorted(roster.machines, key=lambda one: (not one.is_keeper, one is not own))
+    machines = sorted(roster.machines, key=lambda one: (not one.has_voted, one is not own))
     return home.connection().replace(endpoints=[one.place.client_url for one in machines])
 
 
 @contextmanager
-def office_of(home: Home) -> Generator[Office]:
+def manager_of(home: Home) -> Generator[Manager]:
     """Connect for a command that only a voter may give. Raises Refused, OSError."""
     if not home.has(layout.SETTINGS):
         raise home.unused()
@@ -214,4 +214,4 @@ def office_of(home: Home) -> Generator[Office]:
     if contents.own_machine(home, roster).place.is_replica:
         raise Refused("a replica cannot do this: run the command on a voter's machine")
     with Client.from_options(connection(home, roster)) as client:
-        yield Office(home, client)
+        yield Manager(home, client)
