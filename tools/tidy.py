@@ -1,4 +1,4 @@
-"""Checks what no linter does: sizes, impure imports in pure modules, TODOs, machine paths.
+"""Checks what no linter does: sizes, impure imports, `Any` on the main path, TODOs, paths.
 
 `python tools/tidy.py` prints what it finds, one per line, and exits with 1 if there is anything;
 `tests/test_tidy.py` runs the same checks.
@@ -19,6 +19,9 @@ FUNCTION_LINES_MAX: Final = 60
 CONSTRUCTOR_ARGUMENTS_MAX: Final = 8
 MEMBER: Final = tuple(f"src/corum/{name}/" for name in ("server", "api", "peer", "daemon"))
 """Where constructors are limited. Public classes elsewhere take their options as keywords."""
+TYPED: Final = ("src/corum/server/", "src/corum/mvcc/")
+MAY_USE_ANY: Final = ("src/corum/server/core/callers.py",)
+"""The transport's tuple of a call's metadata."""
 
 CORES: Final = (
     *("raft", "mvcc", "auth", "v2store", "membership"),
@@ -104,6 +107,16 @@ def _arguments(node: ast.ClassDef) -> int:
     return sum(isinstance(each, ast.AnnAssign) for each in node.body)
 
 
+def untyped(name: str, source: str) -> Iterator[str]:
+    """Uses of `Any` on the main path, where they would hide requests and answers from pyright."""
+    if not name.startswith(TYPED) or name in MAY_USE_ANY:
+        return
+    for node in ast.walk(ast.parse(source)):
+        is_any = isinstance(node, ast.alias) and node.name == "Any"
+        if is_any or (isinstance(node, ast.Attribute) and node.attr == "Any"):
+            yield f"{name}:{getattr(node, 'lineno', 0)}: name the type instead of Any"
+
+
 def impure_imports(name: str, source: str) -> Iterator[str]:
     """Imports of clocks, randomness, threads or I/O in a module that must be pure."""
     inside = name.removeprefix("src/corum/")
@@ -151,6 +164,7 @@ def findings(root: Path = ROOT) -> Iterator[str]:
         if path.suffix == ".py":
             yield from impure_imports(name, source)
             yield from wide_constructors(name, source)
+            yield from untyped(name, source)
             if not name.startswith("tests/"):
                 yield from long_functions(name, source)
 

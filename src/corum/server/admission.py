@@ -10,7 +10,7 @@ because they are the hot path and etcd reports their errors in a different order
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -33,6 +33,7 @@ from corum.server.core.callers import (
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
+from corum.server.core.requests import Request
 from corum.server.core.space import PUT_COST, Alarms, Space
 from corum.server.policies import KV, LEASE, Policy
 from corum.server.readiness import NotReady, Readiness
@@ -153,7 +154,7 @@ class Admission:
             user = ""
         return Client(user, address_of(meta[PEER]))
 
-    def authorize(self, policy: Policy, request: Any, meta: Meta) -> bytes:
+    def authorize(self, policy: Policy, request: object, meta: Meta) -> bytes:
         """Check a decoded request, and return the caller's fields for its log entry."""
         if policy.writes:
             self._check_writable(meta, despite_corruption=policy.despite_corruption)
@@ -272,7 +273,7 @@ class Admission:
         except DENIALS as error:
             raise self._denial(error) from None
 
-    def authorize_step(self, operation: int, meta: Meta, request: Any, cost_bytes: int) -> bytes:
+    def authorize_step(self, meta: Meta, request: Request, cost_bytes: int) -> bytes:
         """Check a transaction, deletion or lease grant on behalf of a lock or an election.
 
         A step waits for a leader even if its client requires one, so that cleanup still happens.
@@ -280,9 +281,9 @@ class Admission:
         self._check_writable(None)
         self._space.admit(cost_bytes)
         authorizer = self._auth.authorizer
-        if operation == TXN:
+        if isinstance(request, Plan):
             return authorizer.txn(meta, request)
-        if operation == DELETE_RANGE:
+        if isinstance(request, Delete):
             return authorizer.delete(meta, request)
         return authorizer.any_user(meta)
 

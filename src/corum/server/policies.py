@@ -7,7 +7,7 @@ users.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Final, Never, TypeAlias, cast
 
 from corum import errors
 from corum.pb import rpc
@@ -15,7 +15,7 @@ from corum.server.auth.authorizer import AnyAuthorizer
 from corum.server.core.callers import Meta, Postponed
 from corum.server.core.space import GRANT_COST
 
-Permission: TypeAlias = Callable[[AnyAuthorizer, Meta, Any], bytes]
+Permission: TypeAlias = Callable[[AnyAuthorizer, Meta, Never], bytes]
 """Checks a decoded request, and returns the caller's fields for the header of a log entry."""
 
 
@@ -25,7 +25,8 @@ class Policy:
     def __init__(self, method: str, permission: Permission, *, writes: bool = False) -> None:
         self.method = method
         """The gRPC path, or the prefix of an HTTP route."""
-        self.permission = permission
+        self.permission = cast("Callable[[AnyAuthorizer, Meta, object], bytes]", permission)
+        """Takes the request of this method."""
         self.writes = writes
         """The method is refused while the member cannot propose, for example on a full disk."""
         self.despite_corruption = method.startswith((AUTH, CLUSTER))
@@ -42,49 +43,55 @@ class Policy:
         self.is_repeatable = method in _REPEATABLE
 
 
-def _anyone(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _anyone(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     return b""
 
 
-def _by_key(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _by_key(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     """Check nothing here: `Admission` has a method for each kind of request for keys."""
     return b""
 
 
-def _at_apply(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _at_apply(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     return authorizer.caller(meta)
 
 
-def _user(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _user(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     return authorizer.any_user(meta)
 
 
-def _root(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _root(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     return authorizer.admin(meta)
 
 
-def _alarm(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _alarm(authorizer: AnyAuthorizer, meta: Meta, request: rpc.AlarmRequest) -> bytes:
     if request.action == rpc.AlarmRequest.GET:
         return authorizer.any_user(meta)
     return authorizer.admin(meta)
 
 
-def _lease_writer(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _lease_writer(
+    authorizer: AnyAuthorizer,
+    meta: Meta,
+    request: rpc.LeaseRevokeRequest | rpc.LeaseKeepAliveRequest,
+) -> bytes:
     return authorizer.lease(meta, request.ID)
 
 
-def _lease_reader(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _lease_reader(
+    authorizer: AnyAuthorizer, meta: Meta, request: rpc.LeaseTimeToLiveRequest
+) -> bytes:
     if request.keys:
         return authorizer.lease(meta, request.ID, write=False)
     return authorizer.any_user(meta)
 
 
-def _all_leases(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _all_leases(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     authorizer.all_leases(meta)
     return b""
 
 
-def _by_step(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
+def _by_step(authorizer: AnyAuthorizer, meta: Meta, request: object) -> bytes:
     """Identify the caller of a lock or election.
 
     Each step checks its own keys. All errors have the code Unknown, as in etcd.

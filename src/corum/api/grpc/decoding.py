@@ -25,7 +25,7 @@ class Decoder:
         self,
         admission: Admission,
         path: str,
-        serve: Callable[[Rpc], None],
+        serve: Callable[[Rpc[Any]], None],
         validate: Callable[[Any], object] | None,
     ) -> None:
         self._admission = admission

@@ -77,7 +77,7 @@ def message_handlers(services: Services) -> dict[str, OnMessage]:
     return handlers
 
 
-def _methods(services: Services) -> dict[str, dict[str, Callable[[Rpc], None]]]:
+def _methods(services: Services) -> dict[str, dict[str, Callable[[Rpc[Any]], None]]]:
     lease, auth, cluster = services.lease, services.auth, services.cluster
     maintenance, election = services.maintenance, services.election
     health = Health(services.out, services.streams)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from corum import errors
 from corum.api.grpc import reflection
@@ -40,18 +40,18 @@ class Health:
         self._out = out
         self._streams = streams
 
-    def check(self, call: Rpc) -> None:
+    def check(self, call: Rpc[Any]) -> None:
         """Answer SERVING for the whole server, or NotFound for any named service."""
         if call.request.service:
             raise errors.EtcdError(errors.NOT_FOUND, "unknown service")
         self._out.answers.append((call.id, SERVING))
 
-    def watch(self, call: Rpc) -> None:
+    def watch(self, call: Rpc[Any]) -> None:
         """Send the current status and keep the stream open, even for an unknown service."""
         self._streams.owners[call.id] = _Watch(call.id, self._out, self._streams)
         self._out.messages.append((call.id, SERVICE_UNKNOWN if call.request.service else SERVING))
 
-    def list(self, call: Rpc) -> None:
+    def list(self, call: Rpc[Any]) -> None:
         """List the status of each service."""
         serving = health.HealthCheckResponse.FromString(SERVING)
         answer = health.HealthListResponse(statuses={"": serving})

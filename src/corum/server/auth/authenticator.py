@@ -9,7 +9,7 @@ At most `EARLY_MAX` calls wait for their token. `logins` limits the password che
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from corum import errors
 from corum.auth import (
@@ -28,13 +28,13 @@ from corum.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, check_length
 from corum.auth.tokens import names_previous_index
 from corum.backend.backend import Backend
 from corum.common.values import NS_PER_S
-from corum.pb import raft_internal
+from corum.pb import raft_internal, rpc
 from corum.pb.codec.responses import auth_status_body, token_body
 from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, OpenAuthorizer
 from corum.server.auth.logins import LoginAttempt, Logins
 from corum.server.auth.open_readers import OpenReaders
-from corum.server.auth.user_operations import UserOperations
+from corum.server.auth.user_operations import Change, UserOperations
 from corum.server.core import operations as op
 from corum.server.core.callers import (
     AUTHORIZATION,
@@ -49,10 +49,13 @@ from corum.server.core.callers import (
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
+from corum.server.core.requests import Operations, Request
 from corum.server.core.stores import Stores
 
 if TYPE_CHECKING:
     from corum._transport import Peer
+
+R = TypeVar("R")
 
 EARLY_MAX: Final = 10_000
 REJECTED_MAX: Final = 1_000
@@ -145,9 +148,9 @@ class Auth:
     def _choose_authorizer(self) -> None:
         self.authorizer = self._closed if self.store.enabled else self._open
 
-    def _operations(self) -> dict[int, Callable[[Any], object]]:
+    def _operations(self) -> Operations:
         """Return the apply function of each auth operation, by operation number."""
-        changes: dict[int, Callable[[Any], bytes]] = {
+        changes: dict[int, Change] = {
             op.AUTH_ENABLE: self._enable,
             op.AUTH_DISABLE: self._disable,
             op.AUTH_STATUS: self._status,
@@ -273,15 +276,15 @@ class Auth:
         """Hash in a worker, then call `then(hash)`. Raises PASSWORD_TOO_LONG, TOO_MANY_REQUESTS."""
         check_length(password)
 
-        def hashed(result: Any) -> None:
-            if isinstance(result, BaseException):
-                self._out.error(call, result)
-            else:
+        def hashed(result: object) -> None:
+            if isinstance(result, bytes):
                 self._guarded(call, lambda: then(pack_hash(result)))
+            else:
+                self._out.error(call, result)
 
         self.logins.start(LoginAttempt(), HashPassword(password, self._cost).run, hashed)
 
-    def authenticate(self, call: int, request: Any, address: str) -> None:
+    def authenticate(self, call: int, request: rpc.AuthenticateRequest, address: str) -> None:
         """Check the password, then propose an entry that assigns the token on every member.
 
         If the permissions change meanwhile, the password is checked again.
@@ -322,7 +325,7 @@ class Auth:
 
     # ---- apply
 
-    def refusal(self, entry: Entry, operation: int, request: object) -> errors.EtcdError | None:
+    def refusal(self, entry: Entry, operation: int, request: Request) -> errors.EtcdError | None:
         """Return the error of a committed request that lacks permission, or None."""
         self._index = entry.index
         try:
@@ -331,11 +334,11 @@ class Auth:
             return error
         return None
 
-    def _applied(self, change: Callable[[Any], bytes], revokes: bool) -> Callable[[Any], object]:
+    def _applied(self, change: Callable[[R], bytes], revokes: bool) -> Callable[[R], object]:
         """Wrap `change` as an apply operation that returns response bytes or an error."""
         header = self._header
 
-        def apply(request: Any) -> Any:
+        def apply(request: R) -> bytes | errors.EtcdError:
             try:
                 body = change(request)
             except errors.EtcdError as error:
@@ -346,21 +349,21 @@ class Auth:
 
         return apply
 
-    def _enable(self, request: Any) -> bytes:
+    def _enable(self, request: rpc.AuthEnableRequest) -> bytes:
         self.store.enable()
         self._choose_authorizer()
         return b""
 
-    def _disable(self, request: Any) -> bytes:
+    def _disable(self, request: rpc.AuthDisableRequest) -> bytes:
         self.store.disable()
         self._closed.forget_owners()
         self._choose_authorizer()
         return b""
 
-    def _status(self, request: Any) -> bytes:
+    def _status(self, request: rpc.AuthStatusRequest) -> bytes:
         return auth_status_body(self.store.enabled, self.store.revision)
 
-    def _authenticate(self, request: Any) -> bytes:
+    def _authenticate(self, request: raft_internal.InternalAuthenticateRequest) -> bytes:
         self.store.may_have_token(request.name)
         tokens = self.tokens
         if isinstance(tokens, JwtTokens):

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Final, Never, TypeAlias, cast
 
 from corum import errors
 from corum.auth import AuthStore, Identity
@@ -25,8 +25,12 @@ from corum.pb.scanner import Unusual
 from corum.server.core import operations as op
 from corum.server.core.callers import Meta
 from corum.server.core.linearizable import Read
+from corum.server.core.outbox import Call
 
 OWNERS_SPARE: Final = 1_024
+
+Check: TypeAlias = Callable[[Identity, Never], None]
+"""Raises unless the identity may make a request of the type that the check is listed for."""
 
 
 class OpenAuthorizer:
@@ -87,7 +91,7 @@ class Authorizer:
         store: AuthStore,
         lessor: Lessor,
         who: Callable[[Meta], Identity],
-        refuse: Callable[[Any, errors.EtcdError], None],
+        refuse: Callable[[Call, errors.EtcdError], None],
     ) -> None:
         """`who(meta)` identifies the caller; `refuse(call, error)` ends a forbidden read."""
         self._store = store
@@ -100,7 +104,7 @@ class Authorizer:
         May include ended leases.
         """
         self._owners_max = OWNERS_SPARE
-        self._committed: dict[int, Callable[[Identity, Any], None]] = {
+        self._committed: dict[int, Check] = {
             op.RANGE: self._may_range,
             op.PUT: self._may_put,
             op.DELETE_RANGE: self._may_delete,
@@ -111,7 +115,7 @@ class Authorizer:
             op.AUTH_ROLE_GET: self._may_get_role,
         }
         self._committed.update(dict.fromkeys(_ADMIN, self._may_all))
-        self._served: dict[Any, Callable[[Identity, Any], None]] = {
+        self._served: dict[type, Check] = {
             rpc.RangeRequest: self._may_range,
             Range: self._may_range,
             bytes: self._may_read_key,
@@ -128,7 +132,7 @@ class Authorizer:
         """
         check = self._committed.get(operation)
         if check is not None:
-            check(_proposer(data), request)
+            cast("Callable[..., None]", check)(_proposer(data), request)
 
     # ---- when a request arrives
 
@@ -138,7 +142,7 @@ class Authorizer:
             check = self._served.get(type(request))
             try:
                 if check is not None:
-                    check(self._who(meta), request)
+                    cast("Callable[..., None]", check)(self._who(meta), request)
             except errors.EtcdError as error:
                 self._refuse(call, error)
             else:
@@ -205,19 +209,19 @@ class Authorizer:
 
     # ---- permissions of an identity
 
-    def _may_all(self, who: Identity, request: Any) -> None:
+    def _may_all(self, who: Identity, request: object) -> None:
         self._store.check_admin(who)
 
-    def _may_get_user(self, who: Identity, request: Any) -> None:
+    def _may_get_user(self, who: Identity, request: rpc.AuthUserGetRequest) -> None:
         self._store.check_user_get(who, request.name)
 
-    def _may_get_role(self, who: Identity, request: Any) -> None:
+    def _may_get_role(self, who: Identity, request: rpc.AuthRoleGetRequest) -> None:
         self._store.check_role_get(who, request.role)
 
-    def _may_revoke(self, who: Identity, request: Any) -> None:
+    def _may_revoke(self, who: Identity, request: rpc.LeaseRevokeRequest) -> None:
         self._may_lease(who, request.ID, True)
 
-    def _may_range(self, who: Identity, request: Any) -> None:
+    def _may_range(self, who: Identity, request: Range | rpc.RangeRequest) -> None:
         self._store.check_read(who, request.key, request.range_end)
 
     def _may_read_key(self, who: Identity, key: bytes) -> None:
@@ -245,7 +249,7 @@ class Authorizer:
             elif step is not None:
                 self._may_txn(who, step)
 
-    def _note_owner(self, who: Identity, request: Any) -> None:
+    def _note_owner(self, who: Identity, request: rpc.LeaseGrantRequest) -> None:
         """Record who granted a lease. Never raises, so that all members apply the grant."""
         lease = LeaseId(request.ID)
         if lease not in self._lessor:

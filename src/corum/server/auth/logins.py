@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
 from corum import errors
 from corum.auth import CheckPasswords
@@ -46,7 +46,7 @@ It is long enough to detect a repeated wrong password, but too short to recover 
 NAME_CHARACTERS: Final = 100
 """User names are truncated to this length in the log."""
 
-Done: TypeAlias = Callable[[Any], None]
+Done: TypeAlias = Callable[[object], None]
 
 
 @value
@@ -140,9 +140,9 @@ class Logins:
     def _ended(self, job: _Job) -> Done:
         who, done = job.who, job.done
 
-        def ended(result: Any) -> None:
+        def ended(result: object) -> None:
             if job.digest and not isinstance(result, BaseException):
-                self._cache.add(job.digest, result, self._clock.now_ns)
+                self._cache.add(job.digest, cast("tuple[bytes, ...]", result), self._clock.now_ns)
             self._running -= 1
             self._next()
             if result:

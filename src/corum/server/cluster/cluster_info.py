@@ -8,17 +8,22 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.backend import schema
 from corum.common.versions import major_minor, without_patch
 from corum.membership.members import Member, write_rows
+from corum.pb.membershippb import (
+    ClusterMemberAttrSetRequest,
+    ClusterVersionSetRequest,
+    DowngradeInfoSetRequest,
+)
 from corum.pb.text import without_surrogates
 from corum.server.cluster.v2_members import V2Members
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
+from corum.server.core.requests import Operations, Request
 
 VERSION_PATH: Final = "/0/version"
 ATTRIBUTES_PATH: Final = re.compile(r"/0/members/([0-9a-f]+)/attributes")
@@ -37,7 +42,7 @@ class ClusterInfo:
         self._v2_members = v2_members
         self._logger = context.ports.logger
         self.reports_storage = context.config.reports_storage
-        self.operations: dict[int, Callable[[Any], bytes | errors.EtcdError]] = {
+        self.operations: Operations = {
             op.CLUSTER_VERSION_SET: self._apply_version,
             op.CLUSTER_MEMBER_ATTR_SET: self._apply_attributes,
             op.DOWNGRADE_INFO_SET: self._apply_downgrade,
@@ -58,30 +63,30 @@ class ClusterInfo:
                 told = Member.from_json(text, int(found[1], 16))
                 self._name(told.id, told.name, told.client_urls)
 
-    def mirror(self, operation: int, request: Any) -> None:
+    def mirror(self, request: Request) -> None:
         """Copy an applied change of member attributes or cluster version to the v2 store."""
-        if operation == op.CLUSTER_MEMBER_ATTR_SET:
+        if isinstance(request, ClusterMemberAttrSetRequest):
             self._v2_members.member_named(request.member_ID, *_attributes_in(request))
-        elif operation == op.CLUSTER_VERSION_SET and WHOLE_VERSION.fullmatch(request.ver):
+        elif isinstance(request, ClusterVersionSetRequest) and WHOLE_VERSION.fullmatch(request.ver):
             self._v2_members.version_set(request.ver)
 
-    def _apply_attributes(self, request: Any) -> bytes:
+    def _apply_attributes(self, request: ClusterMemberAttrSetRequest) -> bytes:
         """Set a member's name and client URLs."""
         self._name(request.member_ID, *_attributes_in(request))
-        self.mirror(op.CLUSTER_MEMBER_ATTR_SET, request)
+        self.mirror(request)
         return b""
 
     def _name(self, member: int, name: str, client_urls: list[str]) -> None:
         write_rows(self._backend, self._members.set_attributes(member, name, client_urls))
 
-    def _apply_version(self, request: Any) -> bytes | errors.EtcdError:
+    def _apply_version(self, request: ClusterVersionSetRequest) -> bytes | errors.EtcdError:
         """Set the cluster version and, from 3.6 on, the storage version."""
         if not WHOLE_VERSION.fullmatch(request.ver):
             return errors.WRONG_DOWNGRADE_VERSION_FORMAT()
         members, backend = self._members, self._backend
         first = members.version is None
         write_rows(backend, members.set_version(request.ver))
-        self.mirror(op.CLUSTER_VERSION_SET, request)
+        self.mirror(request)
         if self.reports_storage and major_minor(request.ver) >= STORAGE_SINCE:
             backend.put(schema.META, schema.STORAGE_VERSION, request.ver.encode())
         elif backend.get(schema.META, schema.STORAGE_VERSION) is not None:
@@ -95,7 +100,7 @@ class ClusterInfo:
             )
         return b""
 
-    def _apply_downgrade(self, request: Any) -> bytes | errors.EtcdError:
+    def _apply_downgrade(self, request: DowngradeInfoSetRequest) -> bytes | errors.EtcdError:
         """Start or end a downgrade."""
         if request.enabled and not WHOLE_VERSION.fullmatch(request.ver):
             return errors.WRONG_DOWNGRADE_VERSION_FORMAT()
@@ -104,7 +109,7 @@ class ClusterInfo:
         return b""
 
 
-def _attributes_in(request: Any) -> tuple[str, list[str]]:
+def _attributes_in(request: ClusterMemberAttrSetRequest) -> tuple[str, list[str]]:
     """Return a member's name and client URLs, without invalid UTF-8, as Go's JSON does."""
     attributes = request.member_attributes
     urls = [without_surrogates(url) for url in attributes.client_urls]

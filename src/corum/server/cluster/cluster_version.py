@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.common.values import NS_PER_S
@@ -13,7 +13,7 @@ from corum.membership.bootstrap import FIRST_TERM
 from corum.pb import membershippb, rpc
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
-from corum.server.core.proposals import Proposals
+from corum.server.core.proposals import Answer, Proposals
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
@@ -105,10 +105,13 @@ class Versions:
             ),
         )
         self._proposals.add_own(
-            op.CLUSTER_MEMBER_ATTR_SET, request.SerializeToString(), request, self._was_published
+            op.CLUSTER_MEMBER_ATTR_SET,
+            request.SerializeToString(),
+            request,
+            self._on_publish_result,
         )
 
-    def _was_published(self, _: object, result: object) -> None:
+    def _on_publish_result(self, _: object, result: object) -> None:
         if not isinstance(result, BaseException):
             self._state.published = True
             self._on_published()
@@ -119,7 +122,9 @@ class Versions:
 
     # ---- downgrade
 
-    def downgrade(self, request: Any, done: Callable[[Any], None]) -> None:
+    def downgrade(
+        self, request: rpc.DowngradeRequest, done: Callable[[str | BaseException], None]
+    ) -> None:
         """Run VALIDATE, ENABLE or CANCEL. `done` gets the cluster version (`3.7`) or an error."""
         if request.action not in rpc.DowngradeRequest.DowngradeAction.values():
             done(errors.UNKNOWN_METHOD())
@@ -140,11 +145,11 @@ class Versions:
             lambda _, result: done(result if isinstance(result, BaseException) else version),
         )
 
-    def _set_downgrade(self, target: str | None, answer: Callable[[Any, Any], None]) -> None:
+    def _set_downgrade(self, target: str | None, answer: Answer) -> None:
         change = membershippb.DowngradeInfoSetRequest(enabled=target is not None, ver=target or "")
         self._proposals.add_own(op.DOWNGRADE_INFO_SET, change.SerializeToString(), change, answer)
 
-    def _checked(self, request: Any) -> str:
+    def _checked(self, request: rpc.DowngradeRequest) -> str:
         members = self._members
         version = members.version
         if request.action == rpc.DowngradeRequest.CANCEL:

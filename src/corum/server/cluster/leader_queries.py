@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final, TypeAlias
 
 from corum import errors
 from corum.common.values import NS_PER_MS
@@ -29,6 +29,8 @@ LEASES: Final = "/leases"
 """Queries below this path are idempotent."""
 FORBIDDEN: Final = 403
 NOT_FOUND: Final = 404
+
+OnTimeToLive: TypeAlias = Callable[[rpc.LeaseTimeToLiveResponse | BaseException], None]
 
 
 class Question:
@@ -136,7 +138,7 @@ class LeaderQueries:
     # ---- queries
 
     def time_to_live(
-        self, request: Any, done: Callable[[Any], None], here: Callable[[], None]
+        self, request: rpc.LeaseTimeToLiveRequest, done: OnTimeToLive, here: Callable[[], None]
     ) -> None:
         """Ask the leader; see `Leases.time_to_live`."""
 

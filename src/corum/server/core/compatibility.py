@@ -18,17 +18,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from corum import errors
-from corum.common.values import value
 from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
 from corum.pb.codec.entries import has_header_first, request_head
 from corum.pb.text import bytes_of
 from corum.server.core import operations as op
+from corum.server.core.requests import Request, StableGrant
 
 LEVEL: Final = 2
 LEVEL_HEADER: Final = ("X-Corum-Entries", str(LEVEL))
@@ -39,18 +39,6 @@ NAME_BYTES_MAX: Final = 32_768
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _SHALLOW_BYTES_MAX: Final = 190
 """A message of up to this size cannot reach protobuf's nesting limit of 100."""
-
-
-@value
-class StableGrant:
-    """A RoleGrantPermission request that every corum member applies with a stable sort.
-
-    Its entry ends with the header, like all grants of levels 0 and 1. An entry that begins with the
-    header, like all of Go etcd's, gets Go's sort. A replay after an upgrade thus gives the same
-    result as the first time.
-    """
-
-    request: Any
 
 
 class Compatibility:
@@ -68,7 +56,7 @@ class Compatibility:
         self._runs_go[member] = "x-corum-version" not in headers
         self._levels[member] = LEVEL if self._runs_go[member] else level
 
-    def check(self, operation: int, message: bytes, request: Any) -> None:
+    def check(self, operation: int, message: bytes, request: Request) -> None:
         """Raise an EtcdError unless every member would apply this request in the same way."""
         if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
             raise errors.INVALID_AUTH_MGMT()
@@ -80,7 +68,7 @@ class Compatibility:
                     raise self._refusal(member, feature)
                 return
 
-    def grant(self, request: Any) -> Any:
+    def grant(self, request: rpc.AuthRoleGrantPermissionRequest) -> Request:
         """Return the request to propose: a `StableGrant` if some member may lack Go's sort.
 
         A member that has not reported its level counts as an earlier release, unless the cluster
@@ -101,7 +89,7 @@ class Compatibility:
         return errors.EtcdError(errors.FAILED_PRECONDITION, text)
 
 
-def begins_with_header(operation: int, request: Any) -> bool:
+def begins_with_header(operation: int, request: Request) -> bool:
     """Whether the request's entry must begin with the header.
 
     See `StableGrant` and `is_refused_by_proposer`.
@@ -115,7 +103,7 @@ def is_stable_grant(operation: int, data: bytes) -> bool:
     return operation == op.AUTH_ROLE_GRANT_PERMISSION and not has_header_first(data)
 
 
-def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
+def is_refused_by_proposer(operation: int, request: Request, data: bytes) -> bool:
     """Whether the entry has a long name and was proposed by a level 0 member.
 
     That member refuses the name at apply time, so every member must refuse it, also when it replays
@@ -125,24 +113,27 @@ def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
     return _adds_long_name(operation, request) and not has_header_first(data)
 
 
-def _adds_long_name(operation: int, request: Any) -> bool:
+def _adds_long_name(operation: int, request: Request) -> bool:
     return _new_name_bytes(operation, request) > LEVEL_0_NAME_BYTES_MAX
 
 
-def _new_name_bytes(operation: int, request: Any) -> int:
-    return len(bytes_of(request.name)) if operation in (op.AUTH_USER_ADD, op.AUTH_ROLE_ADD) else 0
+def _new_name_bytes(operation: int, request: Request) -> int:
+    adds = operation in (op.AUTH_USER_ADD, op.AUTH_ROLE_ADD)
+    if adds and isinstance(request, rpc.AuthUserAddRequest | rpc.AuthRoleAddRequest):
+        return len(bytes_of(request.name))
+    return 0
 
 
-def _needs_level_1(operation: int, message: bytes, request: Any) -> str:
+def _needs_level_1(operation: int, message: bytes, request: Request) -> str:
     """Describe the part of the request that level 0 cannot apply; "" if there is none."""
     if _adds_long_name(operation, request):
         return f"a name of more than {LEVEL_0_NAME_BYTES_MAX} bytes"
-    sets_password = operation in (op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD)
+    sets_password = isinstance(request, rpc.AuthUserAddRequest | rpc.AuthUserChangePasswordRequest)
     if sets_password and not _BASE64.fullmatch(request.hashedPassword):
         return "a password hash that is not plain base64"
-    if operation == op.ALARM and not 0 <= request.action <= rpc.AlarmRequest.DEACTIVATE:
+    if isinstance(request, rpc.AlarmRequest) and not 0 <= request.action <= request.DEACTIVATE:
         return "an unknown alarm action"
-    if operation == op.LEASE_GRANT and request.ID < 0:
+    if isinstance(request, rpc.LeaseGrantRequest) and request.ID < 0:
         return "a negative lease id"
     if len(message) > _SHALLOW_BYTES_MAX:
         try:

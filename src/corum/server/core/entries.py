@@ -6,7 +6,7 @@ Entries may come from corum or Go etcd 3.4 and later. Go etcd writes unwrapped v
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -19,7 +19,8 @@ from corum.pb.scanner import Unusual
 from corum.raft import Entry
 from corum.server.core import operations as op
 from corum.server.core import v2_entries as v2
-from corum.server.core.compatibility import StableGrant, is_refused_by_proposer, is_stable_grant
+from corum.server.core.compatibility import is_refused_by_proposer, is_stable_grant
+from corum.server.core.requests import Request, StableGrant
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
 """Fields of an InternalRaftRequest that identify the caller."""
@@ -29,7 +30,7 @@ class UnknownRequest(ValueError):
     """The entry's request type is unknown. A newer member may have written it."""
 
 
-def decode(entry: Entry) -> tuple[int, int, Any]:
+def decode(entry: Entry) -> tuple[int, int, Request]:
     """Decode a normal entry into (request id, operation, request). Raises UnknownRequest."""
     try:
         return key_write(entry.data)
@@ -48,7 +49,7 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
             return request_id, op.V2_REQUEST, v2_request
         if field.number not in NO_REQUEST:
             number: int = field.number
-            request: Any = message
+            request: Request = message
             if number == op.TXN:
                 request = plan_of(message)
             elif number == op.PUT:
@@ -63,7 +64,7 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
     raise UnknownRequest("it holds no request that this version knows")
 
 
-def _whole(data: bytes) -> Any:
+def _whole(data: bytes) -> raft_internal.InternalRaftRequest | None:
     """Decode an InternalRaftRequest. Return None for an unwrapped v2 request."""
     try:
         return raft_internal.InternalRaftRequest.FromString(data)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar
 
 from corum import errors
 from corum.common.values import NS_PER_MS
@@ -28,7 +28,9 @@ A round waits for as many reads as were under way when the last one began, but a
 A lone reader never waits, not even beside the replica's own probe.
 """
 
-Read: TypeAlias = tuple[Callable[..., None], Any, Any, Any]
+C = TypeVar("C", bound=Call)
+R = TypeVar("R")
+Read: TypeAlias = tuple[Callable[..., None], Call, object, Meta]
 """(serve, call, request, meta). `serve(call, request, meta)` runs once the read is confirmed and
 authorized. It must not raise."""
 
@@ -55,7 +57,9 @@ class Reads:
         self.failed_total = 0
         self.slow_total = 0
 
-    def add(self, serve: Callable[..., None], call: Call, request: Any, meta: Meta = ()) -> None:
+    def add(
+        self, serve: Callable[[C, R, Meta], None], call: C, request: R, meta: Meta = ()
+    ) -> None:
         """Queue a read for the next round. Raises TOO_MANY_REQUESTS."""
         if self._count >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()

@@ -94,8 +94,9 @@ class Outbox:
         """Pass every answer to `observer` before it is sent."""
         self._observers.append(observer)
 
-    def answer(self, call: int, result: object) -> None:
-        """Queue a call's result: response bytes, a list of response pieces, or an error."""
+    def answer(self, call: Call, result: object) -> None:
+        """Queue a client's result: response bytes, a list of response pieces, or an error."""
+        assert isinstance(call, int), "an internal caller needs an `Answer` of its own"
         if type(result) is bytes:
             self.answers.append((call, result))
         elif type(result) is list:

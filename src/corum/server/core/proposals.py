@@ -11,17 +11,18 @@ Clients' proposals are refused beyond `APPLY_GAP_MAX` committed but unapplied en
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS
-from corum.pb import raftpb
+from corum.pb import raftpb, rpc
 from corum.pb.codec.entries import entry_data, request_head
 from corum.raft import Entry, EntryType, Message
 from corum.server.core.compatibility import Compatibility, begins_with_header
 from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT, TXN
 from corum.server.core.outbox import Call
 from corum.server.core.request_ids import RequestIds
+from corum.server.core.requests import Request
 from corum.server.core.state import TurnClock
 
 APPLY_GAP_MAX: Final = 5_000
@@ -40,7 +41,7 @@ waiting only for the next batch, and some clients do not stay for the answer."""
 ENTRY_OVERHEAD: Final = 16
 """The maximum size of a proposal's header, in bytes."""
 
-Answer: TypeAlias = Callable[[Any, Any], None]
+Answer: TypeAlias = Callable[[Call, object], None]
 """`answer(call, result)` receives the response bytes or an EtcdError."""
 
 
@@ -56,9 +57,9 @@ class Waiter:
     def __init__(
         self,
         request_id: int,
-        call: Any,
+        call: Call,
         operation: int,
-        request: Any,
+        request: Request,
         answer: Answer | None,
         deadline_ns: int,
     ) -> None:
@@ -108,7 +109,7 @@ class Proposals:
         """Ids from the last `overdue` call that timed out before they were proposed."""
         self.held = False
         """Local proposals are paused because the backend lags or the leader is unreachable."""
-        self._cancelled: set[int] = set()
+        self._cancelled: set[Call] = set()
         """Cancelled calls that may have an entry in `queued`."""
         self.waiting: dict[int, Waiter] = {}
         self.failed_total = 0
@@ -125,7 +126,7 @@ class Proposals:
         self,
         op: int,
         message: bytes,
-        request: Any,
+        request: Request,
         call: Call,
         answer: Answer | None = None,
         prefix: bytes = b"",
@@ -142,11 +143,18 @@ class Proposals:
         if self._compatibility is not None and op != PUT:
             self._compatibility.check(op, message, request)
             if op == AUTH_ROLE_GRANT_PERMISSION:
+                assert isinstance(request, rpc.AuthRoleGrantPermissionRequest)
                 request = self._compatibility.grant(request)
         return self._queue(op, message, request, call, answer, prefix)
 
     def _queue(
-        self, op: int, message: bytes, request: Any, call: Call, answer: Answer | None, user: bytes
+        self,
+        op: int,
+        message: bytes,
+        request: Request,
+        call: Call,
+        answer: Answer | None,
+        user: bytes,
     ) -> int:
         request_id, header = self.ids.next()
         is_header_first = op not in (PUT, TXN) and begins_with_header(op, request)
@@ -157,7 +165,9 @@ class Proposals:
         self.queued.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
         return request_id
 
-    def add_own(self, op: int, message: bytes, request: Any, answer: Answer | None = None) -> int:
+    def add_own(
+        self, op: int, message: bytes, request: Request, answer: Answer | None = None
+    ) -> int:
         """Queue an internal request and return its id.
 
         The limits for clients do not apply, so this never raises. Each caller limits its own
@@ -165,7 +175,7 @@ class Proposals:
         """
         return self._queue(op, message, request, None, answer or nobody_waits, self._signature())
 
-    def add_as_leader(self, op: int, message: bytes, request: Any) -> int:
+    def add_as_leader(self, op: int, message: bytes, request: Request) -> int:
         """Like `add_own`, but the request is dropped, not forwarded, if another member leads."""
         request_id = self.add_own(op, message, request)
         self.for_leader.append(self.queued[-1])
@@ -175,7 +185,7 @@ class Proposals:
         self,
         entry: Entry,
         request_id: int,
-        request: Any,
+        request: Request,
         call: Call,
         answer: Answer | None,
     ) -> None:
@@ -188,7 +198,7 @@ class Proposals:
         request_id: int,
         call: Call,
         op: int,
-        request: Any,
+        request: Request,
         answer: Answer | None,
     ) -> Waiter:
         """Register the waiter of a request; raises TOO_MANY_REQUESTS."""
@@ -239,9 +249,8 @@ class Proposals:
         cancelled, self._cancelled = self._cancelled, set()
         queued, self.queued = self.queued, []
         for entry in queued:
-            waiter: Any = entry.request
-            is_plain = isinstance(waiter, Waiter) and waiter.answer is None
-            if is_plain and type(waiter.call) is int and waiter.call in cancelled:
+            waiter = entry.request
+            if isinstance(waiter, Waiter) and waiter.answer is None and waiter.call in cancelled:
                 if waiter.deadline_ns - self.timeout_ns + CANCEL_AFTER_NS <= now_ns:
                     self.waiting.pop(waiter.request_id, None)
                     self.failed_total += 1

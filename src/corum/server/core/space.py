@@ -17,6 +17,7 @@ from corum.common.values import GIB
 from corum.pb.codec.records import alarm_bytes
 from corum.pb.codec.requests import Plan, Put, Step
 from corum.server.core import operations as op
+from corum.server.core.requests import Request
 from corum.telemetry.logger import Logger
 
 QUOTA_DEFAULT: Final = 2 * GIB
@@ -43,7 +44,7 @@ def _branch_cost(steps: list[Step]) -> int:
     return cost
 
 
-def cost_of(operation: int, request: object) -> int:
+def cost_of(operation: int, request: Request) -> int:
     """Estimate the bytes that a request adds; 0 if it only deletes or reads."""
     if isinstance(request, Put):
         return PUT_COST + len(request.key) + len(request.value)

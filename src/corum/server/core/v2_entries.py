@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from corum.pb import etcdserver
 from corum.pb.codec.v2_entries import encode_options, encode_request
@@ -45,7 +45,7 @@ def decode(data: bytes) -> tuple[int, Request]:
     return request_of(etcdserver.Request.FromString(data))
 
 
-def request_of(message: Any) -> tuple[int, Request]:
+def request_of(message: etcdserver.Request) -> tuple[int, Request]:
     """Convert an etcdserverpb.Request to (request id, request)."""
     request = Request(
         _text(message.Method),
@@ -64,6 +64,6 @@ def request_of(message: Any) -> tuple[int, Request]:
     return message.ID, request
 
 
-def _text(found: Any) -> str:
+def _text(found: str | bytes) -> str:
     """Convert a field to text: protobuf returns bytes when a Go member sent invalid UTF-8."""
     return found if isinstance(found, str) else text_of(found)

@@ -13,14 +13,14 @@ extend it. Renewals in that window wait for the outcome, as in etcd.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from corum import errors
 from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.lease import Lessor
 from corum.pb import rpc
-from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.cluster.leader_queries import LeaderQueries, OnTimeToLive
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import LEASE_CHECKPOINT, LEASE_REVOKE
@@ -144,7 +144,7 @@ class Leases:
         self.renewed_total += 1
         return ttl_s
 
-    def time_to_live(self, request: Any, done: Callable[[Any], None]) -> None:
+    def time_to_live(self, request: rpc.LeaseTimeToLiveRequest, done: OnTimeToLive) -> None:
         """Call `done` with a LeaseTimeToLiveResponse (without header) or an error."""
         try:
             if self.primary:
@@ -154,7 +154,7 @@ class Leases:
         except errors.TOO_MANY_REQUESTS as error:
             done(error)
 
-    def _tell(self, request: Any, done: Callable[[Any], None]) -> None:
+    def _tell(self, request: rpc.LeaseTimeToLiveRequest, done: OnTimeToLive) -> None:
         is_detaching = self._state.consistent_index > self._state.applied_index
         if not self.primary or (request.keys and is_detaching):
             self.time_to_live(request, done)

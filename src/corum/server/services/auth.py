@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import TypeAlias
+
+from google.protobuf.message import Message
 
 from corum import errors
 from corum.auth import CheckPasswords, HashPassword
+from corum.pb import rpc
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
-from corum.server.auth.logins import LoginAttempt, address_of
+from corum.server.auth.logins import Done, LoginAttempt, address_of
 from corum.server.core import operations as op
 from corum.server.core.callers import PEER
 from corum.server.core.linearizable import Reads
@@ -18,6 +20,8 @@ from corum.server.core.outbox import Outbox
 from corum.server.core.proposals import Proposals
 from corum.server.policies import AUTH, POLICIES
 from corum.server.services.calls import Rpc
+
+SetsPassword: TypeAlias = rpc.AuthUserAddRequest | rpc.AuthUserChangePasswordRequest
 
 
 @dataclass(eq=False, repr=False)
@@ -30,37 +34,37 @@ class AuthService:
     _reads: Reads
     _out: Outbox
 
-    def propose(self, operation: int, call: Rpc) -> None:
+    def propose(self, operation: int, call: Rpc[Message]) -> None:
         """Replicate a request that holds no password."""
         self._proposals.add(operation, call.message, call.request, call.id, prefix=call.user)
 
-    def user_add(self, call: Rpc) -> None:
+    def user_add(self, call: Rpc[rpc.AuthUserAddRequest]) -> None:
         if call.request.options.no_password:
             self._propose_without_password(op.AUTH_USER_ADD, call)
         else:
             self._propose_hashed(op.AUTH_USER_ADD, call)
 
-    def user_change_password(self, call: Rpc) -> None:
+    def user_change_password(self, call: Rpc[rpc.AuthUserChangePasswordRequest]) -> None:
         self._propose_hashed(op.AUTH_USER_CHANGE_PASSWORD, call)
 
-    def _propose_hashed(self, operation: int, call: Rpc) -> None:
+    def _propose_hashed(self, operation: int, call: Rpc[SetsPassword]) -> None:
         def hashed(password_hash: str) -> None:
             call.request.hashedPassword = password_hash
             self._propose_without_password(operation, call)
 
         self._auth.hash_password(call.id, call.request.password, hashed)
 
-    def _propose_without_password(self, operation: int, call: Rpc) -> None:
+    def _propose_without_password(self, operation: int, call: Rpc[SetsPassword]) -> None:
         request = call.request
         request.password = ""
         # The member's state and the caller's roles may have changed during the hashing.
         user = self._admission.authorize(POLICIES[AUTH + "UserChangePassword"], request, call.meta)
         self._proposals.add(operation, call.message, request, call.id, prefix=user)
 
-    def authenticate(self, call: Rpc) -> None:
+    def authenticate(self, call: Rpc[rpc.AuthenticateRequest]) -> None:
         """Issue a token after a read index, so that a password change takes effect at once."""
 
-        def log_in(call_id: int, request: Any, _: object) -> None:
+        def log_in(call_id: int, request: rpc.AuthenticateRequest, _: object) -> None:
             try:
                 self._auth.authenticate(call_id, request, address_of(call.meta[PEER]))
             except errors.EtcdError as error:
@@ -83,12 +87,10 @@ class AuthService:
     def password_hash(self, name: str) -> bytes:
         return self._auth.store.password_hash(name)
 
-    def check_password(
-        self, who: LoginAttempt, job: CheckPasswords, done: Callable[[Any], None]
-    ) -> None:
+    def check_password(self, who: LoginAttempt, job: CheckPasswords, done: Done) -> None:
         """See `Logins.check`."""
         self._auth.logins.check(who, job, done, per_request=True)
 
-    def hash_password(self, job: HashPassword, done: Callable[[Any], None]) -> None:
+    def hash_password(self, job: HashPassword, done: Done) -> None:
         """Call `done(hash or exception)`. Raises TOO_MANY_REQUESTS."""
         self._auth.logins.start(LoginAttempt(), job.run, done)

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Final, Generic, TypeVar
 
-from corum.common.values import value
+from google.protobuf.message import Message
+
 from corum.pb.codec.known_fields import encoded
 from corum.server.core.callers import Meta
 
+R_co = TypeVar("R_co", bound=Message, covariant=True)
 
-@value
-class Rpc:
+
+class Rpc(Generic[R_co]):
     """A decoded and authorized request."""
 
-    id: int
-    """The transport's id of the call."""
-    request: Any
-    meta: Meta
-    user: bytes
-    """The caller's fields for the header of a log entry; empty while authentication is off."""
+    __slots__ = ("id", "meta", "request", "user")
+
+    def __init__(self, call: int, request: R_co, meta: Meta, user: bytes) -> None:
+        self.id = call
+        """The transport's id of the call."""
+        self.request: Final = request
+        self.meta = meta
+        self.user = user
+        """The caller's fields for the header of a log entry; empty while authentication is off."""
 
     @property
     def message(self) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import TypeAlias
 
 from corum import errors
 from corum.common.values import NS_PER_S, MemberId
@@ -21,6 +21,14 @@ from corum.server.core.ports import Clock
 from corum.server.core.proposals import Answer
 from corum.server.core.state import NodeState
 from corum.server.services.calls import Rpc
+
+MembersResponse: TypeAlias = (
+    rpc.MemberListResponse
+    | rpc.MemberAddResponse
+    | rpc.MemberRemoveResponse
+    | rpc.MemberUpdateResponse
+    | rpc.MemberPromoteResponse
+)
 
 
 @dataclass(eq=False, repr=False)
@@ -113,35 +121,35 @@ class ClusterService:
                 return
         change()
 
-    def member_list(self, call: Rpc) -> None:
+    def member_list(self, call: Rpc[rpc.MemberListRequest]) -> None:
         answer = partial(self._answer, rpc.MemberListResponse())
         if call.request.linearizable:
             self._reads.add(lambda *_: answer(call.id, None), call.id, None)
         else:
             answer(call.id, None)
 
-    def member_add(self, call: Rpc) -> None:
+    def member_add(self, call: Rpc[rpc.MemberAddRequest]) -> None:
         member = self.new_member(checked_urls(call.request.peerURLs), call.request.isLearner)
         response = rpc.MemberAddResponse(member=_as_message(member))
         self.add(member, call.id, partial(self._answer, response))
 
-    def member_remove(self, call: Rpc) -> None:
+    def member_remove(self, call: Rpc[rpc.MemberRemoveRequest]) -> None:
         self.remove(call.request.ID, call.id, partial(self._answer, rpc.MemberRemoveResponse()))
 
-    def member_update(self, call: Rpc) -> None:
+    def member_update(self, call: Rpc[rpc.MemberUpdateRequest]) -> None:
         member = Member(MemberId(call.request.ID), list(call.request.peerURLs))
         self.update(member, call.id, partial(self._answer, rpc.MemberUpdateResponse()))
 
-    def member_promote(self, call: Rpc) -> None:
+    def member_promote(self, call: Rpc[rpc.MemberPromoteRequest]) -> None:
         done = partial(self._answer, rpc.MemberPromoteResponse(), call.id)
         member = call.request.ID
         change = partial(self._reconfiguration.promote, member, done, token_of(call.meta))
         self._change(partial(self._members.check_promote, member), change, call.id)
 
-    def _answer(self, response: Any, call: int, result: object) -> None:
+    def _answer(self, response: MembersResponse, call: Call, result: object) -> None:
         """Send the response with the current member list, unless `result` is an error."""
         if isinstance(result, BaseException):
-            self._out.error(call, result)
+            self._out.answer(call, result)
         else:
             response.members.extend([_as_message(member) for member in self._members])
             self._out.answer(call, self._headers.bare + response.SerializeToString())

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from corum.pb import rpc
 from corum.pb.codec.requests import Delete, Plan, Put, ranges_of
 from corum.server.admission import Admission
 from corum.server.core.callers import Meta
@@ -89,7 +90,7 @@ class KvService:
         self._ranges.read_inputs(plan)
         self._proposals.add(TXN, message, plan, call, None, user)
 
-    def compact(self, call: Rpc) -> None:
+    def compact(self, call: Rpc[rpc.CompactionRequest]) -> None:
         """Drop history up to a revision. A physical compaction answers when the rows are gone."""
         answer = self._compactions.answer if call.request.physical else None
         self._proposals.add(COMPACTION, call.message, call.request, call.id, answer, call.user)

@@ -7,7 +7,7 @@ renewals of a stream run at the same time, but are answered in order, as in etcd
 from __future__ import annotations
 
 from collections import deque
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.common.values import NS_PER_MS, LeaseId
@@ -76,7 +76,7 @@ class LeaseService:
         self._answer = rpc.LeaseKeepAliveResponse()
         """A reused response message. Refilling it costs half as much as creating one."""
 
-    def grant(self, call: Rpc) -> None:
+    def grant(self, call: Rpc[rpc.LeaseGrantRequest]) -> None:
         """Grant a lease with the requested id, or a random positive one."""
         request = call.request
         if request.ID == 0:
@@ -85,7 +85,7 @@ class LeaseService:
                 request.ID = self._rng.getrandbits(63) or 1
         self._proposals.add(LEASE_GRANT, call.message, request, call.id, prefix=call.user)
 
-    def revoke(self, call: Rpc) -> None:
+    def revoke(self, call: Rpc[rpc.LeaseRevokeRequest]) -> None:
         """Delete the lease and every key attached to it, in one revision."""
         self._proposals.add(LEASE_REVOKE, call.message, call.request, call.id, prefix=call.user)
 
@@ -104,7 +104,7 @@ class LeaseService:
         self._renewing.pop(call, None)
         self._ended.discard(call)
 
-    def keep_alive(self, call: Rpc) -> None:
+    def keep_alive(self, call: Rpc[rpc.LeaseKeepAliveRequest]) -> None:
         """Renew a lease. An unknown or expired lease gets TTL 0 rather than an error."""
         renewal = Renewal(self, LeaseId(call.request.ID))
         if call.id not in self._renewing:
@@ -154,18 +154,18 @@ class LeaseService:
         self.closed(call)
         self._out.error(call, error)
 
-    def time_to_live(self, call: Rpc) -> None:
+    def time_to_live(self, call: Rpc[rpc.LeaseTimeToLiveRequest]) -> None:
         """Answer with the remaining and granted TTL. An unknown lease has TTL -1."""
         self._leases.time_to_live(call.request, lambda result: self._answer_ttl(call.id, result))
 
-    def _answer_ttl(self, call: int, result: Any) -> None:
+    def _answer_ttl(self, call: int, result: rpc.LeaseTimeToLiveResponse | BaseException) -> None:
         if isinstance(result, BaseException):
             self._out.error(call, result)
             return
         header = self._headers.at(self._store.revision)
         self._out.answers.append((call, header + result.SerializeToString()))
 
-    def leases(self, call: Rpc) -> None:
+    def leases(self, call: Rpc[rpc.LeaseLeasesRequest]) -> None:
         """List all leases in order of expiry."""
         self._asking.append(call.id)
         if not self._listing:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
+from google.protobuf.message import Message
 
 from corum import errors
 from corum.common.versions import major_minor
+from corum.mvcc.hashing import HashKv
 from corum.pb import rpc
 from corum.server.cluster.management import ClusterManagement
 from corum.server.core.context import NodeContext
@@ -40,16 +41,19 @@ class MaintenanceService:
         self._out = context.out
         self._stores = stores
         self._space = space
-        self._maintenance = maintenance
-        self._cluster = cluster
+        self._hashing = maintenance.hashing
+        self._defragmentation = maintenance.defragmentation
+        self._downloads = maintenance.downloads
+        self._handover = cluster.handover
+        self._versions = cluster.versions
         self._proposals = proposals
         self._reads = reads
 
-    def alarm(self, call: Rpc) -> None:
+    def alarm(self, call: Rpc[rpc.AlarmRequest]) -> None:
         """List, raise or clear alarms, through the log."""
         self._proposals.add(ALARM, call.message, call.request, call.id, prefix=call.user)
 
-    def status(self, call: Rpc) -> None:
+    def status(self, call: Rpc[rpc.StatusRequest]) -> None:
         """Report this member's status. This also works on a learner and without a leader."""
         me = self._members.me
         response = rpc.StatusResponse(
@@ -87,24 +91,24 @@ class MaintenanceService:
             found.append(f"{prefix}alarm:{_ALARM_NAMES.get(alarm, alarm)}")
         return found
 
-    def hash(self, call: Rpc) -> None:
+    def hash(self, call: Rpc[rpc.HashRequest]) -> None:
         """Compute the CRC-32C of the whole backend in a worker."""
         revision = self._stores.kv.revision
 
-        def done(result: Any) -> None:
+        def done(result: int | BaseException) -> None:
             if isinstance(result, BaseException):
                 self._out.error(call.id, result)
             else:
                 body = rpc.HashResponse(hash=result).SerializeToString()
                 self._out.answers.append((call.id, self._stores.headers.at(revision) + body))
 
-        self._maintenance.hashing.whole(done)
+        self._hashing.whole(done)
 
-    def hash_kv(self, call: Rpc) -> None:
+    def hash_kv(self, call: Rpc[rpc.HashKVRequest]) -> None:
         """Compute the CRC-32C of the keys up to a revision in a worker."""
         revision = self._stores.kv.revision
 
-        def done(result: Any) -> None:
+        def done(result: HashKv | BaseException) -> None:
             if isinstance(result, BaseException):
                 self._out.error(call.id, result)
                 return
@@ -116,11 +120,11 @@ class MaintenanceService:
             body = response.SerializeToString()
             self._out.answers.append((call.id, self._stores.headers.at(revision) + body))
 
-        self._maintenance.hashing.up_to(call.request.revision, done)
+        self._hashing.up_to(call.request.revision, done)
 
-    def defragment(self, call: Rpc) -> None:
+    def defragment(self, call: Rpc[rpc.DefragmentRequest]) -> None:
         """Rewrite this member's backend without its free pages."""
-        self._maintenance.defragmentation.start(lambda error: self._finish(call.id, error))
+        self._defragmentation.start(lambda error: self._finish(call.id, error))
 
     def _finish(self, call: int, error: BaseException | None) -> None:
         if error is None:
@@ -128,11 +132,11 @@ class MaintenanceService:
         else:
             self._out.error(call, error)
 
-    def snapshot(self, call: Rpc) -> None:
+    def snapshot(self, call: Rpc[rpc.SnapshotRequest]) -> None:
         """Stream the backend as a bbolt file, followed by its SHA-256."""
-        self._maintenance.downloads.send_to_client(call.id, self._storage_version())
+        self._downloads.send_to_client(call.id, self._storage_version())
 
-    def move_leader(self, call: Rpc) -> None:
+    def move_leader(self, call: Rpc[rpc.MoveLeaderRequest]) -> None:
         """Hand leadership to another voter; only the leader can."""
         request = call.request
         if not self._state.is_leader:
@@ -140,21 +144,19 @@ class MaintenanceService:
         target = self._members.by_id.get(request.targetID)
         if target is None or target.is_learner:
             raise errors.BAD_LEADER_TRANSFEREE()
-        self._cluster.handover.start(request.targetID, lambda error: self._finish(call.id, error))
+        self._handover.start(request.targetID, lambda error: self._finish(call.id, error))
 
-    def downgrade(self, call: Rpc) -> None:
+    def downgrade(self, call: Rpc[rpc.DowngradeRequest]) -> None:
         """Validate, begin or end a downgrade of the whole cluster by one minor version."""
         request = call.request
 
-        def done(result: Any) -> None:
+        def done(result: str | BaseException) -> None:
             if isinstance(result, BaseException):
                 self._out.error(call.id, result)
             else:
                 self._answer(call.id, rpc.DowngradeResponse(version=result))
 
-        self._reads.add(
-            lambda *_: self._cluster.versions.downgrade(request, done), call.id, request
-        )
+        self._reads.add(lambda *_: self._versions.downgrade(request, done), call.id, request)
 
-    def _answer(self, call: int, response: Any) -> None:
+    def _answer(self, call: int, response: Message) -> None:
         self._out.answers.append((call, self._stores.header() + response.SerializeToString()))

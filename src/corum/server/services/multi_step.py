@@ -10,12 +10,21 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar, cast
+
+from google.protobuf.message import Message
 
 from corum import errors
 from corum.backend import BackendCorrupt
 from corum.pb import kv, rpc
-from corum.pb.codec.requests import delete_of, plan_of, range_options
+from corum.pb.codec.requests import (
+    ASCEND,
+    BY_CREATE,
+    DESCEND,
+    RangeOptions,
+    delete_of,
+    plan_of,
+)
 from corum.server.admission import DENIALS, Admission
 from corum.server.auth.open_readers import Observer, OpenReaders
 from corum.server.core import operations as op
@@ -24,6 +33,7 @@ from corum.server.core.context import NodeContext
 from corum.server.core.key_waiters import Change, KeyWaiter
 from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
+from corum.server.core.requests import Request
 from corum.server.core.stores import Stores
 from corum.server.core.streams import Stream
 from corum.server.writes.changes import Changes
@@ -37,7 +47,10 @@ UNSENT_MAX: Final = 1_000
 
 Step: TypeAlias = Callable[["MultiStepCall"], None]
 """Starts an operation that calls `call.resume(result)` when it finishes."""
-Recipe: TypeAlias = Generator[Step, Any, bytes | None]
+T = TypeVar("T")
+Waits: TypeAlias = Generator[Step, object, T]
+"""Yields steps, receives their results, and returns a `T`."""
+Recipe: TypeAlias = Waits[bytes | None]
 """A generator of steps. It returns the response, or None to end a stream."""
 
 
@@ -65,6 +78,11 @@ class MultiStepCall(Stream):
         if len(context.running) >= CALLS_MAX:
             raise errors.TOO_MANY_REQUESTS()
         self.context = context
+        self._out = context.node.out
+        self._ports = context.node.ports
+        self._owners = context.node.streams.owners
+        self._store = context.stores.kv
+        self._listeners = context.stores.listeners
         self.id = call
         self.meta = meta
         self.streams = streams
@@ -77,7 +95,7 @@ class MultiStepCall(Stream):
         """Run the recipe until it has to wait."""
         self._recipe = recipe
         self.context.running.add(self.id)
-        self.context.node.streams.owners[self.id] = self
+        self._owners[self.id] = self
         self.resume(None)
 
     def resume(self, result: object) -> None:
@@ -93,7 +111,7 @@ class MultiStepCall(Stream):
         except errors.EtcdError as error:
             self._end(errors.EtcdError(errors.UNKNOWN, error.text))
         except Exception as error:
-            self.context.node.ports.bug(type(self).__name__, error)
+            self._ports.bug(type(self).__name__, error)
             self._end(errors.EtcdError(errors.INTERNAL, repr(error)))
 
     def _begin(self, step: Step) -> None:
@@ -114,14 +132,14 @@ class MultiStepCall(Stream):
     def _end(self, result: object) -> None:
         context = self.context
         context.running.discard(self.id)
-        context.node.streams.owners.pop(self.id, None)
+        self._owners.pop(self.id, None)
         context.readers.observers.pop(self.id, None)
         if self._gone:
             return
         if result is None:
-            context.node.out.finish(self.id)
+            self._out.finish(self.id)
         else:
-            context.node.out.answer(self.id, result)
+            self._out.answer(self.id, result)
 
     # ---- events
 
@@ -133,7 +151,7 @@ class MultiStepCall(Stream):
         """Notify the recipe. A pending proposal finishes first."""
         self._gone = True
         if self._waiter is not None:
-            self.context.stores.listeners.drop(self._waiter)
+            self._listeners.drop(self._waiter)
             self._waiter = None
         elif self._read is not None and self._read.call is not None:
             self._read.call = None
@@ -146,23 +164,23 @@ class MultiStepCall(Stream):
         """End the call with NO_LEADER if it is a stream whose client requires a leader."""
         if self.streams and self.meta[HAS_LEADER] == "true":
             self.gone()
-            self.context.node.out.error(self.id, errors.NO_LEADER())
+            self._out.error(self.id, errors.NO_LEADER())
 
     def lags(self) -> None:
         """End an observer. A waiter stays: deleting its key late could free a lock that is held."""
         if self.streams and not self._gone and self.context.admission.turns_away(self.meta):
             self.gone()
-            self.context.node.out.error(self.id, errors.TIMEOUT())
+            self._out.error(self.id, errors.TIMEOUT())
 
     def stopped(self) -> None:
-        self.context.node.out.error(self.id, errors.STOPPED())
+        self._out.error(self.id, errors.STOPPED())
 
     def require_read_permission(self, folder: bytes) -> None:
         """End this stream as soon as its user may no longer read the folder."""
 
         def cancel(error: errors.EtcdError) -> None:
             self.gone()
-            self.context.node.out.error(self.id, errors.EtcdError(errors.UNKNOWN, error.text))
+            self._out.error(self.id, errors.EtcdError(errors.UNKNOWN, error.text))
 
         user = self.context.admission.client(self.meta).user
         self.context.readers.observers[self.id] = Observer(user, folder, end_of(folder), cancel)
@@ -173,12 +191,12 @@ class MultiStepCall(Stream):
     def writable(self) -> None:
         self._full = False
         unsent, self._unsent = self._unsent, deque()
-        self.context.node.out.messages += [(self.id, message) for message in unsent]
+        self._out.messages += [(self.id, message) for message in unsent]
 
     def send(self, message: bytes) -> None:
         """Send a stream message. Raises if the client has too many unread messages."""
         if not self._full:
-            self.context.node.out.messages.append((self.id, message))
+            self._out.messages.append((self.id, message))
         elif len(self._unsent) < UNSENT_MAX:
             self._unsent.append(message)
         else:
@@ -186,19 +204,19 @@ class MultiStepCall(Stream):
 
     # ---- steps of recipes
 
-    def grant(self) -> Generator[Step, Any, int]:
+    def grant(self) -> Waits[int]:
         """Grant a lease for this call, and return its id."""
-        lease = self.context.node.ports.rng.getrandbits(63) or 1
+        lease = self._ports.rng.getrandbits(63) or 1
         request = rpc.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
         yield from self._propose(op.LEASE_GRANT, request, request)
         return lease
 
-    def txn(self, request: Any) -> Generator[Step, Any, Any]:
+    def txn(self, request: rpc.TxnRequest) -> Waits[rpc.TxnResponse]:
         """Propose a transaction and return its TxnResponse."""
         answer = yield from self._propose(op.TXN, request, plan_of(request), request.ByteSize())
         return rpc.TxnResponse.FromString(answer)
 
-    def delete(self, key: bytes) -> Generator[Step, Any, Any]:
+    def delete(self, key: bytes) -> Waits[rpc.DeleteRangeResponse]:
         """Delete a key and return the DeleteRangeResponse."""
         if not key:
             raise errors.EMPTY_KEY()
@@ -206,12 +224,12 @@ class MultiStepCall(Stream):
         answer = yield from self._propose(op.DELETE_RANGE, request, delete_of(request))
         return rpc.DeleteRangeResponse.FromString(answer)
 
-    def first(self, folder: bytes) -> Generator[Step, Any, Any]:
+    def first(self, folder: bytes) -> Waits[kv.KeyValue | None]:
         """Return the folder's oldest key by a linearizable read, or None."""
         yield self._new_read(folder)
         return self.oldest(folder)
 
-    def catch_up(self, folder: bytes) -> Generator[Step, Any, None]:
+    def catch_up(self, folder: bytes) -> Waits[None]:
         """Wait until local state is as new as a linearizable read of the folder.
 
         This lasts as long as the client stays, so that an election does not cost a waiter its turn.
@@ -225,11 +243,11 @@ class MultiStepCall(Stream):
         self._read = _Read(folder)
         return self._read
 
-    def oldest(self, folder: bytes) -> Any:
+    def oldest(self, folder: bytes) -> kv.KeyValue | None:
         """Return the folder's oldest key from local state, or None."""
-        return self._one(folder, sort_order=rpc.RangeRequest.ASCEND)
+        return self._one(folder, ASCEND)
 
-    def change(self, key: bytes, after: int, *, whole: bool = True) -> Generator[Step, Any, Change]:
+    def change(self, key: bytes, after: int, *, whole: bool = True) -> Waits[Change]:
         """Wait for the first change of a key or folder after revision `after`, and return it."""
 
         def listen(call: MultiStepCall) -> None:
@@ -239,49 +257,43 @@ class MultiStepCall(Stream):
 
             call._waiter = call.context.changes.listen(key, after, changed, whole=whole)
 
-        return (yield listen)
+        return cast("Change", (yield listen))
 
-    def older_gone(self, folder: bytes, revision: int) -> Generator[Step, Any, bool]:
+    def older_gone(self, folder: bytes, revision: int) -> Waits[bool]:
         """Wait until no key in the folder is older than `revision`. Return True if it waited."""
         waited = False
         while True:
             self.context.admission.authorize_read(self.meta, folder, end_of(folder))
-            older = self._one(
-                folder, sort_order=rpc.RangeRequest.DESCEND, max_create_revision=revision - 1
-            )
+            older = self._one(folder, DESCEND, revision - 1)
             if older is None:
                 return waited
             waited = True
-            yield from self.change(older.key, self.context.stores.kv.revision)
+            yield from self.change(older.key, self._store.revision)
 
     def _propose(
-        self, operation: int, message: Any, request: Any, cost_bytes: int = 0
-    ) -> Generator[Step, Any, bytes]:
+        self, operation: int, message: Message, request: Request, cost_bytes: int = 0
+    ) -> Waits[bytes]:
         """Authorize and propose a request, and return its answer."""
         context, data = self.context, message.SerializeToString()
         try:
-            user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
+            user = context.admission.authorize_step(self.meta, request, cost_bytes)
         except (*DENIALS, UnconfirmedDenial):  # local state may be old
             yield lambda call: context.reads.confirm(lambda: call.resume(None), call.resume)
-            user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
+            user = context.admission.authorize_step(self.meta, request, cost_bytes)
 
         def propose(call: MultiStepCall) -> None:
             context.proposals.add(
                 operation, data, request, call, lambda _, result: call.resume(result), user
             )
 
-        return (yield propose)
+        return cast("bytes", (yield propose))
 
-    def _one(self, folder: bytes, **more: Any) -> Any:
-        asked = rpc.RangeRequest(
-            key=folder,
-            range_end=end_of(folder),
-            limit=1,
-            sort_target=rpc.RangeRequest.CREATE,
-            **more,
+    def _one(self, folder: bytes, order: int, created_max: int = 0) -> kv.KeyValue | None:
+        options = RangeOptions(
+            limit=1, sort_order=order, sort_target=BY_CREATE, max_create_revision=created_max
         )
         try:
-            found = self.context.stores.kv.range(folder, asked.range_end, range_options(asked)).kvs
+            found = self._store.range(folder, end_of(folder), options).kvs
         except BackendCorrupt:  # recipes clean up only after an EtcdError
             raise errors.EtcdError(errors.UNKNOWN, errors.DAMAGED_TEXT) from None
         return kv.KeyValue.FromString(found[0]) if found else None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.pb import rpc
@@ -52,7 +52,7 @@ class WatchService:
         self._owners.pop(call, None)
         self._hub.close(call)
 
-    def message(self, call: Rpc) -> None:
+    def message(self, call: Rpc[rpc.WatchRequest]) -> None:
         """Handle a WatchRequest. An empty one is ignored."""
         request = call.request
         kind = request.WhichOneof("request_union")
@@ -68,7 +68,9 @@ class WatchService:
             return
         self._out.messages += output
 
-    def _create(self, call: int, request: Any, meta: Meta) -> list[tuple[int, bytes]]:
+    def _create(
+        self, call: int, request: rpc.WatchCreateRequest, meta: Meta
+    ) -> list[tuple[int, bytes]]:
         key = request.key or b"\0"
         try:
             # the hub refuses a negative revision for every client, as etcd does

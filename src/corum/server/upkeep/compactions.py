@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
@@ -11,6 +11,7 @@ from corum.mvcc.compaction import SLICE_BYTES, Compaction, Deletions
 from corum.pb import rpc
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import COMPACTION
+from corum.server.core.outbox import Call
 from corum.server.core.ports import UPKEEP
 from corum.server.core.proposals import Proposals
 from corum.server.core.space import Space
@@ -210,7 +211,7 @@ class Compactions:
         for _, call, _ in waiting:
             self._out.error(call, errors.EtcdError(errors.DATA_LOSS, SUSPENDED))
 
-    def answer(self, call: Any, result: Any) -> None:
+    def answer(self, call: Call, result: object) -> None:
         """Answer a physical compaction once its rows are deleted from the disk."""
         if self._store.compaction is None or isinstance(result, BaseException):
             self._out.answer(call, result)

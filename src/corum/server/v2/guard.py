@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.common.values import NS_PER_S, MemberId
@@ -40,7 +40,7 @@ class Guard:
         context: NodeContext,
         storage: MemoryStorage,
         store: Store,
-        queue: Callable[[Request, Any, Answer], None],
+        queue: Callable[[Request, Call, Answer], None],
     ) -> None:
         """`queue` proposes a request."""
         self._state = context.state
@@ -57,7 +57,7 @@ class Guard:
         string."""
         self._unknown: dict[int, int] = {}
         """For each member whose version is unknown, when the wait for it began (ns)."""
-        self._held: deque[tuple[Request, Any, Answer, int]] = deque()
+        self._held: deque[tuple[Request, Call, Answer, int]] = deque()
         self._v2_learners = self._saved = context.config.v2_learners
         self._save_learners = context.config.save_v2_learners
         self._jobs = context.ports.jobs

@@ -7,7 +7,7 @@ all later entries, including those that the backend already has.
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Final
+from typing import Final
 
 from corum import errors, v2store
 from corum.common.values import NS_PER_MS
@@ -15,6 +15,7 @@ from corum.pb.codec.entries import id_field
 from corum.pb.codec.v2_entries import METHODS
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
+from corum.server.core import requests
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import V2_REQUEST
 from corum.server.core.outbox import Call
@@ -81,12 +82,12 @@ class V2:
         way."""
         return self._apply(request, repeats=False)
 
-    def replay(self, operation: int, request: Any) -> None:
+    def replay(self, request: requests.Request) -> None:
         """Replay an entry into the v2 store only, because the backend already contains it."""
-        if operation == V2_REQUEST:
+        if isinstance(request, Request):
             self._apply(request, repeats=True)
         else:
-            self._info.mirror(operation, request)
+            self._info.mirror(request)
 
     def _apply(
         self, request: Request, *, repeats: bool

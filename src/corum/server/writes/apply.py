@@ -9,8 +9,7 @@ step does all writes, and the last ones detach the keys from their leases and te
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from corum import errors
 from corum.backend import BackendCorrupt, schema
@@ -34,14 +33,10 @@ from corum.pb.codec.responses import (
 from corum.pb.codec.results import DeleteResult, TxnResult
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
+from corum.server.core.requests import Operations
 from corum.server.core.stores import Stores
 from corum.server.writes.changes import Changes
 from corum.server.writes.durations import KeyOperations
-
-Result: TypeAlias = object
-"""Response bytes, an error, or `InSteps`."""
-Operation: TypeAlias = Callable[[Any], Result]
-Operations: TypeAlias = dict[int, Operation]
 
 
 class InSteps:
@@ -49,6 +44,9 @@ class InSteps:
 
     def __init__(self, steps: Steps[Result]) -> None:
         self.steps = steps
+
+
+Result: TypeAlias = bytes | errors.EtcdError | BackendCorrupt | InSteps
 
 
 class Applier:
@@ -87,7 +85,7 @@ class Applier:
 
     # ---- keys
 
-    def range(self, request: Any) -> Result:
+    def range(self, request: rpc.RangeRequest) -> Result:
         """Apply a range request. Old etcd versions sent reads through the log."""
         try:
             result = self.store.range(request.key, request.range_end, range_options(request))
@@ -217,7 +215,7 @@ class Applier:
             else:
                 self.lessor.detach(key)
 
-    def compaction(self, request: Any) -> Result:
+    def compaction(self, request: rpc.CompactionRequest) -> Result:
         """Refuse reads below the revision at once. The rows are deleted incrementally."""
         if self.watch.is_sending_long_revision():
             return InSteps(self._compact_later(request))
@@ -228,7 +226,7 @@ class Applier:
             return error
         return self.headers.at(self.store.revision)
 
-    def _compact_later(self, request: Any) -> Steps[Result]:
+    def _compact_later(self, request: rpc.CompactionRequest) -> Steps[Result]:
         """Wait for the watchers that were up to date before a long revision, and keep reading."""
         while self.watch.is_sending_long_revision():
             yield
@@ -236,7 +234,7 @@ class Applier:
 
     # ---- leases
 
-    def lease_grant(self, request: Any) -> Result:
+    def lease_grant(self, request: rpc.LeaseGrantRequest) -> Result:
         """Grant a lease with the id that the proposing member chose."""
         lease = LeaseId(request.ID)
         try:
@@ -248,7 +246,7 @@ class Applier:
         self.backend.put(schema.LEASE, *self.lessor.persist(lease))
         return self.headers.at(self.store.revision) + grant_body(lease, ttl_s)
 
-    def lease_revoke(self, request: Any) -> Result:
+    def lease_revoke(self, request: rpc.LeaseRevokeRequest) -> Result:
         """Forget the lease, delete its keys in one revision, in key order."""
         lease = LeaseId(request.ID)
         if lease not in self.lessor:
@@ -269,7 +267,7 @@ class Applier:
         yield from self._finish_in_steps(write)
         return self.headers.at(store.revision)
 
-    def lease_checkpoint(self, request: Any) -> Result:
+    def lease_checkpoint(self, request: rpc.LeaseCheckpointRequest) -> Result:
         """Store the remaining TTLs that the leader recorded."""
         for checkpoint in request.checkpoints:
             lease = LeaseId(checkpoint.ID)
@@ -283,7 +281,7 @@ class Applier:
 
     # ---- alarms
 
-    def alarm(self, request: Any) -> Result:
+    def alarm(self, request: rpc.AlarmRequest) -> Result:
         """Raise or clear an alarm; the answer lists the ones affected."""
         member, kind = request.memberID, request.alarm
         if request.action == rpc.AlarmRequest.GET:

@@ -20,10 +20,11 @@ from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
 from corum.server.core.entries import UnknownRequest, decode
 from corum.server.core.proposals import Proposals, Waiter
+from corum.server.core.requests import Operations, Request, carry_out
 from corum.server.core.slowness import Slowness
 from corum.server.core.space import PUT_COST, Space
 from corum.server.v2.store import V2
-from corum.server.writes.apply import Applier, InSteps, Operations
+from corum.server.writes.apply import Applier, InSteps
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.guards import with_alarms, with_quota
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
@@ -176,12 +177,12 @@ class CommittedEntries:
             request_id, operation, request = decode(entry)
         waiter = self._proposals.waiting.pop(request_id, None)
         if entry.index <= self._state.consistent_index:
-            self._v2.replay(operation, request)
+            self._v2.replay(request)
             return
         auth = self._auth
         refusal = auth.refusal(entry, operation, request) if auth.store.enabled else None
         self._applier.is_awaited = waiter is not None
-        result = self._guarded[operation](request) if refusal is None else refusal
+        result = carry_out(self._guarded, operation, request) if refusal is None else refusal
         if isinstance(result, InSteps):
             self._unfinished = Unfinished(result, operation, waiter, self._store.revision)
             return
@@ -212,8 +213,6 @@ class CommittedEntries:
     def _answer(self, waiter: Waiter, result: object) -> None:
         if waiter.answer is not None:
             waiter.answer(waiter.call, result)
-        elif isinstance(result, bytes):
-            self._out.answers.append((waiter.call, result))
         else:
             self._out.answer(waiter.call, result)
 
@@ -236,7 +235,7 @@ class CommittedEntries:
         self._state.previewed_index = entries[-1].index
 
 
-def _leases_of(request: object) -> list[int]:
+def _leases_of(request: Request) -> list[int]:
     if isinstance(request, rpc.LeaseGrantRequest | rpc.LeaseRevokeRequest):
         return [request.ID]
     if isinstance(request, rpc.LeaseCheckpointRequest):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from corum import errors
 from corum.common.steps import Steps
 from corum.pb.codec.requests import Plan, has_put
 from corum.server.core import operations as op
+from corum.server.core.requests import Operation, Operations, Request, carry_out
 from corum.server.core.space import Alarms, Space, cost_of
-from corum.server.writes.apply import InSteps, Operation, Operations
+from corum.server.writes.apply import InSteps, Result
 
 GROWING = (op.PUT, op.TXN, op.LEASE_GRANT)
 CHANGING = (*GROWING, op.DELETE_RANGE, op.COMPACTION, op.LEASE_REVOKE)
@@ -19,19 +22,18 @@ def with_alarms(operations: Operations, alarms: Alarms) -> Operations:
         return operations | dict.fromkeys(CHANGING, _corrupt)
     if not alarms.no_space:
         return operations
-    txn = operations[op.TXN]
 
     def txn_without_puts(plan: Plan) -> object:
-        return errors.NO_SPACE() if has_put(plan) else txn(plan)
+        return errors.NO_SPACE() if has_put(plan) else carry_out(operations, op.TXN, plan)
 
     return operations | dict.fromkeys(GROWING, _no_space) | {op.TXN: txn_without_puts}
 
 
-def _corrupt(request: object) -> errors.EtcdError:
+def _corrupt(request: Request) -> errors.EtcdError:
     return errors.CORRUPT()
 
 
-def _no_space(request: object) -> errors.EtcdError:
+def _no_space(request: Request) -> errors.EtcdError:
     return errors.NO_SPACE()
 
 
@@ -42,7 +44,7 @@ def with_quota(operations: Operations, space: Space) -> Operations:
     member, but answered with NO_SPACE, and the alarm is raised.
     """
 
-    def refused(result: object) -> object:
+    def refused(result: Result) -> Result:
         if isinstance(result, InSteps):
             return InSteps(refused_later(result))
         if isinstance(result, errors.EtcdError):
@@ -50,14 +52,14 @@ def with_quota(operations: Operations, space: Space) -> Operations:
         space.raise_alarm()
         return errors.NO_SPACE()
 
-    def refused_later(result: InSteps) -> Steps[object]:
+    def refused_later(result: InSteps) -> Steps[Result]:
         return refused((yield from result.steps))
 
     def guard(operation: int) -> Operation:
-        def guarded(request: object) -> object:
+        def guarded(request: Request) -> object:
             is_over = space.exceeded(cost_of(operation, request))
-            result = operations[operation](request)
-            return refused(result) if is_over else result
+            result = carry_out(operations, operation, request)
+            return refused(cast("Result", result)) if is_over else result
 
         return guarded
 

@@ -1,0 +1,38 @@
+"""The types of a decoded request, and of the tables that choose a function by its operation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Never, TypeAlias, cast
+
+from google.protobuf.message import Message
+
+from corum import v2store
+from corum.common.values import value
+from corum.pb import rpc
+from corum.pb.codec.requests import Delete, Plan, Put
+
+
+@value
+class StableGrant:
+    """A RoleGrantPermission request that every corum member applies with a stable sort.
+
+    Its entry ends with the header, like all grants of the entry levels 0 and 1 (`compatibility`).
+    An entry that begins with the header, like all of Go etcd's, gets Go's sort. A replay after an
+    upgrade thus gives the same result as the first time.
+    """
+
+    request: rpc.AuthRoleGrantPermissionRequest
+
+
+Request: TypeAlias = Put | Delete | Plan | v2store.Request | StableGrant | Message
+"""The request of a log entry. The rarer ones stay protobuf's messages."""
+
+Operation: TypeAlias = Callable[[Never], object]
+"""Applies one type of request, and returns response bytes or an error."""
+Operations: TypeAlias = dict[int, Operation]
+
+
+def carry_out(operations: Operations, operation: int, request: Request) -> object:
+    """Apply a request. Its type must be the one that `entries.decode` gives this operation."""
+    return cast("Callable[[Request], object]", operations[operation])(request)
