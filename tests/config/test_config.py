@@ -32,7 +32,7 @@ def test_defaults_match_the_newest_etcd() -> None:
     assert found.listen_client_urls == found.advertise_client_urls == ("http://localhost:2379",)
     assert found.members == {"default": ("http://localhost:2380",)}
     assert (found.heartbeat_interval, found.election_timeout) == (100, 1000)
-    assert (found.quota_bytes, found.batch_interval_ns) == (2 << 30, 100_000_000)
+    assert (found.quota_bytes, found.batch_interval_ns) == (2 << 30, None)
     assert found.features["TxnModeWriteWithSharedBuffer"]
     assert found.serves_v2
     assert not parse("--enable-v2=false").serves_v2

@@ -208,7 +208,7 @@ def test_a_write_that_is_cancelled_without_a_leader_is_never_applied() -> None:
 def test_writes_are_refused_while_too_many_entries_are_not_applied(excess: int) -> None:
     member = Member()
     member.node.state.applied_index -= APPLY_GAP_MAX + excess
-    member.node.admission.begin_turn()
+    member.node.loop.begin(member.now_ns)
     for call, name in enumerate(("Put", "DeleteRange")):
         member.calls.call(call, member.calls.index[KV + name], b"\n\x01k", http_meta("", None))
     member.node.context.out.flush(member.transport)

@@ -32,7 +32,7 @@ def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
         node.loop.begin(member.now_ns)
         queue(member, number)
         node.loop.end()
-    assert node.loop.upkeep.commits.in_flight
+    assert node.commits.in_flight
     assert LIMIT <= node.context.backend.pending_operations <= 4 * LIMIT + 2
     assert len(member.transport.replies) < 40
     assert node.proposals.queued
@@ -47,7 +47,7 @@ def test_large_values_wait_for_a_slow_defragmentation_or_commit(defragments: boo
     member = Lone()
     node = member.node
     member.propose(op.PUT, rpc.PutRequest(key=b"k", value=bytes(MIB)))
-    node.loop.upkeep.commits.paused = defragments
+    node.commits.paused = defragments
     request = rpc.PutRequest(key=b"k", ignore_value=True)
     for call in range(2, 101):  # turns in which no worker works
         member.now_ns += 50 * NS_PER_MS
@@ -55,7 +55,7 @@ def test_large_values_wait_for_a_slow_defragmentation_or_commit(defragments: boo
         node.proposals.add(op.PUT, request.SerializeToString(), as_applied(request), call)
         node.loop.end()
     assert BACKLOG_BYTES < node.context.backend.pending_bytes() < BACKLOG_BYTES + 4 * MIB
-    node.loop.upkeep.commits.paused = False
+    node.commits.paused = False
     member.turn()
     assert len(member.transport.replies) == 100
 
@@ -105,7 +105,7 @@ def test_the_loop_sleeps_while_a_compaction_waits_for_a_slow_commit() -> None:
     for number in range(50):
         member.propose(op.PUT, put(number % 2))
     node.stores.kv.compact(50)
-    node.loop.upkeep.commits.paused = True
+    node.commits.paused = True
     for _ in range(200):
         member.turn(10)
     assert node.stores.kv.compaction is not None

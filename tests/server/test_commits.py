@@ -1,15 +1,20 @@
 """When pending writes become a transaction, and what happens when the disk refuses one."""
 
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
 
 from corum.backend import schema
 from corum.backend.backend import BackendError, BackendFull
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
+from corum.backend.thresholds import Thresholds
+from corum.pb import rpc
+from corum.server.core.operations import PUT
+from corum.server.core.ports import NodeConfig
 from corum.server.writes.backend_commits import IDLE_NS, RETRY_NS, Commits
 from corum.telemetry.metrics import Metrics
-from support.lone_node import HandJobs
+from support.lone_node import HandJobs, Lone
 
 INTERVAL_NS = 100
 OPERATIONS_MAX = 10
@@ -23,14 +28,10 @@ class Bench:
         self.backend = MemoryBackend(self.disk)
         self.jobs = HandJobs()
         self.failed: list[BaseException] = []
-        self.commits = Commits(
-            self.backend,
-            self.jobs,
-            INTERVAL_NS,
-            OPERATIONS_MAX,
-            self.failed.append,
-            Metrics().disk.backend_commit_duration_seconds,
-        )
+        config = NodeConfig(batch_interval_ns=INTERVAL_NS, batch_operations_max=OPERATIONS_MAX)
+        ports = SimpleNamespace(jobs=self.jobs, metrics=Metrics())
+        context = SimpleNamespace(config=config, state=None, backend=self.backend, ports=ports)
+        self.commits = Commits(context, int, lambda error: error and self.failed.append(error))
         self.commits.run(0, 0, 0)  # the first interval begins
 
     def put(self, *keys: bytes) -> None:
@@ -178,3 +179,39 @@ def test_a_pause_holds_commits_back(bench: Bench) -> None:
     assert not bench.commits.due(10 * INTERVAL_NS)
     bench.commits.paused = False
     assert bench.commits.due(10 * INTERVAL_NS)
+
+
+def commits_in_three_seconds(member: Lone, value_bytes: int) -> int:
+    """Put one key at each tick, and return the number of commits."""
+    member.turn(1_000)
+    before = member.node.commits.finished_total
+    for _ in range(30):
+        member.propose(PUT, rpc.PutRequest(key=b"k", value=bytes(value_bytes)))
+        member.turn(100)
+    return member.node.commits.finished_total - before
+
+
+def test_steady_writes_are_committed_once_a_second_and_soon_after_the_last() -> None:
+    member = Lone()
+    assert commits_in_three_seconds(member, 10) in (3, 4)
+    member.propose(PUT, rpc.PutRequest(key=b"last"))
+    member.propose(PUT, rpc.PutRequest(key=b"last"))
+    assert member.disk_index() < member.node.state.applied_index
+    member.turn(100)
+    member.turn(100)
+    assert member.disk_index() == member.node.state.applied_index
+
+
+def test_large_writes_and_those_that_fill_the_quota_are_committed_at_the_next_tick() -> None:
+    assert commits_in_three_seconds(Lone(), 1 << 20) >= 29
+    member = Lone(quota_bytes=250_000)
+    member.turn(1_000)
+    for _ in range(4):
+        member.propose(PUT, rpc.PutRequest(key=b"k", value=bytes(70_000)))
+    member.turn(100)
+    assert member.node.space.free_bytes() < 0
+
+
+def test_a_given_interval_is_kept_whatever_is_written() -> None:
+    member = Lone(batch_interval_ns=10_000_000_000, thresholds=Thresholds(log_bytes_max=1 << 30))
+    assert commits_in_three_seconds(member, 1 << 20) == 0

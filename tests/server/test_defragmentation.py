@@ -45,7 +45,7 @@ def one_turn(member: Lone) -> None:
 
 
 def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
-    store, backend, commits = member.node.stores.kv, member.backend, member.node.loop.upkeep.commits
+    store, backend, commits = member.node.stores.kv, member.backend, member.node.commits
     answers: list[BaseException | None] = []
     old_file, before = backend.path.stat().st_ino, commits.finished_total
     member.node.maintenance.defragmentation.start(answers.append)

@@ -268,7 +268,7 @@ def test_entries_that_arrive_during_a_write_are_batched() -> None:
 
 
 def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
-    """It goes to the page cache if the log is idle, and otherwise with the next write.
+    """It goes to the page cache at the next tick, unless a write takes it along.
 
     No response is sent, because the leader already knows this member's log.
     """
@@ -276,6 +276,9 @@ def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
     bench.turn(bench.append(1, 2))
     bench.synced()
     bench.turn(replace(bench.append(3, 0), commit=2))
+    assert bench.log.commits() == [1]
+    bench.driver.tick(0)
+    bench.turn()
     assert not bench.log.open
     assert bench.log.commits() == [1, 2]
     assert answered(bench) == [3]

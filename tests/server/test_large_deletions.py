@@ -79,7 +79,7 @@ def test_a_compaction_is_delayed_only_for_watchers_that_were_synced(member):
         member.node.stores.kv.range(KEYS[0], b"", RangeOptions(revision=2))
     watch(member, 2, start_revision=3)
     member.turn(1_000)
-    member.turn(0, lambda: member.node.stores.watch.unblocked(1))
+    member.turn(100, lambda: member.node.stores.watch.unblocked(1))
     assert first_events(member, 1) == DELETED
     assert [one.compact_revision for one in responses(member, 2)] == [4]
 
@@ -91,5 +91,5 @@ def test_a_stalled_watcher_delays_a_compaction_only_briefly(member):
     for _ in range(40):
         member.turn(100)
     assert len(member.backend.range(schema.KEY)) == 2
-    member.turn(0, lambda: member.node.stores.watch.unblocked(1))
+    member.turn(100, lambda: member.node.stores.watch.unblocked(1))
     assert [one.compact_revision for one in responses(member, 1)] == [4]

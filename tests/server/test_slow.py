@@ -20,14 +20,14 @@ def test_a_stalled_leader_reports_late_heartbeats() -> None:
     member = Lone()
     member.turn(100)
     member.turn(150)
-    assert member.node.leadership.slowness.late_heartbeats_total == 0
+    assert member.node.slowness.late_heartbeats_total == 0
     member.turn(500)
-    assert member.node.leadership.slowness.late_heartbeats_total == 1
+    assert member.node.slowness.late_heartbeats_total == 1
     assert any("failed to send out heartbeat on time" in line for line in member.lines)
     follower = Lone(elect=False)
     follower.turn(100)
     follower.turn(500)
-    assert follower.node.leadership.slowness.late_heartbeats_total == 0
+    assert follower.node.slowness.late_heartbeats_total == 0
 
 
 def test_a_batch_that_takes_long_to_apply_is_counted() -> None:
@@ -45,10 +45,10 @@ def test_a_batch_that_takes_long_to_apply_is_counted() -> None:
 
     operations[op.PUT] = slow
     member.propose(op.PUT, rpc.PutRequest(key=b"k"))
-    assert member.node.leadership.slowness.slow_applies_total == 0
+    assert member.node.slowness.slow_applies_total == 0
     took_ms = 101
     member.propose(op.PUT, rpc.PutRequest(key=b"k"))
-    assert member.node.leadership.slowness.slow_applies_total == 1
+    assert member.node.slowness.slow_applies_total == 1
     assert "apply request took too long" in member.lines
 
 
@@ -73,7 +73,7 @@ def test_a_wall_clock_jump_is_logged_and_has_no_effect(jump_s: int) -> None:
     for _ in range(20):
         member.turn(100)
     assert member.lines[said:] == ["the wall clock jumped"]
-    assert member.node.leadership.slowness.slow_applies_total == 0
+    assert member.node.slowness.slow_applies_total == 0
     assert LeaseId(7) in member.node.stores.lessor
     assert tokens.identify(token, 1, member.now_ns) is not None
 

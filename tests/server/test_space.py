@@ -225,7 +225,7 @@ def test_the_alarm_ends_although_a_commit_is_always_under_way() -> None:
     node = member.node
     alarm = rpc.AlarmRequest(action="ACTIVATE", memberID=node.members.local, alarm="NOSPACE")
     member.propose(op.ALARM, alarm)
-    node.loop.upkeep.commits.in_flight = True
+    node.commits.in_flight = True
     for _ in range(40):
         member.turn(200)
     assert not node.stores.alarms.no_space

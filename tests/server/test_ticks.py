@@ -19,7 +19,7 @@ class Ticked:
 
 def follower() -> tuple[Ticks, Ticked]:
     node, part = Lone(elect=False).node, Ticked()
-    return Ticks(INTERVAL_NS, node.state, node.raft, node.leadership.slowness, (part,)), part
+    return Ticks(INTERVAL_NS, node.state, node.raft, node.slowness, (part,)), part
 
 
 def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:

@@ -277,5 +277,5 @@ def test_a_pause_of_the_process_is_not_blamed_on_its_disk() -> None:
     scene.wait(0.3)
     only.pause(5 * NS_PER_S)
     scene.wait(5.3)
-    assert only.node.loop.upkeep.commits.in_flight
+    assert only.node.commits.in_flight
     assert only.metrics.disk.stalled.labels("backend", "").value == 0

@@ -89,7 +89,7 @@ def test_a_defragmentation_and_a_received_snapshot_do_not_overlap(first: str) ->
     scene, behind = lagging_scene()
     behind.sync_ns = 200 * NS_PER_MS
     installation, defragmentation = (
-        behind.node.loop.upkeep.installation,
+        behind.node.installation,
         behind.node.maintenance.defragmentation,
     )
     scene.heal()
@@ -115,7 +115,7 @@ def test_a_second_snapshot_may_follow_while_the_first_is_installed() -> None:
     scene, behind = lagging_scene()
     behind.sync_ns = 2 * NS_PER_S
     scene.heal()
-    scene.until(lambda: behind.node.loop.upkeep.installation.installing, "no snapshot arrives")
+    scene.until(lambda: behind.node.installation.installing, "no snapshot arrives")
     leave_behind(scene, behind)
     scene.heal()
     scene.converge()

@@ -200,7 +200,7 @@ def append(follower: Machine, count: int) -> None:
         entries=[Entry(term, last + 1 + number) for number in range(count)],
     )
     node.inbox.receive([message])
-    node.loop.driver.pump(node.proposals)
+    node.driver.pump(node.proposals)
 
 
 def test_entries_that_wait_for_a_hanging_log_do_not_count_as_overload() -> None:
@@ -209,7 +209,7 @@ def test_entries_that_wait_for_a_hanging_log_do_not_count_as_overload() -> None:
     append(follower, APPLY_GAP_MAX + 1)
     state, admission = follower.node.state, follower.node.admission
     assert state.committed - state.applied_index > APPLY_GAP_MAX
-    admission.begin_turn()
+    admission.is_current = False
     assert admission.authorize_put(b"", META, Put(b"k", b"", 0, False, False, False)) == b""
 
 

@@ -263,7 +263,7 @@ def test_a_faulty_replica_delays_no_write(fault: Fault, members: int) -> None:
 
 def test_a_replica_with_a_full_disk_raises_no_alarm_beside_one_voter() -> None:
     scene, replica = with_replica(members=1)
-    replica.node.loop.disk.commit_failed(BackendFull("no space"))
+    replica.node.disk.commit_ended(BackendFull("no space"))
     scene.wait(1)
     scene.put(b"k", b"v")
 

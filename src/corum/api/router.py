@@ -137,7 +137,7 @@ class Router:
             self._for_peers(event)
 
     def _for_peers(self, event: TransportEvent) -> None:
-        self._port.open().event(event)
+        (self._port.links or self._port.open()).event(event)
 
     def _posted(self, event: TransportEvent) -> None:
         done, result = event[1]

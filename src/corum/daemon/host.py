@@ -202,7 +202,7 @@ class Host(ABC, Generic[T]):
         """Only a real process has notes."""
 
     def send(self, messages: list[Message]) -> None:
-        self.peer_port.open().send(messages)
+        (self.peer_port.links or self.peer_port.open()).send(messages)
 
     def members_changed(self) -> None:
         if self.peer_port.links is not None:

@@ -54,6 +54,7 @@ class LifeCycle:
         self._router = router
         self._calls = calls
         self._loop = node.loop
+        self._commits = node.commits
         self._state = node.state
         self._context = node.context
         self._handover = node.cluster.handover
@@ -82,7 +83,7 @@ class LifeCycle:
         node = self._node
         node.loop.begin(self._clock_ns())
         node.loop.end()
-        node.loop.driver.pump(node.proposals)
+        node.driver.pump(node.proposals)
         if node.state.conf_state.voters == (node.members.local,):
             node.raft.campaign()
             node.loop.end()
@@ -162,7 +163,7 @@ class LifeCycle:
     def _flush_backend(self) -> Turns:
         """Commit once more, so that the next start has nothing to replay."""
         until_ns = self._clock_ns() + LAST_COMMIT_NS
-        while self._node.loop.upkeep.commits.in_flight and self._clock_ns() < until_ns:
+        while self._commits.in_flight and self._clock_ns() < until_ns:
             for event in (yield LAST_COMMIT_POLL_MS):
                 if event[0] == POSTED:
                     done, result = event[1]

@@ -38,7 +38,7 @@ def local_member(node: Node) -> LocalMember:
         receive=node.inbox.receive,
         observer=observer,
         snapshot_source=_SnapshotSource(node),
-        snapshot_sink=node.loop.upkeep.installation,
+        snapshot_sink=node.installation,
         leases=node.leases,
         requests=_Requests(node, observer),
         durations=PeerDurations(ports.metrics.network, ports.metrics.disk),
@@ -103,7 +103,7 @@ class _SnapshotSource:
         self._backend = node.context.backend
         self._space = node.space
         self._v2 = node.v2
-        self._snapshotting = node.loop.upkeep.snapshotting
+        self._snapshotting = node.snapshotting
 
     def capture(self) -> CapturedState | None:
         state, backend = self._state, self._backend

@@ -8,17 +8,19 @@ A turn
 ------
 The daemon waits for events, for at most `TurnLoop.wait_ms`, and then runs one turn:
 
-    1. begin     The clock is read once. `Admission` notes whether the member can serve and write.
+    1. begin     The clock is read once.
     2. dispatch  `corum.api` passes requests to the services, which queue proposals and reads.
                  `Inbox` passes other members' messages to Raft. Log writes and workers report.
-    3. tick      Once per heartbeat interval: Raft's timers and all timeouts (`Ticks`).
-    4. prepare   Postponed calls are repeated, leases expire, and one read index is requested for
-                 all queued reads (`Batches`).
-    5. drive     Raft gets all proposals as one batch. `Driver` sends its messages, starts a log
-                 write, and has `CommittedEntries` apply what is committed.
-    6. read      Reads whose index is applied are served (`Ranges`).
-    7. upkeep    Watchers get their events. Commits, compaction and snapshots advance (`Upkeep`).
-    8. flush     The transport gets all answers of the turn from the `Outbox`.
+    3. prepare   Once per heartbeat interval, Raft's timers and all timeouts advance (`Ticks`).
+                 Leases expire, and one read index is requested for all queued reads.
+    4. drive     Raft gets all proposals as one batch. `Driver` sends its messages, starts a log
+                 write, and has `CommittedEntries` apply a slice of what is committed.
+    5. read      Reads whose index is applied are served (`Ranges`).
+    6. upkeep    Postponed calls are repeated. Commits, compaction and snapshots advance, and
+                 watchers catch up.
+    7. flush     The transport gets all answers of the turn from the `Outbox`.
+
+In steps 3 and 6 a part runs only if it has asked to (`core.tasks`); `node` lists them in order.
 
 Only one log write is in flight, and what arrives meanwhile forms the next batch. So batches grow
 with the load, and the cost of a sync per request falls.
@@ -77,6 +79,7 @@ names another outcome. The request timeout is 5 s plus two election timeouts.
                                                               without waiting
     log batch        the disk         drive                   BACKLOG_MAX: new entries are dropped
                                                               and sent again; AHEAD_BYTES_MAX
+    committed entry  a long entry     drive                   UNAPPLIED_BYTES_MAX: as for the log
     read             its read index   core.linearizable       WAITING_MAX; request timeout
     larger read      its turn         reads.fair_queue        Thresholds.waiting_reads_max
     page             a worker         reads.ranges            COPIES_MAX: the loop copies it
@@ -93,7 +96,8 @@ Layers
 Each line imports only from the lines below it. Read `core.context`, `turn_loop` and `node` first.
 
     assembly, node              build the services and the parts
-    turn_loop, services/        run the turns; the interface for `corum.api`
+    turn_loop, inbox            run the turns; take other members' messages
+    services/                   the interface for `corum.api`
     traffic/                    accounts for the clients' load
     admission, ticks, timeouts  decide whether a call may start, and when it has waited too long
     policies, readiness         what each method requires; holds calls after a start

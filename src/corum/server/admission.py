@@ -35,6 +35,7 @@ from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.requests import Request
 from corum.server.core.space import PUT_COST, Alarms, Space
+from corum.server.core.tasks import Task
 from corum.server.policies import KV, LEASE, Policy
 from corum.server.readiness import NotReady, Readiness
 
@@ -73,10 +74,14 @@ class Admission:
         self._proposals = proposals
         self._writable = False
         self._free_bytes = 0
-        """Bytes left of the quota at the beginning of this turn."""
+        """Bytes left of the quota at the first call of this turn."""
+        self.is_current = False
+        """Whether the conditions above were computed in this turn."""
+        self.task = Task(self._resume)
 
-    def begin_turn(self) -> None:
+    def _refresh(self) -> None:
         """Compute the conditions that apply to all calls of this turn."""
+        self.is_current = True
         state = self._state
         self._writable = not (
             state.stopping or state.log_full or state.backend_full or self._alarms.corrupt
@@ -92,6 +97,8 @@ class Admission:
 
         For a stream, `message` is empty.
         """
+        if not self.is_current:
+            self._refresh()
         if not self._serves_all or self._state.is_behind or not self._state.leader:
             self._check_member(policy, message, meta)
         self.admit_message(policy, message, meta)
@@ -179,6 +186,7 @@ class Admission:
 
         `meta` may be omitted for an HTTP client.
         """
+        self.task.is_ready = True
         if isinstance(reason, NotReady):
             self.readiness.wait(reason.is_local, size_bytes, again)
         elif meta is not None and self.turns_away(meta):
@@ -190,16 +198,18 @@ class Admission:
             assert isinstance(reason, EarlyToken)
             self._auth.wait(reason, again)
 
-    @property
-    def has_waiting_calls(self) -> bool:
-        return self.readiness.waiting + len(self._auth.early) > 0
-
-    def resume(self, now_ns: int) -> None:
-        """Repeat the postponed calls that can be decided. Called once per turn."""
+    def _resume(self, now_ns: int) -> None:
+        """Repeat the postponed calls that can be decided."""
+        self.is_current = False
         if self.readiness.waiting or not self._state.published:
             self.readiness.resume(now_ns)
         if self._auth.early:
             self._auth.resume()
+        self.task.is_ready = self.readiness.waiting > 0 or bool(self._auth.early)
+
+    def stop(self) -> None:
+        """Fail the calls that wait for the member to catch up."""
+        self.readiness.stop()
 
     def check_open(self, meta: Meta | None) -> None:
         """Raise STOPPED during shutdown, or NO_LEADER if the client requires a leader and none is
@@ -239,7 +249,9 @@ class Admission:
         self._auth.authorizer.txn(meta, plan)
 
     def authorize_put(self, message: bytes, meta: Meta, put: Put) -> bytes:
-        """Check a put. The values cached by `begin_turn` make this cheap in the common case."""
+        """Check a put. The values cached by `_refresh` make this cheap in the common case."""
+        if not self.is_current:
+            self._refresh()
         if not self._writable or meta[HAS_LEADER] is not None:
             self._check_writable(meta)
         cost_bytes = PUT_COST + len(put.key) + len(put.value)

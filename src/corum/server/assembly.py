@@ -31,11 +31,11 @@ def services_of(node: Node) -> Services:
     compactions = node.maintenance.compactions
     meter, monitoring = Meter(context, admission, stores.watch), _monitoring(node)
     history = History(ports, ports.metrics, meter, monitoring.export)
-    node.loop.ticks.subscribe(history)
+    node.ticks.subscribe(history)
     return Services(
         admission=admission,
         kv=KvService(admission, reads, node.ranges, proposals, compactions, applier.counted),
-        watch=WatchService(context, applier, admission, auth),
+        watch=WatchService(context, stores.watch, applier.changes, admission, auth),
         lease=LeaseService(context, stores, node.leases, proposals),
         auth=AuthService(admission, auth, proposals, reads, out),
         cluster=ClusterService(
@@ -58,16 +58,29 @@ def services_of(node: Node) -> Services:
         clock=ports,
         logger=ports.logger,
         report_bug=ports.bug,
-        log_synced=node.loop.driver.synced,
+        log_synced=node.driver.synced,
     )
 
 
 def _monitoring(node: Node) -> Monitoring:
     context, stores, metrics = node.context, node.stores, node.context.ports.metrics
-    consensus = (node.proposals, node.reads, node.leadership, node.cluster.reconfiguration)
+    consensus = (
+        node.proposals,
+        node.reads,
+        node.leadership,
+        node.slowness,
+        node.cluster.reconfiguration,
+    )
     exports = (
         partial(node_metrics.export_consensus, context, *consensus),
-        partial(node_metrics.export_backend, context, node.space, stores.alarms, node.loop.upkeep),
+        partial(
+            node_metrics.export_backend,
+            context,
+            node.space,
+            stores.alarms,
+            node.installation,
+            node.maintenance,
+        ),
         partial(node_metrics.export_keys, metrics, node.applier, node.ranges),
         partial(node_metrics.export_leases, metrics, node.applier, node.leases),
         partial(node_metrics.export_auth, metrics.server, node.auth),

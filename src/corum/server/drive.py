@@ -135,8 +135,11 @@ class Driver:
         self._unsaved: HardState | None = None
         """The latest hard state, if it is not written yet.
 
-        A new commit index is deferred to the next write; etcd writes it at once, without a sync.
+        A new commit index waits for the next write or tick (decision 3).
         """
+        self._is_commit_due = False
+        self._conf_state = state.conf_state
+        """The members as of the last `pump`."""
         self._was_alone = not raft.raft.peers
         """Whether the member was the only one in its cluster at the last write."""
         self._sync_ns = 0
@@ -174,6 +177,10 @@ class Driver:
         if not self._in_flight:
             self._write_waiting()
 
+    def tick(self, now_ns: int) -> None:
+        """Have a deferred commit index written."""
+        self._is_commit_due = self._unsaved is not None
+
     def flush_state(self) -> None:
         """Write any deferred commit index. It must precede a snapshot record in the log."""
         self._write_waiting()
@@ -197,8 +204,10 @@ class Driver:
             self._resume()
         while self._applying and self._state.replaying and not self._silent:
             self._resume()  # the start needs the members, and no client is served yet
-        is_clustered = raft.raft.peers or not self._was_alone
-        if self._unsaved is not None and not self._in_flight and is_clustered:
+        if self._state.conf_state is not self._conf_state:
+            self._conf_state = self._state.conf_state
+            self._is_commit_due = self._unsaved is not None
+        if self._is_commit_due and (raft.raft.peers or not self._was_alone):
             self._note_commit()
 
     def _propose_during_write(self, proposals: Proposals) -> None:
@@ -371,15 +380,15 @@ class Driver:
     def _note_commit(self) -> None:
         """Write a new commit index without a sync while the log is idle. Nothing waits for it.
 
-        The last surviving member cannot learn the commit index from a peer. It needs the index for
-        `--force-new-cluster`, and to know that the other members were removed.
+        The last surviving member cannot learn the commit index from a peer. It needs the index to
+        know that the other members were removed, so a change of members does not wait for a tick.
         """
-        if not self._log.idle or self._vote_unsaved or self._silent:
+        if self._in_flight or not self._log.idle or self._vote_unsaved or self._silent:
             return
         if not self.raft.raft.peers:
             self._write([], here=True)
             return
-        state, self._unsaved = self._unsaved, None
+        state, self._unsaved, self._is_commit_due = self._unsaved, None, False
         self._was_alone = False
         self._token += 1
         self._log.write(self._token, state, [], False)
@@ -394,7 +403,7 @@ class Driver:
         """Write `group` and the latest hard state together; synchronously if `here` is set."""
         entries = [entry for message in group for entry in message.entries]
         sync = bool(group) or self._vote_unsaved
-        state, self._unsaved = self._unsaved, None
+        state, self._unsaved, self._is_commit_due = self._unsaved, None, False
         self._was_alone = not self.raft.raft.peers
         if state is not None:
             self._promised = (state.term, state.vote)

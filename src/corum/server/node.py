@@ -33,16 +33,17 @@ from corum.server.core.space import Space
 from corum.server.core.state import NodeState
 from corum.server.core.stores import Stores
 from corum.server.core.streams import Streams
+from corum.server.core.tasks import Agenda
 from corum.server.drive import Driver
+from corum.server.inbox import BackPressure, Inbox
 from corum.server.leases.lifetimes import Leases
 from corum.server.reads.ranges import Ranges
-from corum.server.ticks import Ticks
+from corum.server.ticks import Ticking, Ticks
 from corum.server.timeouts import Timeouts
-from corum.server.turn_loop import Batches, Inbox, TurnLoop
+from corum.server.turn_loop import TurnLoop
 from corum.server.upkeep.corruption import Corruption
 from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.disk_space import DiskSpace
-from corum.server.upkeep.each_turn import Upkeep
 from corum.server.upkeep.log_renewal import LogRenewal
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import Maintenance
@@ -84,7 +85,7 @@ class Node:
         self.cluster = cluster = ClusterManagement(context, stores.v2, proposals, reads)
         self.leases = Leases(context, stores.lessor, reads, proposals, cluster.leader_queries)
         self.v2 = V2(context, stores.v2, storage, proposals, cluster.info)
-        slowness = Slowness(
+        self.slowness = slowness = Slowness(
             config.tick_ns,
             config.election_ns,
             ports.logger,
@@ -100,6 +101,7 @@ class Node:
         self.committed_entries = CommittedEntries(
             context, self.applier, cluster, auth, self.v2, self.space, proposals, slowness
         )
+        self._make_disk_parts()
         self._make_loop()
 
     def _make_queues(self, ids: RequestIds) -> None:
@@ -126,81 +128,103 @@ class Node:
             is_exempt=self.context.is_replica,
         )
 
-    def _make_loop(self) -> None:
-        """Create the parts that write to the disk, and the loop that drives everything."""
-        context, stores, cluster, proposals = (
-            self.context,
-            self.stores,
-            self.cluster,
-            self.proposals,
-        )
-        config, ports, entries = context.config, context.ports, self.committed_entries
-        disk = DiskSpace(context, self.leadership, self.alarm_requests)
-        commits = Commits(
-            context.backend,
-            ports.jobs,
-            config.batch_interval_ns,
-            config.batch_operations_max,
-            disk.commit_failed,
-            ports.metrics.disk.backend_commit_duration_seconds,
-        )
-        self.maintenance = Maintenance(context, stores, self.space, commits, proposals)
-        installation = Installation(
+    def _make_disk_parts(self) -> None:
+        """Create the parts that write the log and the backend."""
+        context, stores, cluster = self.context, self.stores, self.cluster
+        self.disk = DiskSpace(context, self.leadership, self.alarm_requests)
+        self.commits = commits = Commits(context, self.space.free_bytes, self.disk.commit_ended)
+        self.maintenance = Maintenance(context, stores, self.space, commits, self.proposals)
+        self.installation = Installation(
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions
         )
-        driver = Driver(
+        self.driver = driver = Driver(
             self.raft,
             self.raft_storage,
             self.state,
-            ports,
-            entries,
-            installation,
+            context.ports,
+            self.committed_entries,
+            self.installation,
             self.leadership,
             self.reads.confirmed,
         )
-        snapshotting = Snapshotting(context, stores.v2, commits, entries.skipped, driver)
-        upkeep = Upkeep(
-            context, self.applier, commits, self.maintenance, snapshotting, installation
+        skipped = self.committed_entries.skipped
+        self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)
+        self.damage = Damage(context, cluster.handover)
+
+    def _make_loop(self) -> None:
+        """Create the loop, and fix the order of the tasks of a turn."""
+        context, cluster, proposals = self.context, self.cluster, self.proposals
+        after_raft = Agenda(
+            [
+                self.disk.task,  # first, so that calls meet a full disk at once
+                cluster.versions.task,
+                self.admission.task,  # repeats the calls that waited for these entries
+                self.snapshotting.task,  # asks for a commit
+                self.maintenance.defragmentation.task,  # asks for one, and ends between two
+                self.installation.task,  # needs a moment without a commit
+                self.commits.task,  # after all that wait for one, or for its absence
+                self.applier.changes.task,
+                self.maintenance.compactions.task,  # after the watchers have read the history
+            ]
         )
-        timeouts = self._timeouts
-        health = DiskHealth(context, commits, driver.race, cluster.handover)
-        ticks = self._make_ticks(health, disk, timeouts, upkeep)
-        batches = Batches(
+        health = DiskHealth(context, self.commits, self.driver.race, cluster.handover)
+        parts = self._ticking_parts(health, after_raft)
+        self.ticks = Ticks(context.config.tick_ns, self.state, self.raft, self.slowness, parts)
+        pressure = BackPressure(
+            context, self.driver, self.commits, health, proposals, self._timeouts
+        )
+        before_raft = Agenda(
+            [
+                self.ticks.task,
+                self.leases.task,  # after the tick, which advances the lease clock
+                pressure.task,  # last, when the batch is complete
+            ]
+        )
+        self.inbox = Inbox(context, pressure, proposals, cluster.reconfiguration, self.ticks)
+        self.loop = TurnLoop(
             context,
             self.admission,
-            cluster.versions,
-            self.leases,
             proposals,
             self.reads,
-            commits,
-            timeouts,
-        )
-        self.inbox = Inbox(
-            context, driver, commits, health, proposals, cluster.reconfiguration, ticks
-        )
-        self.loop = TurnLoop(
-            context, self.admission, ticks, batches, driver, disk, self.ranges, upkeep
+            self.driver,
+            self.ranges,
+            before_raft,
+            after_raft,
         )
 
-    def _make_ticks(
-        self, health: DiskHealth, disk: DiskSpace, timeouts: Timeouts, upkeep: Upkeep
-    ) -> Ticks:
-        """Create the parts that only run at ticks, and fix the order of all that do."""
-        context, cluster, slowness = self.context, self.cluster, self.leadership.slowness
+    def _ticking_parts(self, health: DiskHealth, after_raft: Agenda) -> list[Ticking]:
+        """Return the parts that tick, in their order. Some have no other work."""
+        context, cluster, maintenance = self.context, self.cluster, self.maintenance
         alarms, requests = self.stores.alarms, self.alarm_requests
-        self.damage = Damage(context, cluster.handover)
-        parts = (
-            *(health, self.ranges, FirstElection(context), disk, timeouts, self.leases),
-            *(cluster.leader_queries, cluster.handover, self.v2, self.auth),
-            Corruption(context, self.reads, self.maintenance.hashing, alarms, requests),
-            *(slowness, self.maintenance.compactions),
-            SpaceRecovery(
-                context, self.space, alarms, requests, upkeep.commits, upkeep.defragmentation
-            ),
-            SelfPromotion(context, self.reads, cluster.reconfiguration),
-            ReadReplica(context, self.reads),
-            *(upkeep, self.deadlines, upkeep.commits),
-            *(Scrub(context, self.damage), self.damage),
-            LogRenewal(context, self.damage, upkeep.snapshotting, self.proposals),
+        corruption = Corruption(context, self.reads, maintenance.hashing, alarms, requests)
+        space_recovery = SpaceRecovery(
+            context, self.space, alarms, requests, self.commits, maintenance.defragmentation
         )
-        return Ticks(context.config.tick_ns, self.state, self.raft, slowness, parts)
+        promotion = SelfPromotion(context, self.reads, cluster.reconfiguration)
+        log_renewal = LogRenewal(context, self.damage, self.snapshotting, self.proposals)
+        return [
+            health,  # times the log's write, before `disk` repeats it
+            self.ranges,  # ages the clients' accounts
+            FirstElection(context),  # shortens the wait after a start
+            self.disk,  # repeats writes that did not fit
+            self.driver,  # writes a deferred commit index
+            self._timeouts,  # fails late writes and reads
+            self.leases,  # after `timeouts`, so that a failed read does not hold the lease clock
+            cluster.leader_queries,  # repeats questions to the leader
+            cluster.handover,  # gives up a transfer
+            self.v2,  # expires v2 keys
+            self.auth,  # expires tokens
+            corruption,  # compares hashes with the other members
+            self.slowness,  # notices clock jumps and a missing leader
+            maintenance.compactions,  # starts automatic ones
+            space_recovery,  # clears NOSPACE
+            promotion,  # asks to make this learner a voter
+            ReadReplica(context, self.reads),  # probes this replica's lag
+            self.applier.changes,  # sends progress notifications
+            self.deadlines,  # ends calls whose clients' time is up
+            self.commits,  # measures the pending writes
+            Scrub(context, self.damage),  # reads the disk
+            self.damage,  # after the scrub, whose findings it acts on
+            log_renewal,  # after `damage`, which decides that the member goes on
+            after_raft,  # every task looks at the clock
+        ]

@@ -8,6 +8,7 @@ from typing import Protocol
 from corum.raft import RawNode
 from corum.server.core.slowness import Slowness
 from corum.server.core.state import NodeState
+from corum.server.core.tasks import Task
 
 
 class Ticking(Protocol):
@@ -35,6 +36,7 @@ class Ticks:
         self._parts = list(parts)
         self._grace_ns = 0
         self.next_ns = 0
+        self.task = Task(self._step)
 
     def subscribe(self, part: Ticking) -> None:
         """Have a service tick after all other parts."""
@@ -50,6 +52,12 @@ class Ticks:
         if now_ns >= self.next_ns - half_ns:
             self.next_ns = min(self.next_ns, now_ns)
             self._grace_ns = half_ns // 2
+            self.task.wake()
+
+    def _step(self, now_ns: int) -> None:
+        if now_ns >= self.next_ns:
+            self.tick(now_ns)
+        self.task.due_ns = self.next_ns
 
     def tick(self, now_ns: int) -> None:
         """Run one tick, however late it is, and schedule the next."""

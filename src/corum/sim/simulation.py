@@ -25,7 +25,7 @@ def random_config(world: World, features: Features) -> NodeConfig:
     """Choose small limits, so that snapshots, compactions and commits are frequent."""
     rng = world.rng
     return NodeConfig(
-        batch_interval_ns=rng.choice((1, 10, 100)) * NS_PER_MS,
+        batch_interval_ns=rng.choice((NS_PER_MS, 10 * NS_PER_MS, None)),
         batch_operations_max=rng.choice((5, 50, 10_000)),
         watch_progress_ns=rng.choice((200, 2_000)) * NS_PER_MS,
         compaction_rows=rng.choice((1, 5, 1_000)),

@@ -14,6 +14,7 @@ from corum.pb import membershippb, rpc
 from corum.server.core import operations as op
 from corum.server.core.context import NodeContext
 from corum.server.core.proposals import Answer, Proposals
+from corum.server.core.tasks import Task
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
@@ -34,8 +35,9 @@ class Versions:
         self._network = context.ports
         self._on_published = context.ports.published
         self._next_ns = 0
+        self.task = Task(self._step, follows_entries=True)
 
-    def tick(self, now_ns: int) -> None:
+    def _step(self, now_ns: int) -> None:
         """Propose missing updates of the member list, every 2 s until they are applied."""
         if not self.due(now_ns):
             return
@@ -75,19 +77,19 @@ class Versions:
     def leader_changed(self) -> None:
         """Retry pending proposals immediately."""
         self._next_ns = 0
+        self.task.wake()
 
     def members_known(self) -> None:
         """Reconsider an unset cluster version, because a member has reported its own."""
         if self._members.version is None:
-            self._next_ns = 0
+            self.leader_changed()
 
     def due(self, now_ns: int) -> bool:
-        """Whether `tick` may have something to propose now."""
+        """Whether `_step` may have something to propose now."""
         state, members = self._state, self._members
         if now_ns < self._next_ns or not state.leader or state.stopping:
             return False
-        # not in the member list yet; without this check the loop would spin
-        if members.me is None:
+        if (state.published and not state.is_leader) or members.me is None:
             return False
         if not state.published:
             # Publish only after applying an entry from a leader. Otherwise this member would be

@@ -15,17 +15,17 @@ class FirstElection:
         self._members = context.members
         self._network = context.ports
         self._election_ticks = context.config.election_ticks
-        self._hurries = context.config.hurries
+        self._may_skip = context.config.hurries
 
     def tick(self, now_ns: int) -> None:
         """Fast-forward the election timer once enough members are reachable."""
-        if not self._hurries:
+        if not self._may_skip:
             return
         others = [one for one in self._members.by_id if one != self._members.local]
         active = sum(self._network.peers.active_since(one) > 0 for one in others)
         if self._state.leader:
-            self._hurries = False
+            self._may_skip = False
         elif others and active >= min(2, len(others)):
-            self._hurries = False
+            self._may_skip = False
             for _ in range(self._election_ticks - 2):
                 self._raft.tick()

@@ -38,7 +38,7 @@ class Leadership:
         self._state = context.state
         self._raft = context.raft
         self._headers = headers
-        self.slowness = slowness
+        self._slowness = slowness
         self._followers = followers
         self._logger = context.ports.logger
         self._ports = context.ports
@@ -54,7 +54,7 @@ class Leadership:
             self.changes_total += 1
             self.since_unix_ns = self._ports.unix_time_ns()
             state.leader_since_ns = state.now_ns
-        self.slowness.leader_changed(state.leader, soft.leader, state.now_ns)
+        self._slowness.leader_changed(state.leader, soft.leader, state.now_ns)
         state.follow(soft)
         self._headers.set_term(state.term)
         for part in self._followers:

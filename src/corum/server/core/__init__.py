@@ -6,8 +6,8 @@ Start with `context`, which leads to `ports` and `peering` (the outside), `state
 - `stores` holds the state machines. `space` and `alarm_requests` guard the quota, and `key_waiters`
   reports changed keys to locks and elections.
 - `proposals`, `linearizable` and `deadlines` hold waiting calls; `callers` describes their clients.
-- `operations`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log entries, and
-  `headers` begins each answer.
-- `slices` runs a long job in the workers.
+- `operations`, `requests`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log
+  entries.
+- `tasks` gives a part its share of a turn, and `slices` runs a long job in the workers.
 - `auto_compaction`, `commit_race` and `slowness` are rules about time.
 """

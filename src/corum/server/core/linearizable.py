@@ -97,8 +97,7 @@ class Reads:
 
     def next_ns(self, latest_ns: int) -> int:
         """Return when `begin_round` must run again, but no later than `latest_ns`."""
-        is_held = self.is_paced and bool(self._gathered)
-        return min(latest_ns, self._next_round_ns) if is_held else latest_ns
+        return min(latest_ns, self._next_round_ns) if self._gathered else latest_ns
 
     def _next_context(self) -> bytes:
         self._round += 1
@@ -117,6 +116,8 @@ class Reads:
 
     def ready(self, applied: int) -> list[Read]:
         """Remove and return the reads whose index has been applied, in order of their rounds."""
+        if not self._count:
+            return []
         reads = self._take(self._confirmed, applied)
         return self._take(self._overtaking, applied) + reads if self._overtaking else reads
 

@@ -50,7 +50,8 @@ class NodeConfig:
     request_bytes_max: int = 1_572_864
     txn_ops_max: int = 128
     quota_bytes: int = 0
-    batch_interval_ns: int = 100 * NS_PER_MS
+    batch_interval_ns: int | None = None
+    """None: see `writes.backend_commits`."""
     batch_operations_max: int = 10_000
     watch_progress_ns: int = 600_000 * NS_PER_MS
     compaction_rows: int = 1_000

@@ -25,6 +25,7 @@ from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import LEASE_CHECKPOINT, LEASE_REVOKE
 from corum.server.core.proposals import Proposals
+from corum.server.core.tasks import Task
 from corum.server.leases.renewals import UNDECIDED, Asker, OnTtls, Renewals
 
 CHECK_NS: Final = 500 * NS_PER_MS
@@ -93,6 +94,7 @@ class Leases:
         self.renewed_total = 0
         self._unconfirmed: deque[tuple[int, int]] = deque()
         """When each batch that waits for a read index arrived, by the real and the lease clock."""
+        self.task = Task(self._step)
 
     def leader_changed(self) -> None:
         """Restart all lease deadlines on becoming leader, and drop them on stepping down."""
@@ -106,6 +108,7 @@ class Leases:
     def renew(self, lease: LeaseId, asker: Asker, call: int) -> None:
         """Renew a lease through any member, and report to `asker`. Raises TOO_MANY_REQUESTS."""
         self._renewals.add(lease, asker, call)
+        self.task.wake()
 
     def hurry(self, leases: Sequence[LeaseId]) -> None:
         """Let renewals that were just asked for overtake all others."""
@@ -140,6 +143,7 @@ class Leases:
             return UNDECIDED if lease in lessor else 0
         if self._config.lease_checkpoints and lessor.has_checkpoint(lease):
             self._next_check_ns = 0  # until the checkpoint is cleared, a new leader would use it
+            self.task.is_ready = True
             return UNDECIDED
         self.renewed_total += 1
         return ttl_s
@@ -179,12 +183,20 @@ class Leases:
     def tick(self, now_ns: int) -> None:
         self._clock.tick(now_ns, self._unconfirmed[0][0] if self._unconfirmed else now_ns)
         self._renewals.tick(now_ns)
+        self.task.is_ready = True
 
-    def step(self, now_ns: int) -> None:
+    def _step(self, now_ns: int) -> None:
         """Pass on this turn's renewals, and propose due revocations and checkpoints."""
         self._renewals.step()
-        if now_ns < self._next_check_ns or not self._may_check:
-            return
+        if now_ns >= self._next_check_ns and self._may_check:
+            self._check(now_ns)
+        is_busy = self._is_busy and self.primary
+        self.task.is_ready = is_busy or self._renewals.count > 0
+        if is_busy:
+            is_late = self._next_check_ns <= now_ns  # and waits for earlier revocations
+            self.task.due_ns = now_ns + BUSY_CHECK_NS // 8 if is_late else self._next_check_ns
+
+    def _check(self, now_ns: int) -> None:
         expired = self.lessor.expired(self._judged_ns, REVOKES_PER_CHECK)
         self.expired_total += len(expired)
         if expired:
@@ -197,12 +209,6 @@ class Leases:
     @property
     def _may_check(self) -> bool:
         return self.primary and self._revocations[0] not in self._proposals.waiting
-
-    def next_ns(self, latest_ns: int) -> int:
-        """Return the time at which `step` must run again, but no later than `latest_ns`."""
-        if self._is_busy and self._may_check:
-            return min(latest_ns, self._next_check_ns)
-        return latest_ns
 
     def _revoke(self, lease: LeaseId) -> int:
         request = rpc.LeaseRevokeRequest(ID=lease)

@@ -65,7 +65,7 @@ class Renewals:
         self._network = network
         self._timeout_ns = config.timeout_ns
         self._renew_here = renew_here
-        self._count = 0
+        self.count = 0
         self._queued: OrderedDict[LeaseId, Waiters] = OrderedDict()
         self._sent: dict[int, Batch] = {}
         self._sent_alone: dict[LeaseId, int] = {}
@@ -82,9 +82,9 @@ class Renewals:
 
     def add(self, lease: LeaseId, asker: Asker, call: int) -> None:
         """Queue a renewal for the next `step`. Raises TOO_MANY_REQUESTS."""
-        if self._count >= WAITING_MAX:
+        if self.count >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()
-        self._count += 1
+        self.count += 1
         deadline_ns = self._state.now_ns + self._timeout_ns
         self._queued.setdefault(lease, []).append((asker, call, deadline_ns))
 
@@ -95,7 +95,7 @@ class Renewals:
 
     def step(self) -> None:
         """Send what is queued, without waiting for a former leader that may be silent."""
-        if not self._count:
+        if not self.count:
             return
         state, queued = self._state, self._queued
         if self._leader != (state.leader, state.term):
@@ -159,7 +159,7 @@ class Renewals:
             if ttl_s == UNDECIDED:
                 self._undecided.append((lease, waiters))
                 continue
-            self._count -= len(waiters)
+            self.count -= len(waiters)
             for asker, call, _ in waiters:
                 asker.renewed(call, lease, ttl_s)
 
@@ -191,7 +191,7 @@ class Renewals:
         error = errors.TIMEOUT() if self._state.leader else errors.NO_LEADER()
         overdue = [waiter for waiter in waiters if waiter[2] <= now_ns]
         waiters[:] = [waiter for waiter in waiters if waiter[2] > now_ns]
-        self._count -= len(overdue)
+        self.count -= len(overdue)
         for asker, call, _ in overdue:
             asker.failed(call, error)
 

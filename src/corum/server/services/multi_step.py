@@ -235,7 +235,7 @@ class MultiStepCall(Stream):
         This lasts as long as the client stays, so that an election does not cost a waiter its turn.
         """
         while True:
-            with suppress(errors.TIMEOUT):
+            with suppress(errors.TIMEOUT, errors.LEADER_CHANGED):
                 yield self._new_read(folder)
                 return
 

@@ -15,10 +15,12 @@ from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
+from corum.server.core.slowness import Slowness
 from corum.server.core.space import Alarms, Space
 from corum.server.leases.lifetimes import Leases
 from corum.server.reads.ranges import Ranges
-from corum.server.upkeep.each_turn import Upkeep
+from corum.server.upkeep.maintenance import Maintenance
+from corum.server.upkeep.snapshot_install import Installation
 from corum.server.writes.apply import Applier
 from corum.telemetry.metrics import Metrics, Server
 
@@ -50,6 +52,7 @@ def export_consensus(
     proposals: Proposals,
     reads: Reads,
     leadership: Leadership,
+    slowness: Slowness,
     reconfiguration: Reconfiguration,
 ) -> None:
     state, server = context.state, context.ports.metrics.server
@@ -67,8 +70,8 @@ def export_consensus(
     server.proposals_failed_total.value = proposals.failed_total
     server.slow_read_indexes_total.value = reads.slow_total
     server.read_indexes_failed_total.value = reads.failed_total
-    server.heartbeat_send_failures_total.value = leadership.slowness.late_heartbeats_total
-    server.slow_apply_total.value = leadership.slowness.slow_applies_total
+    server.heartbeat_send_failures_total.value = slowness.late_heartbeats_total
+    server.slow_apply_total.value = slowness.slow_applies_total
     server.learner_promote_successes.value = reconfiguration.promotions_total
     for reason, count in reconfiguration.promotions_failed.items():
         server.learner_promote_failures.labels(reason).value = count
@@ -77,14 +80,20 @@ def export_consensus(
         server.cluster_version.labels(without_patch(context.members.version)).set(1)
 
 
-def export_backend(context: NodeContext, space: Space, alarms: Alarms, upkeep: Upkeep) -> None:
+def export_backend(
+    context: NodeContext,
+    space: Space,
+    alarms: Alarms,
+    installation: Installation,
+    maintenance: Maintenance,
+) -> None:
     metrics = context.ports.metrics
     server, mvcc = metrics.server, metrics.mvcc
     server.quota_backend_bytes.set(space.quota_bytes)
     quota = space.quota_bytes
     server.quota_used_ratio.set(space.used_bytes / quota if quota else 0)
-    server.snapshot_apply_in_progress_total.set(upkeep.installation.installing)
-    metrics.disk.defrag_inflight.set(upkeep.defragmentation.active)
+    server.snapshot_apply_in_progress_total.set(installation.installing)
+    metrics.disk.defrag_inflight.set(maintenance.defragmentation.active)
     mvcc.db_total_size_in_bytes.set(context.backend.size)
     mvcc.db_total_size_in_use_in_bytes.set(context.backend.size_in_use)
     mvcc.db_open_read_transactions.set(context.backend.open_views)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from corum import errors
+from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth, EarlyToken
@@ -13,7 +14,7 @@ from corum.server.core.callers import PEER, Meta
 from corum.server.core.context import NodeContext
 from corum.server.core.streams import Delegate
 from corum.server.services.calls import Rpc
-from corum.server.writes.apply import Applier
+from corum.server.writes.changes import Changes
 
 PROGRESS_JITTER: Final = 0.1
 
@@ -22,15 +23,20 @@ class WatchService:
     """Serves Watch streams. Each message creates a watch, cancels one, or requests progress."""
 
     def __init__(
-        self, context: NodeContext, applier: Applier, admission: Admission, auth: Auth
+        self,
+        context: NodeContext,
+        hub: WatchHub,
+        changes: Changes,
+        admission: Admission,
+        auth: Auth,
     ) -> None:
         self._config = context.config
         self._state = context.state
         self._out = context.out
         self._rng = context.ports.rng
         self._owners = context.streams.owners
-        self._hub = applier.watch
-        self._changes = applier.changes
+        self._hub = hub
+        self._changes = changes
         self._admission = admission
         self._auth = auth
         self._readers = auth.readers
@@ -40,7 +46,11 @@ class WatchService:
         interval = self._config.watch_progress_ns
         jitter = int(interval * PROGRESS_JITTER * self._rng.random())
         self._hub.open(call, self._state.now_ns, interval + jitter, meta[PEER])
-        self._owners[call] = Delegate(call, self._hub.unblocked, self._hub.blocked)
+        self._owners[call] = Delegate(call, self._unblocked, self._hub.blocked)
+
+    def _unblocked(self, call: int) -> None:
+        self._hub.unblocked(call)
+        self._changes.task.wake()
 
     def half_closed(self, call: int) -> bool:
         """Return True: as in etcd, watches go on after the client has closed its half."""
@@ -58,6 +68,7 @@ class WatchService:
         kind = request.WhichOneof("request_union")
         hub = self._hub
         self._changes.notify_watchers()
+        self._changes.task.wake()
         if kind == "create_request":
             output = self._create(call.id, request.create_request, call.meta)
         elif kind == "cancel_request":

@@ -1,4 +1,4 @@
-"""Work on the whole store. Start with `each_turn`, which runs a slice of what is due.
+"""Work on the whole store.
 
 - History: `compactions` deletes old revisions, `compaction_hashes` keeps their hashes, and
   `log_snapshots` deletes old log entries.

@@ -16,6 +16,7 @@ from corum.server.core.ports import UPKEEP
 from corum.server.core.proposals import Proposals
 from corum.server.core.space import Space
 from corum.server.core.stores import Stores
+from corum.server.core.tasks import Task
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.writes.backend_commits import Commits
 
@@ -76,6 +77,13 @@ class Compactions:
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
         """The pages that the deletions of the next commit may rewrite, and those that they do."""
+        self.task = Task(self._step, follows_entries=True)
+
+    def _step(self, now_ns: int) -> None:
+        if self._store.compaction is not None:
+            self.step(now_ns)
+            self.task.is_ready, self.task.due_ns = True, self.next_ns
+            self._commits.task.is_ready = True  # deletions count towards the batch's limit
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""
@@ -182,6 +190,7 @@ class Compactions:
 
     def _resume(self) -> None:
         self._is_busy, self.next_ns = False, 0
+        self.task.wake()
 
     def _delete(self, compaction: Compaction, found: Deletions) -> None:
         began_ns = self._clock.clock_ns()

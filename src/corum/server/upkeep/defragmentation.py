@@ -10,6 +10,7 @@ from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
 from corum.server.core.ports import UPKEEP
+from corum.server.core.tasks import Task
 from corum.server.writes.backend_commits import Commits
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
@@ -41,6 +42,7 @@ class Defragmentation:
         self._caught_up: DefragmentJob | None = None
         """The job, while its last slice waits for the end of a commit."""
         self._began_ns = 0
+        self.task = Task(self._poll)
 
     @property
     def active(self) -> bool:
@@ -50,6 +52,12 @@ class Defragmentation:
     def start(self, done: Done) -> None:
         """Defragment, then call `done(error or None)`. Concurrent calls share one run."""
         self._waiting.append(done)
+        self.task.wake()
+
+    def _poll(self, now_ns: int) -> None:
+        if self.active:
+            self.step()
+            self.task.is_ready, self.task.due_ns = True, now_ns + DEFRAGMENT_POLL_NS
 
     def reclaim(self, done: Done) -> None:
         """Start once for each compaction that damage has suspended."""

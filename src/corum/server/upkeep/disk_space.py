@@ -6,7 +6,7 @@ from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
-from corum.server.writes.backend_commits import Commits
+from corum.server.core.tasks import Task
 
 
 class DiskSpace:
@@ -23,13 +23,14 @@ class DiskSpace:
         self._logger = context.ports.logger
         self._log = context.ports.log
         self._fatal = context.ports.fatal
+        self.task = Task(self._update_log_flag)
 
     def tick(self, now_ns: int) -> None:
         """Let the log retry the writes that did not fit."""
         self._log.retry(now_ns)
 
-    def update_flags(self, commits: Commits) -> None:
-        """Update the disk-full flags. Called once per turn."""
+    def _update_log_flag(self, now_ns: int) -> None:
+        self.task.is_ready = True  # any write of the log may find the disk full
         state = self._state
         error = self._log.full
         if (error is not None) != state.log_full:
@@ -40,12 +41,16 @@ class DiskSpace:
             else:
                 self._logger("info", "the log has free space again")
             self._leadership.disk_changed()
-        if state.backend_full and commits.resting:
-            state.backend_full = False
+
+    def commit_ended(self, error: BaseException | None) -> None:
+        if error is not None:
+            self._commit_failed(error)
+        elif self._state.backend_full:
+            self._state.backend_full = False
             self._logger("info", "the backend has free space again")
             self._leadership.disk_changed()
 
-    def commit_failed(self, error: BaseException) -> None:
+    def _commit_failed(self, error: BaseException) -> None:
         """Handle a failed backend commit. Any error other than a full disk is fatal."""
         if not isinstance(error, BackendFull):
             self._fatal("failed to commit to the backend", error)

@@ -14,6 +14,7 @@ from corum import v2store
 from corum.common.values import NS_PER_S
 from corum.raft import Snapshot
 from corum.server.core.context import NodeContext
+from corum.server.core.tasks import Task
 from corum.server.drive import Driver
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.skipped_entries import SkippedEntries
@@ -51,6 +52,7 @@ class Snapshotting:
         self._commits = commits
         self._skipped = skipped
         self._driver = driver
+        self._raft = context.raft
         self._logger = context.ports.logger
         self._jobs = context.ports.jobs
         self._log = context.ports.log
@@ -65,8 +67,9 @@ class Snapshotting:
         self.being_sent = 0
         """The number of snapshots being sent. The log is not compacted while this is nonzero."""
         self._newest = driver.storage.snapshot()
-        """The newest snapshot at the last `step`, made here or sent by a leader."""
+        """The newest snapshot at the last `_step`, made here or sent by a leader."""
         self._next_index, self._next_bytes = self._next_after(self._newest, 0)
+        self.task = Task(self._step, follows_entries=True)
 
     def _next_after(self, newest: Snapshot, appended_bytes: int) -> tuple[int, int]:
         """Return the applied index and appended bytes that trigger the next snapshot.
@@ -87,6 +90,7 @@ class Snapshotting:
     def request(self, index: int) -> None:
         """Take a snapshot as soon as the entry at `index` is applied."""
         self._requested_index = index
+        self.task.is_ready = True
 
     @property
     def _is_due(self) -> bool:
@@ -99,11 +103,12 @@ class Snapshotting:
             or applied >= self._skipped.newest_index > self._newest.index
         )
 
-    def step(self) -> None:
-        """Start or continue a snapshot if one is due. Called each turn, after applying entries."""
+    def _step(self, now_ns: int) -> None:
+        """Start or continue a snapshot if one is due."""
         state = self._state
         if self._unrecorded is not None and self._log.ready:
             self._record(self._unrecorded)
+        self.task.is_ready = self._unrecorded is not None
         newest = self._storage.snapshot()
         if newest is not self._newest:
             self._newest = newest
@@ -112,7 +117,7 @@ class Snapshotting:
         skipped = self._skipped.newest_index
         if 0 < skipped <= newest.index:
             self._compact(skipped)
-        if self._busy or not self._is_due or state.now_ns < self._retry_at_ns:
+        if self._busy or not self._is_due or now_ns < self._retry_at_ns:
             return
         self._busy = True
         index, term, conf_state = state.applied_index, state.applied_term, state.conf_state
@@ -128,7 +133,7 @@ class Snapshotting:
         self._commits.when_durable(lambda: self._jobs.start(save, self._saved))
 
     def _saved(self, snapshot: object) -> None:
-        logger = self._logger
+        logger, self.task.is_ready = self._logger, True
         if not isinstance(snapshot, Snapshot):
             self._busy = False
             self._retry_at_ns = self._state.now_ns + RETRY_NS
@@ -150,7 +155,7 @@ class Snapshotting:
 
     def _recorded(self, snapshot: Snapshot) -> None:
         storage = self._storage
-        self._busy = False
+        self._busy, self.task.is_ready = False, True
         if snapshot.index <= storage.snapshot().index:
             return
         storage.create_snapshot(snapshot.index, snapshot.conf_state, snapshot.data)
@@ -167,7 +172,7 @@ class Snapshotting:
         light = self._storage.first_within(self._config.thresholds.catch_up_bytes_max, index) - 1
         followed = [
             progress.match
-            for member, progress in self._driver.raft.status().progress.items()
+            for member, progress in self._raft.status().progress.items()
             if self._network.peers.active_since(member)
         ]
         return max(index - self._config.snapshot_catchup_entries, min([light, *followed]))

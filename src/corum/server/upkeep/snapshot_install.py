@@ -15,6 +15,7 @@ from corum.server.auth.authenticator import Auth
 from corum.server.cluster.cluster_version import Versions
 from corum.server.core.context import NodeContext
 from corum.server.core.stores import Stores
+from corum.server.core.tasks import Task
 from corum.server.upkeep.maintenance import Maintenance
 from corum.server.v2.store import V2
 from corum.server.writes.backend_commits import Commits
@@ -40,32 +41,27 @@ class Installation:
         self._auth = auth
         self._v2 = v2
         self._commits = commits
-        self._maintenance = maintenance
+        self._defragmentation = maintenance.defragmentation
+        self._compactions = maintenance.compactions
         self._versions = versions
         self._offer: tuple[Message, Done] | None = None
         self.installing = False
         """Whether Raft has accepted a snapshot whose log record is still being written."""
-
-    @property
-    def active(self) -> bool:
-        """Whether a received snapshot is waiting to be passed to Raft."""
-        return self._offer is not None
+        self.task = Task(lambda _: self._step())
 
     def offer(self, message: Message, done: Done) -> None:
         """Pass the snapshot to Raft once the backend is idle, then call `done(error or None)`."""
         if self._offer is not None:
             self._offer[1](None)
         self._offer = (message, done)
-        self.step()
+        self._step()
 
-    def step(self) -> None:
-        """Pass the waiting snapshot to Raft if the backend is idle.
-
-        Called each turn while `active`.
-        """
+    def _step(self) -> None:
+        """Pass the waiting snapshot to Raft if the backend is idle."""
+        self.task.is_ready = self._offer is not None
         if self._offer is None or self.installing:
             return
-        if not self._commits.resting or self._maintenance.defragmentation.active:
+        if not self._commits.resting or self._defragmentation.active:
             return
         (message, done), self._offer = self._offer, None
         error: RaftError | None = None
@@ -94,7 +90,7 @@ class Installation:
         self._auth.restore(context.backend)
         context.state.restored(snapshot)
         self._v2.recover(snapshot.data)
-        self._maintenance.compactions.restarted()
+        self._compactions.restarted()
         stores.watch.restored(stores.kv)
         context.ports.members_changed()
         about = {"incoming-leader-snapshot-index": snapshot.index}

@@ -1,8 +1,13 @@
 """Commits the backend's pending writes as one synced transaction, in a worker.
 
-A commit starts every 100 ms or 10,000 operations (`--backend-batch-interval`,
-`--backend-batch-limit`), and only one runs at a time. Each batch carries the applied index and its
-term, so a restart replays the log from there and applies nothing twice.
+The log has already made the writes durable, and a commit costs as much as dozens of puts. So while
+writes go on, one starts every second, or after 10,000 operations (`--backend-batch-limit`). It
+starts sooner at a tick that finds `EAGER_BYTES` pending or no new write, so that the file's size is
+recent and a copy of an idle member's file is complete. `--backend-batch-interval` replaces the
+second and these two rules.
+
+Only one commit runs at a time. Each batch carries the applied index and its term, so a restart
+replays the log from there and applies nothing twice.
 """
 
 from __future__ import annotations
@@ -10,14 +15,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from corum.backend.backend import Backend, BackendFull, Batch
+from corum.backend.backend import BackendFull, Batch
 from corum.common.values import MIB, NS_PER_S
-from corum.server.core.ports import Jobs
-from corum.telemetry.prometheus import Histogram
+from corum.server.core.context import NodeContext
+from corum.server.core.tasks import Task
 
 BACKLOG_BATCHES: Final = 4
 BACKLOG_BYTES: Final = 64 * MIB
 """Proposals pause when more batches or bytes than this wait for a commit or a defragmentation."""
+INTERVAL_NS: Final = NS_PER_S
+EAGER_BYTES: Final = MIB
+"""Near the quota, its remainder replaces this."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
 """Idle time after which pending index rows are committed, so that reads need not merge them."""
@@ -28,19 +36,24 @@ class Commits:
 
     def __init__(
         self,
-        backend: Backend,
-        jobs: Jobs,
-        interval_ns: int,
-        operations_max: int,
-        failed: Callable[[BaseException], None],
-        durations: Histogram,
+        context: NodeContext,
+        free_bytes: Callable[[], int],
+        ended: Callable[[BaseException | None], None],
     ) -> None:
-        self._backend = backend
-        self._jobs = jobs
-        self._interval_ns = interval_ns
-        self._operations_max = operations_max
-        self._failed = failed
-        self._durations = durations
+        """`free_bytes()` is the rest of the quota. `ended` gets each commit's error or None."""
+        config = context.config
+        self._state = context.state
+        self._backend = context.backend
+        self._jobs = context.ports.jobs
+        self._is_eager = config.batch_interval_ns is None
+        self._interval_ns = config.batch_interval_ns or (INTERVAL_NS if self._is_eager else 0)
+        self._operations_max = config.batch_operations_max
+        self._free_bytes = free_bytes
+        self._ended = ended
+        self._durations = context.ports.metrics.disk.backend_commit_duration_seconds
+        self._ticked_index = 0
+        """The applied index at the last tick."""
+        self.task = Task(self._step, follows_entries=True)
         self._next_ns = 0
         self._pending_bytes = 0
         """As of the last tick, or 0 if a batch was sealed since."""
@@ -71,8 +84,18 @@ class Commits:
 
     def tick(self, now_ns: int) -> None:
         """Measure the writes that wait, which is too slow to do in each turn."""
-        if self.in_flight or self.paused:
-            self._pending_bytes = self._backend.pending_bytes()
+        is_quiet = self._ticked_index == self._state.applied_index
+        self._ticked_index = self._state.applied_index
+        self._pending_bytes = self._backend.pending_bytes()
+        if self._is_eager and self._stuck is None and self._backend.pending_operations:
+            is_large = self._pending_bytes >= min(EAGER_BYTES, self._free_bytes())
+            if is_quiet or is_large:
+                self._next_ns = min(self._next_ns, now_ns)
+
+    def _step(self, now_ns: int) -> None:
+        if self.due(now_ns):
+            self.run(*self._state.backend_position, now_ns)
+        self.task.is_ready = self.paused
 
     def due(self, now_ns: int) -> bool:
         """Whether the next batch should be committed now."""
@@ -109,18 +132,19 @@ class Commits:
         self._stuck = None
 
         def done(result: object) -> None:
-            self.in_flight = False
+            self.in_flight, self.task.is_ready = False, True
             self.finished_total += 1
             self.is_full = isinstance(result, BackendFull)
             if isinstance(result, BackendFull):
                 self._stuck, self._stuck_waiting = batch, waiting
                 self._next_ns = now_ns + RETRY_NS
-                self._failed(result)
+                self._ended(result)
             elif isinstance(result, BaseException):
-                self._failed(result)
+                self._ended(result)
             else:
                 self._backend.committed(batch)
                 self._durations.observe_ns(self._backend.commit_ns)
+                self._ended(None)
                 _call(waiting)
 
         self._jobs.start_urgent(batch.write, done)
@@ -128,6 +152,7 @@ class Commits:
     def when_durable(self, then: Callable[[], None]) -> None:
         """Call `then` once everything written so far is on the disk."""
         self._waiting.append(then)
+        self.task.wake()
 
 
 def _call(waiting: list[Callable[[], None]]) -> None:

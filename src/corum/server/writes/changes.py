@@ -13,6 +13,7 @@ from corum.mvcc.revision import Change
 from corum.server.core.context import NodeContext
 from corum.server.core.key_waiters import KeyWaiter
 from corum.server.core.stores import Stores
+from corum.server.core.tasks import Task
 
 MANY_MESSAGES: Final = 200
 """A notification pass that sends at least this many messages is followed by a pause."""
@@ -40,6 +41,22 @@ class Changes:
         """Changes that watchers got in the middle of a batch, and listeners get at its end."""
         self.notify_at_ns = 0
         """The earliest time of the next notification."""
+        self.task = Task(self._step, follows_entries=True)
+
+    def _step(self, now_ns: int) -> None:
+        """Send a notification that was postponed, and let watchers that are behind catch up."""
+        if now_ns >= self.notify_at_ns:
+            self.notify_watchers()
+        if self._watch.has_work:
+            self._out.messages += self._watch.sync_slice()
+        if self._watch.has_work:
+            self.task.wake()
+        elif self.unsent:
+            self.task.due_ns = self.notify_at_ns
+
+    def tick(self, now_ns: int) -> None:
+        """Send the progress notifications that are due."""
+        self._out.messages += self._watch.tick(now_ns)
 
     def begin_batch(self) -> None:
         """Prepare for a batch of entries. Listeners may be added during it, but no watchers."""
@@ -92,6 +109,7 @@ class Changes:
         singles = sorted([keys[0] for keys in runs if len(keys) == 1])
         runs = [singles, *[keys for keys in runs if len(keys) > 1]]
         self._watch.leave_behind(self._store.revision, partial(_has_key, runs))
+        self.task.wake()
 
     def report_long_revision(self) -> Steps[None]:
         """Report the newest revision to the listeners."""
