@@ -65,3 +65,9 @@ def test_bad_lines_are_found(tidy: ModuleType) -> None:
     assert len(list(tidy.bad_lines("a", "# TODO later\n# FIXME\n# TODO(#12): fine\n"))) == 2
     assert list(tidy.bad_lines("a", "path = '/root/x'"))
     assert not list(tidy.bad_lines("a", "x = '/tmp/x' + '/workers/y' + root + '$HOME/work/x'"))
+
+
+def test_any_is_found_on_the_main_path_only(tidy: ModuleType) -> None:
+    for source in ("from typing import Any\n", "import typing\nrequest: typing.Any\n"):
+        assert len(list(tidy.untyped("src/corum/server/drive.py", source))) == 1
+        assert not list(tidy.untyped("src/corum/api/router.py", source))

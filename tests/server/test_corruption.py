@@ -117,7 +117,7 @@ def test_a_hash_request_waits_for_a_running_compaction() -> None:
     member.node.stores.kv.compact(3)
     assert hashes.when_hashed(3, told.append)
     assert told == []
-    member.turn()
+    member.turn(100)
     assert [one.compact_revision for one in told] == [-1]
 
 

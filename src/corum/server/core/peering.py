@@ -6,6 +6,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from mypy_extensions import mypyc_attr
+
 from corum.common.values import NS_PER_S, value
 from corum.telemetry import metrics
 
@@ -162,6 +164,7 @@ class Network(Protocol):
         ...
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # tests subclass this
 class NoPeers:
     """The `Peering` of a cluster with one member."""
 
