@@ -142,7 +142,7 @@ class Logins:
 
         def ended(result: object) -> None:
             if job.digest and not isinstance(result, BaseException):
-                self._cache.add(job.digest, cast("tuple[bytes, ...]", result), self._clock.now_ns)
+                self._cache.add(job.digest, cast("frozenset[bytes]", result), self._clock.now_ns)
             self._running -= 1
             self._next()
             if result:

@@ -172,7 +172,7 @@ class Reconfiguration:
             found = self._members.get(member)
             context = Member(found.id, found.peer_urls).to_json(promote=True)
             kind = raftpb.ConfChangeAddNode
-            self.propose(kind, member, context, None, lambda _, result: finished(result))
+            self.propose(kind, member, context, None, lambda _, result: finished(_error_in(result)))
         except errors.EtcdError as error:
             finished(error)
 
@@ -309,6 +309,10 @@ def _added(change: raftpb.ConfChange) -> Member:
     member = Member.from_json(change.context)
     member.is_learner = change.type == raftpb.ConfChangeAddLearnerNode
     return member
+
+
+def _error_in(result: object) -> BaseException | None:
+    return result if isinstance(result, BaseException) else None
 
 
 def conf_state_json(state: ConfState) -> bytes:

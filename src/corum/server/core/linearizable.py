@@ -78,7 +78,7 @@ class Reads:
         If it `overtakes`, they need only be previewed (`NodeState.previewed_index`). On a timeout,
         call `failed(error)` instead. Raises TOO_MANY_REQUESTS.
         """
-        self.add(lambda *_: then(), _Confirmation(failed, overtakes), None)
+        self.add(lambda _call, _request, _meta: then(), _Confirmation(failed, overtakes), None)
 
     def begin_round(self, now_ns: int) -> bytes | None:
         """Return the read-index context for the queued reads, or None if none is due."""

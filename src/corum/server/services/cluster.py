@@ -124,7 +124,7 @@ class ClusterService:
     def member_list(self, call: Rpc[rpc.MemberListRequest]) -> None:
         answer = partial(self._answer, rpc.MemberListResponse())
         if call.request.linearizable:
-            self._reads.add(lambda *_: answer(call.id, None), call.id, None)
+            self._reads.add(lambda _call, _request, _meta: answer(call.id, None), call.id, None)
         else:
             answer(call.id, None)
 

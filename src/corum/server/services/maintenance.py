@@ -156,7 +156,9 @@ class MaintenanceService:
             else:
                 self._answer(call.id, rpc.DowngradeResponse(version=result))
 
-        self._reads.add(lambda *_: self._versions.downgrade(request, done), call.id, request)
+        self._reads.add(
+            lambda _call, _request, _meta: self._versions.downgrade(request, done), call.id, request
+        )
 
     def _answer(self, call: int, response: Message) -> None:
         self._out.answers.append((call, self._stores.header() + response.SerializeToString()))

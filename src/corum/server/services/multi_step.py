@@ -308,7 +308,9 @@ class _Read:
         """The call to resume; None once its client has left."""
 
     def __call__(self, call: MultiStepCall) -> None:
-        call.context.reads.add(lambda *_: self._end(None), self, self._request, call.meta)
+        call.context.reads.add(
+            lambda _call, _request, _meta: self._end(None), self, self._request, call.meta
+        )
         self.call = call
 
     def fail(self, error: errors.EtcdError) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TypeVar, cast
 
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Call
@@ -11,7 +12,9 @@ from corum.server.core.ports import Clock
 from corum.server.core.proposals import Answer
 from corum.server.core.state import NodeState
 from corum.server.v2.store import V2
-from corum.v2store import Event, Request, Waiter
+from corum.v2store import Event, Request, V2Error, Waiter
+
+C = TypeVar("C", bound=Call)
 
 
 @dataclass(eq=False, repr=False)
@@ -42,11 +45,13 @@ class V2Service:
 
     def linearize(self, serve: Callable[..., None], call: Call, request: object) -> None:
         """Call `serve(call, request)` when this member has applied all that is committed now."""
-        self._reads.add(lambda *_: serve(call, request), call, request)
+        self._reads.add(lambda _call, _request, _meta: serve(call, request), call, request)
 
-    def propose(self, request: Request, call: Call, answer: Answer) -> None:
+    def propose(
+        self, request: Request, call: C, answer: Callable[[C, Event | V2Error], None]
+    ) -> None:
         """Replicate a request, then call `answer(call, Event | V2Error)`."""
-        self._v2.propose(request, call, answer)
+        self._v2.propose(request, call, cast("Answer", answer))
 
     def watch(self, path: str, *, recursive: bool, stream: bool, since: int) -> Waiter:
         return self._v2.store.watch(path, recursive=recursive, stream=stream, since=since)

@@ -67,7 +67,7 @@ class Compactions:
         self._rows = config.compaction_rows if config.compaction_rows > 0 else ROWS_DEFAULT
         self._pause_ns = config.compaction_pause_ns
         self._operations_max = config.batch_operations_max
-        self._waiting: list[tuple[int, int, object]] = []
+        self._waiting: list[tuple[int, Call, object]] = []
         """(revision, call, answer) of each caller that waits for a compaction to reach the disk."""
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
@@ -218,7 +218,7 @@ class Compactions:
         self._interrupt(compaction, damage)
         waiting, self._waiting = self._waiting, []
         for _, call, _ in waiting:
-            self._out.error(call, errors.EtcdError(errors.DATA_LOSS, SUSPENDED))
+            self._out.answer(call, errors.EtcdError(errors.DATA_LOSS, SUSPENDED))
 
     def answer(self, call: Call, result: object) -> None:
         """Answer a physical compaction once its rows are deleted from the disk."""

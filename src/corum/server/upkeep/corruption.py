@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from corum import errors
 from corum.common.values import NS_PER_MS, value
@@ -326,5 +326,5 @@ def answer(revision: int, found: HashKv) -> bytes:
         "compact_revision": found.compact_revision,
         "hash_revision": found.hash_revision,
     }
-    kept = {name: one for name, one in cast("dict[str, Any]", fields).items() if one}
+    kept = {name: one for name, one in cast("dict[str, object]", fields).items() if one}
     return json.dumps(kept, separators=(",", ":")).encode()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Final, cast
 
 from corum.backend.backend import SCRUB_START, BackendCorrupt, ScrubPlace
 from corum.common.values import KIB, NS_PER_S
@@ -63,7 +63,7 @@ class Scrub:
         if run is not None:
             self._ports.jobs.start_slice(UPKEEP, run, partial(self._stepped, now_ns))
 
-    def _stepped(self, started_ns: int, result: Any) -> None:
+    def _stepped(self, started_ns: int, result: object) -> None:
         now_ns = self._ports.clock_ns()
         what = "the database" if self._segments is None else "the log"
         if isinstance(result, BackendCorrupt | WalError):
@@ -76,7 +76,8 @@ class Scrub:
         elif result is None:
             self._finish(now_ns)
         else:
-            place, size_bytes = result if self._segments is None else (self._place, result)
+            found = result if self._segments is None else (self._place, result)
+            place, size_bytes = cast("tuple[ScrubPlace | None, int]", found)
             self._metrics.read_bytes_total.value += size_bytes
             if place is None:
                 self._segments = self._check_log()
