@@ -11,6 +11,7 @@ from corum.backend import schema
 from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import rpc
+from corum.server.core import operations as op
 from corum.server.core.peering import NoPeers
 from corum.v2store import Request
 from support.lone_node import Lone
@@ -206,7 +207,7 @@ def test_replaying_old_entries_does_not_revert_the_version() -> None:
     """The v2 store replays the whole log, including old version entries."""
     lone = Lone()
     old = Request("PUT", "/0/version", "3.5.0")
-    lone.node.v2.replay(old)
+    lone.node.v2.replay(op.V2_REQUEST, old)
     assert lone.node.members.version == "3.7.0"
     event = lone.node.v2.store.get("/0/version", recursive=False, ordered=False, now_ns=0)
     assert event.node.value == "3.5.0"

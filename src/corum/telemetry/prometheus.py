@@ -93,7 +93,7 @@ class Family(Generic[M]):
     def __init__(self, label_names: Sequence[str], make: Callable[[], M]) -> None:
         self.label_names = tuple(label_names)
         self.children: dict[tuple[str, ...], M] = {}
-        self._make = make
+        self._make: Callable[[], M] = make
 
     def labels(self, *values: str) -> M:
         """Return the child with these values, in the order of `label_names`."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from typing import Final
+from typing import Final, cast
 
 from corum import errors
 from corum.backend import schema
@@ -63,17 +63,20 @@ class ClusterInfo:
                 told = Member.from_json(text, int(found[1], 16))
                 self._name(told.id, told.name, told.client_urls)
 
-    def mirror(self, request: Request) -> None:
+    def mirror(self, operation: int, request: Request) -> None:
         """Copy an applied change of member attributes or cluster version to the v2 store."""
-        if isinstance(request, ClusterMemberAttrSetRequest):
-            self._v2_members.member_named(request.member_ID, *_attributes_in(request))
-        elif isinstance(request, ClusterVersionSetRequest) and WHOLE_VERSION.fullmatch(request.ver):
-            self._v2_members.version_set(request.ver)
+        if operation == op.CLUSTER_MEMBER_ATTR_SET:
+            named = cast("ClusterMemberAttrSetRequest", request)
+            self._v2_members.member_named(named.member_ID, *_attributes_in(named))
+        elif operation == op.CLUSTER_VERSION_SET:
+            version = cast("ClusterVersionSetRequest", request).ver
+            if WHOLE_VERSION.fullmatch(version):
+                self._v2_members.version_set(version)
 
     def _apply_attributes(self, request: ClusterMemberAttrSetRequest) -> bytes:
         """Set a member's name and client URLs."""
         self._name(request.member_ID, *_attributes_in(request))
-        self.mirror(request)
+        self.mirror(op.CLUSTER_MEMBER_ATTR_SET, request)
         return b""
 
     def _name(self, member: int, name: str, client_urls: list[str]) -> None:
@@ -86,7 +89,7 @@ class ClusterInfo:
         members, backend = self._members, self._backend
         first = members.version is None
         write_rows(backend, members.set_version(request.ver))
-        self.mirror(request)
+        self.mirror(op.CLUSTER_VERSION_SET, request)
         if self.reports_storage and major_minor(request.ver) >= STORAGE_SINCE:
             backend.put(schema.META, schema.STORAGE_VERSION, request.ver.encode())
         elif backend.get(schema.META, schema.STORAGE_VERSION) is not None:

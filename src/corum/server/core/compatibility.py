@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, cast
 
 from google.protobuf.message import DecodeError
 
@@ -118,22 +118,24 @@ def _adds_long_name(operation: int, request: Request) -> bool:
 
 
 def _new_name_bytes(operation: int, request: Request) -> int:
-    adds = operation in (op.AUTH_USER_ADD, op.AUTH_ROLE_ADD)
-    if adds and isinstance(request, rpc.AuthUserAddRequest | rpc.AuthRoleAddRequest):
-        return len(bytes_of(request.name))
-    return 0
+    if operation not in (op.AUTH_USER_ADD, op.AUTH_ROLE_ADD):
+        return 0
+    return len(bytes_of(cast("rpc.AuthUserAddRequest | rpc.AuthRoleAddRequest", request).name))
 
 
 def _needs_level_1(operation: int, message: bytes, request: Request) -> str:
     """Describe the part of the request that level 0 cannot apply; "" if there is none."""
     if _adds_long_name(operation, request):
         return f"a name of more than {LEVEL_0_NAME_BYTES_MAX} bytes"
-    sets_password = isinstance(request, rpc.AuthUserAddRequest | rpc.AuthUserChangePasswordRequest)
-    if sets_password and not _BASE64.fullmatch(request.hashedPassword):
-        return "a password hash that is not plain base64"
-    if isinstance(request, rpc.AlarmRequest) and not 0 <= request.action <= request.DEACTIVATE:
-        return "an unknown alarm action"
-    if isinstance(request, rpc.LeaseGrantRequest) and request.ID < 0:
+    if operation in (op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD):
+        user = cast("rpc.AuthUserAddRequest | rpc.AuthUserChangePasswordRequest", request)
+        if not _BASE64.fullmatch(user.hashedPassword):
+            return "a password hash that is not plain base64"
+    if operation == op.ALARM:
+        action = cast("rpc.AlarmRequest", request).action
+        if not 0 <= action <= rpc.AlarmRequest.DEACTIVATE:
+            return "an unknown alarm action"
+    if operation == op.LEASE_GRANT and cast("rpc.LeaseGrantRequest", request).ID < 0:
         return "a negative lease id"
     if len(message) > _SHALLOW_BYTES_MAX:
         try:

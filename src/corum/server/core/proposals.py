@@ -11,7 +11,7 @@ Clients' proposals are refused beyond `APPLY_GAP_MAX` committed but unapplied en
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS
@@ -143,8 +143,8 @@ class Proposals:
         if self._compatibility is not None and op != PUT:
             self._compatibility.check(op, message, request)
             if op == AUTH_ROLE_GRANT_PERMISSION:
-                assert isinstance(request, rpc.AuthRoleGrantPermissionRequest)
-                request = self._compatibility.grant(request)
+                grant = cast("rpc.AuthRoleGrantPermissionRequest", request)
+                request = self._compatibility.grant(grant)
         return self._queue(op, message, request, call, answer, prefix)
 
     def _queue(

@@ -26,7 +26,8 @@ class StableGrant:
 
 
 Request: TypeAlias = Put | Delete | Plan | v2store.Request | StableGrant | Message
-"""The request of a log entry. The rarer ones stay protobuf's messages."""
+"""The request of a log entry. The rarer ones stay protobuf's messages, or their stand-ins
+(`pb.lenient`), so tell these apart by their operation, not by their class."""
 
 Operation: TypeAlias = Callable[[Never], object]
 """Applies one type of request, and returns response bytes or an error."""

@@ -48,11 +48,11 @@ def decode(data: bytes) -> tuple[int, Request]:
 def request_of(message: etcdserver.Request) -> tuple[int, Request]:
     """Convert an etcdserverpb.Request to (request id, request)."""
     request = Request(
-        _text(message.Method),
-        _text(message.Path),
-        _text(message.Val),
+        _text(message, "Method"),
+        _text(message, "Path"),
+        _text(message, "Val"),
         message.Dir,
-        _text(message.PrevValue),
+        _text(message, "PrevValue"),
         message.PrevIndex,
         message.PrevExist if message.HasField("PrevExist") else None,
         message.Expiration,
@@ -64,6 +64,7 @@ def request_of(message: etcdserver.Request) -> tuple[int, Request]:
     return message.ID, request
 
 
-def _text(found: str | bytes) -> str:
+def _text(message: etcdserver.Request, field: str) -> str:
     """Convert a field to text: protobuf returns bytes when a Go member sent invalid UTF-8."""
+    found: str | bytes = getattr(message, field)
     return found if isinstance(found, str) else text_of(found)

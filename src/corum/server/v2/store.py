@@ -82,12 +82,12 @@ class V2:
         way."""
         return self._apply(request, repeats=False)
 
-    def replay(self, request: requests.Request) -> None:
+    def replay(self, operation: int, request: requests.Request) -> None:
         """Replay an entry into the v2 store only, because the backend already contains it."""
         if isinstance(request, Request):
             self._apply(request, repeats=True)
         else:
-            self._info.mirror(request)
+            self._info.mirror(operation, request)
 
     def _apply(
         self, request: Request, *, repeats: bool

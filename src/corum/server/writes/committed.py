@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
+from typing import cast
 
 from corum import errors
 from corum.backend import BackendError
@@ -177,7 +178,7 @@ class CommittedEntries:
             request_id, operation, request = decode(entry)
         waiter = self._proposals.waiting.pop(request_id, None)
         if entry.index <= self._state.consistent_index:
-            self._v2.replay(request)
+            self._v2.replay(operation, request)
             return
         auth = self._auth
         refusal = auth.refusal(entry, operation, request) if auth.store.enabled else None
@@ -231,13 +232,14 @@ class CommittedEntries:
         for entry in entries:
             if entry.type == EntryType.NORMAL and entry.data:
                 with suppress(UnknownRequest):  # applying it will report that
-                    self._state.preview(entry.index, _leases_of(decode(entry)[2]))
+                    _, operation, request = decode(entry)
+                    self._state.preview(entry.index, _leases_of(operation, request))
         self._state.previewed_index = entries[-1].index
 
 
-def _leases_of(request: Request) -> list[int]:
-    if isinstance(request, rpc.LeaseGrantRequest | rpc.LeaseRevokeRequest):
-        return [request.ID]
-    if isinstance(request, rpc.LeaseCheckpointRequest):
-        return [checkpoint.ID for checkpoint in request.checkpoints]
+def _leases_of(operation: int, request: Request) -> list[int]:
+    if operation in (op.LEASE_GRANT, op.LEASE_REVOKE):
+        return [cast("rpc.LeaseGrantRequest | rpc.LeaseRevokeRequest", request).ID]
+    if operation == op.LEASE_CHECKPOINT:
+        return [one.ID for one in cast("rpc.LeaseCheckpointRequest", request).checkpoints]
     return []
