@@ -64,7 +64,7 @@ def _logging(config: Config) -> None:
 
 
 def _rotation(config: Config) -> None:
-    from corum.telemetry.log_sinks import RotationError, read_rotation
+    from corum.telemetry.sinks import RotationError, read_rotation
 
     files = [output for output in config.log_outputs if output not in _SINGLE_OUTPUTS]
     if len(files) != 1:

@@ -94,7 +94,8 @@ class Runtime(Host[_transport.Transport]):
             self._peer_listeners = None if self._checks_hashes else sockets.listen_to_peers()
             self.addresses, self._metrics_listeners = sockets.listen_to_clients()
             config, stored = self._open(self._node_config(), first, jobs, metrics)
-            stored.booted.members.learners_max = self._flags.max_learners
+            members = stored.booted.members
+            members.learners_max = self._flags.max_learners
             super().__init__(
                 config,
                 stored,

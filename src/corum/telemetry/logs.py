@@ -19,7 +19,15 @@ from json.encoder import encode_basestring
 from math import isfinite
 from typing import Any, Final, cast
 
-from corum.telemetry.sinks import FileDescriptor, Sink
+from corum.telemetry.sinks import (
+    FileDescriptor,
+    Journal,
+    PlainFile,
+    RotatingFile,
+    Sink,
+    read_rotation,
+    stderr_is_journal,
+)
 
 LEVELS: Final = {
     "debug": -1,
@@ -211,21 +219,19 @@ def configure(
     Raises OSError for a file that cannot be opened; the previous configuration then stays in
     effect.
     """
-    from corum.telemetry import log_sinks
-
     sinks: list[Sink] = []
     for output in dict.fromkeys(outputs):
         if output in ("default", "stderr"):
-            in_journal = output == "default" and log_sinks.stderr_is_journal()
-            sinks.append(log_sinks.Journal() if in_journal else FileDescriptor(2))
+            in_journal = output == "default" and stderr_is_journal()
+            sinks.append(Journal() if in_journal else FileDescriptor(2))
         elif output == "stdout":
             sinks.append(FileDescriptor(1))
         elif output == "systemd/journal":
-            sinks.append(log_sinks.Journal())
+            sinks.append(Journal())
         elif rotation is not None:
-            sinks.append(log_sinks.RotatingFile(output, log_sinks.read_rotation(rotation)))
+            sinks.append(RotatingFile(output, read_rotation(rotation)))
         else:
-            sinks.append(log_sinks.PlainFile(output))
+            sinks.append(PlainFile(output))
     previous = _log.sinks
     _log.level, _log.console, _log.sinks = LEVELS[level], console, sinks
     for sink in previous:

@@ -1,8 +1,27 @@
-"""Where finished log lines go; files and the journal are in `log_sinks`."""
+"""Where finished log lines go: stdout, stderr, files, rotated files, systemd's journal."""
 
 from __future__ import annotations
 
+import json
 import os
+import re
+import time
+from typing import Any, Final, cast
+
+from corum.common.values import MIB, value
+
+_JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
+_PRIORITIES: Final = {
+    "debug": 7,
+    "info": 6,
+    "warn": 4,
+    "error": 3,
+    "dpanic": 2,
+    "panic": 2,
+    "fatal": 0,
+}
+_DAY_S: Final = 86_400
+_TIMESTAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
 
 
 class Sink:
@@ -33,3 +52,162 @@ def write_all(fd: int, line: bytes) -> None:
             line = line[os.write(fd, line) :]
         except OSError:
             return  # there is nowhere to report this, and logging must not stop the member
+
+
+class RotationError(ValueError):
+    """The rotation settings are not a JSON object of the expected shape."""
+
+
+@value
+class Rotation:
+    """Log rotation settings, as in lumberjack, the library that etcd uses."""
+
+    size_bytes_max: int
+    age_days_max: int  # 0: no age limit
+    backups_max: int  # 0: keep all
+    local_time: bool
+    compress: bool
+
+
+def read_rotation(text: str) -> Rotation:
+    """Parse the JSON of --log-rotation-config-json. Raises RotationError."""
+    try:
+        loaded: Any = json.loads(text)
+    except ValueError as error:
+        raise RotationError(_go_words(text, error)) from None
+    if not isinstance(loaded, dict):
+        raise RotationError("json: cannot unmarshal it into a Go value of type embed.logRotation")
+    # Go matches JSON field names case-insensitively.
+    given = {name.lower(): found for name, found in cast("dict[str, Any]", loaded).items()}
+    for name, kind in (("maxsize", int), ("maxage", int), ("maxbackups", int)):
+        if not isinstance(given.get(name, 0), kind):
+            raise RotationError(f"json: cannot unmarshal {name}: a number is needed")
+    return Rotation(
+        (given.get("maxsize", 0) or 100) * MIB,
+        max(0, given.get("maxage", 0)),
+        max(0, given.get("maxbackups", 0)),
+        bool(given.get("localtime", False)),
+        bool(given.get("compress", False)),
+    )
+
+
+def _go_words(text: str, error: ValueError) -> str:
+    if not text.strip():
+        return "unexpected end of JSON input"
+    at = getattr(error, "pos", 0)
+    if at >= len(text):
+        return "unexpected end of JSON input"
+    where = "looking for beginning of value" if at == 0 else "in the settings"
+    return f"invalid character '{text[at]}' {where}"
+
+
+def _open(path: str) -> int:
+    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+
+
+class PlainFile(Sink):
+    """A file that lines are appended to."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self._fd = _open(path)
+
+    def write(self, line: bytes, level: str) -> None:
+        write_all(self._fd, line)
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+
+class RotatingFile(PlainFile):
+    """A log file that is renamed at its size limit, as in `etcd-2026-11-21T10-13-57.524.log`."""
+
+    def __init__(self, path: str, rotation: Rotation) -> None:
+        os.makedirs(os.path.dirname(path) or ".", mode=0o755, exist_ok=True)
+        super().__init__(path)
+        self._rotation = rotation
+        self._size_bytes = os.fstat(self._fd).st_size
+
+    def write(self, line: bytes, level: str) -> None:
+        if self._size_bytes and self._size_bytes + len(line) > self._rotation.size_bytes_max:
+            try:
+                self._rotate()
+            except OSError:
+                pass  # keep writing to the current file
+        super().write(line, level)
+        self._size_bytes += len(line)
+
+    def _rotate(self) -> None:
+        aside = self._backup_name()
+        os.rename(self.path, aside)
+        try:
+            new = _open(self.path)
+        except OSError:
+            os.rename(aside, self.path)
+            raise
+        # Keep the descriptor open for other writing threads: once closed, its number could be
+        # reused for a data file.
+        os.dup2(new, self._fd, inheritable=False)
+        os.close(new)
+        self._size_bytes = 0
+        if self._rotation.compress:
+            import gzip
+            import shutil
+
+            with open(aside, "rb") as full, gzip.open(aside + ".gz", "wb") as packed:
+                shutil.copyfileobj(full, packed)
+            os.unlink(aside)
+        self._remove_old()
+
+    def _backup_name(self) -> str:
+        now_ns = time.time_ns()
+        split = time.localtime if self._rotation.local_time else time.gmtime
+        moment = time.strftime("%Y-%m-%dT%H-%M-%S", split(now_ns // 1_000_000_000))
+        stem, dot = os.path.splitext(self.path)
+        return f"{stem}-{moment}.{now_ns // 1_000_000 % 1000:03}{dot}"
+
+    def _remove_old(self) -> None:
+        stem, dot = os.path.splitext(os.path.basename(self.path))
+        folder = os.path.dirname(self.path) or "."
+        is_backup = re.compile(rf"{re.escape(stem)}-{_TIMESTAMP}{re.escape(dot)}(\.gz)?").fullmatch
+        backups = sorted(filter(is_backup, os.listdir(folder)), reverse=True)  # newest first
+        kept = self._rotation.backups_max or len(backups)
+        oldest_s = time.time() - self._rotation.age_days_max * _DAY_S
+        for place, name in enumerate(backups):
+            path = os.path.join(folder, name)
+            old = self._rotation.age_days_max and os.stat(path).st_mtime < oldest_s
+            if place >= kept or old:
+                os.unlink(path)
+
+
+class Journal(Sink):
+    """Writes to systemd's journal with its native protocol, or to stderr if that fails."""
+
+    def __init__(self) -> None:
+        import socket
+
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._socket.setblocking(False)
+
+    def write(self, line: bytes, level: str) -> None:
+        message = line.rstrip(b"\n")
+        entry = b"PRIORITY=%d\nSYSLOG_IDENTIFIER=etcd\nMESSAGE=%b\n" % (_PRIORITIES[level], message)
+        try:
+            self._socket.sendto(entry, _JOURNAL_SOCKET)
+        except OSError:
+            write_all(2, line)
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+def stderr_is_journal() -> bool:
+    """Whether stderr is connected to the journal, according to $JOURNAL_STREAM."""
+    device, _, inode = os.environ.get("JOURNAL_STREAM", "").partition(":")
+    if not (device.isdigit() and inode.isdigit()):
+        return False
+    try:
+        found = os.fstat(2)
+    except OSError:
+        return False
+    return (found.st_dev, found.st_ino) == (int(device), int(inode))

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from corum.telemetry import logs
-from corum.telemetry.log_sinks import (
+from corum.telemetry.sinks import (
     PlainFile,
     RotatingFile,
     Rotation,
