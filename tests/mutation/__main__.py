@@ -78,7 +78,7 @@ class Check:
         options = self._options
         labels = {file: file.relative_to(options.package).as_posix() for file in self._files}
         every = [one for file in self._files for one in mutants_of(file, labels[file])]
-        every = [one for one in every if options.only in one.name]
+        every = [one for one in every if any(part in one.name for part in options.only)]
         print(f"{len(every)} mutants are possible", flush=True)
         return sorted(every, key=lambda one: one.rank(options.seed))[: options.count]
 
@@ -168,7 +168,7 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--seed", type=int, default=1, help="selects the sample")
     parser.add_argument("--count", type=int, default=200, help="the size of the sample")
-    parser.add_argument("--only", default="", help="only mutants whose name contains this")
+    parser.add_argument("--only", nargs="+", default=[""], help="parts of mutants' names")
     parser.add_argument("--seconds", type=float, default=15, help="time for each mutant's tests")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="mutants at a time")
     parser.add_argument("--state", type=Path, default=ROOT / ".build/mutation", help="for results")

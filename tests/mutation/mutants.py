@@ -98,6 +98,9 @@ def _changes_in(node: ast.AST, statement: ast.stmt, function: str) -> Iterator[_
         statement = node
     if isinstance(node, ast.If | ast.IfExp):
         yield _Change(function, statement, node.test, ast.Constant(False))
+    if isinstance(node, ast.BoolOp):  # one of the conditions is forgotten
+        for operand in node.values:
+            yield _Change(function, statement, operand, ast.Constant(isinstance(node.op, ast.And)))
     for new in _variants(node):
         yield _Change(function, statement, node, new)
     skipped = NOT_RUN if isinstance(node, ast.FunctionDef | ast.AnnAssign) else ()
