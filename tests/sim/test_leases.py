@@ -260,7 +260,9 @@ def test_a_busy_stream_stops_repeating_renewals_after_one_has_held_it_up(one_way
     scene.wait(3)
     stream, sent = Stream(scene.followers[0]), 1
     stream.renew([1])
-    for _ in range(200):
+    held_until = 0  # the hanging logs may cause an election, which takes seconds
+    while sent < held_until + 150 and not stream.ends:
+        held_until = held_until if stream.answers else sent
         stream.renew([2])
         sent += 1
         scene.wait(0.02)
