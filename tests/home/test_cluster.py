@@ -227,6 +227,7 @@ def test_a_lost_machine_is_invited_again_and_a_removed_one_stays_out(machines: M
     machines.start("m3")
     machines.settle("m3")
     assert "another voter" in refused("member", "remove", "m3", *machines.at("m3"))
+    invitation = machines.invite("r1", "--replica")
     ok("member", "remove", "r1", *machines.at("m3"))
     ca, tls = machines.folder / "m1/tls/clients-ca.crt", machines.folder / "r1/tls"
     for name, port in itertools.product(("login", "client-port"), ("m1", "m2", "m3")):

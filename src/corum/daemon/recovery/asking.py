@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -55,11 +55,12 @@ class Asking(Network):
         answers = ask_all(peer_urls, QUORUM_PATH, QUORUM_MS, self._dial_tls, self._local_address)
         return next((url for url, answer in answers if answer.status == 200), "")
 
-    def led_endpoint(self) -> str:
+    def led_endpoint(self, ignored_clusters: Container[int]) -> str:
         """Return one of the user's client endpoints whose member has a leader, or ""."""
         for endpoint in (one for one in self.given if not connect_error(one)):
             with suppress(ClientError), self._client([endpoint]) as client:
-                if client.status().leader:
+                status = client.status()
+                if status.leader and status.header.cluster_id not in ignored_clusters:
                     return endpoint
         return ""
 

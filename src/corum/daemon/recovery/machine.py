@@ -96,7 +96,8 @@ class Machine:
         live = self._asking.with_quorum(led) if led else ""
         if led and not live:
             answers, listed, unrelated = self._ask_all(files, backups)
-        live = answers[live].name if live else self._asking.led_endpoint()
+        ignored = {one.cluster for one in unrelated}
+        live = answers[live].name if live else self._asking.led_endpoint(ignored)
         known = [one for one in listed if answers.keys().isdisjoint(one.peer_urls)]
         local = answers.pop(self._own_url, files)
         if local is not files and not live:
