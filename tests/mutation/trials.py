@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import faulthandler
 import json
+import math
 import os
 import resource
 import signal
@@ -70,7 +71,8 @@ class Bench:
     def trial(self, mutant: Mutant, tests: list[Test], budget_s: float) -> Row:
         """Return the test that catches the mutant, if any, and how many have passed.
 
-        A failure counts only if the same test passes without the mutant.
+        A test that fails is run twice more, so that a busy machine catches nothing. It must pass
+        without the mutant, and fail again with it.
         """
         near = (mutant.file.stem, mutant.file.parent.name)
         left = sorted(
@@ -84,15 +86,22 @@ class Bench:
             if count == len(left) or rows[-1:] == [{"out_of_time": True}]:
                 break
             suspect, left = left[count], left[count + 1 :]
-            if any(row["passed"] for row in _in_child(lambda one=suspect: self._run([one]))):
+            if self._passes(suspect, None) and not self._passes(suspect, mutant):
                 return {"caught_by": suspect.name, "passed": passed}
         return {"caught_by": "", "passed": passed}
 
-    def _until_failure(self, mutant: Mutant, tests: list[Test], end_s: float) -> Iterator[Row]:
+    def _passes(self, test: Test, mutant: Mutant | None) -> bool:
+        rows = _in_child(lambda: self._until_failure(mutant, [test], math.inf))
+        return any(row["passed"] for row in rows)
+
+    def _until_failure(
+        self, mutant: Mutant | None, tests: list[Test], end_s: float
+    ) -> Iterator[Row]:
         try:
-            self._code.plant(mutant)
+            if mutant is not None:
+                self._code.plant(mutant)
         except Exception:  # a fault of this tool, which must not count as a catch
-            yield {"error": f"cannot plant {mutant.name}"}
+            yield {"error": f"cannot plant {mutant}"}
             raise
         for row in self._run(tests):
             yield row

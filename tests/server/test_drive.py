@@ -247,6 +247,16 @@ def test_a_leader_whose_log_hangs_revokes_no_lease() -> None:
     assert not bench.proposals.queued
 
 
+def test_a_leaders_own_writes_do_not_wait_for_its_hanging_log() -> None:
+    bench = Bench()
+    bench.lead()
+    for _ in range(3):
+        bench.proposals.add_own(LEASE_REVOKE, b"", None)
+        acknowledge(bench)
+    assert not bench.proposals.queued
+    assert len(bench.log.open) == 1
+
+
 def answered(bench: Bench) -> list[int]:
     return [m.index for m in bench.machine.sent if m.type == MessageType.APP_RESP]
 
