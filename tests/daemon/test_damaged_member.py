@@ -14,14 +14,15 @@ import pytest
 
 import corum
 from corum import errors
-from corum.backend import BackendCorrupt
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.client import requests
 from corum.client.errors import ClientError
 from corum.daemon import notes
+from corum.mvcc.store import Store
 from corum.server.core.outbox import Outbox
 from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.wal import DataDir
+from support.lone_node import HandJobs
 from support.waiting import until
 
 VALUE = "a value that the disk alters;" * 300
@@ -161,11 +162,8 @@ def test_a_snapshot_fails_with_a_status_that_clients_do_not_retry(data: DataDir)
     out = Outbox()
     out.damage_code = errors.UNAVAILABLE
 
-    def start(run: Callable[[], object], done: Callable[[object], None]) -> None:
-        with pytest.raises(BackendCorrupt) as failure:
-            run()
-        done(failure.value)
-
+    workers = SimpleNamespace(jobs=HandJobs(), clock_ns=int)
     with closing(LmdbBackend(data.backend)) as backend:
-        SnapshotStream(1, backend.view(), "", out, SimpleNamespace(start=start), bool).start()
+        SnapshotStream(1, Store(backend).hold_all(), "", out, workers, bool).start()
+        workers.jobs.run()
     assert out.failures == [(1, errors.DATA_LOSS, errors.DAMAGED_TEXT)]

@@ -1,15 +1,15 @@
-"""Range counts match a sorted list across segment splits, merges and counting by workers."""
+"""Range counts match a sorted list across complete and partial splits of segments, and merges."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from contextlib import suppress
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.counts import KeyCounts, OverBudget
+from corum.mvcc.counts import KeyCounts, Uncounted
 
 NUMBERS = st.integers(0, 60)
 
@@ -39,7 +39,7 @@ class Keys:
             counts.changed(changed, by)
 
 
-LIMITS = Thresholds(segment_rows=4, spare_segments=2, journal_keys_max=40)
+LIMITS = Thresholds(segment_rows=4, spare_segments=2)
 
 
 def name(number: int) -> bytes:
@@ -50,31 +50,23 @@ STEPS = st.one_of(
     st.tuples(st.just("create"), st.sets(NUMBERS, min_size=1)),
     st.tuples(st.just("delete"), st.sets(NUMBERS, min_size=1)),
     st.tuples(st.just("count"), NUMBERS, NUMBERS | st.none()),
-    st.tuples(st.just("lend"), NUMBERS, NUMBERS | st.none()),
-    st.tuples(st.just("take back"), st.booleans()),
+    st.tuples(st.just("begin"), NUMBERS, NUMBERS | st.none()),
 )
 
 
 @given(st.lists(STEPS, max_size=30))
 def test_counts_are_exact(steps: list[tuple]) -> None:
-    """The loop and a worker both count correctly while keys are created and deleted."""
+    """Keys are created and deleted between counts, and between the calls of one count."""
     keys, counts = Keys(), KeyCounts(LIMITS)
-    lent: list[KeyCounts] = []
     for step, *args in steps:
         if step in ("create", "delete"):
             chosen = sorted(map(name, args[0]))
             keys.change(counts, chosen, 1 if step == "create" else -1)
-        elif step == "take back":
-            if lent:
-                counts.merge_worker_copy(lent.pop(0), failed=args[0])
         else:
             start, end = name(args[0]), None if args[1] is None else name(args[1])
             inside = [key for key in keys.keys if start <= key and (end is None or key < end)]
-            counter = counts
-            if step == "lend":
-                counter = counts.lend()
-                lent.append(counter)
-            assert keys.count(counter, start, end) == len(inside)
+            with suppress(Uncounted):
+                assert keys.count(counts, start, end, budget=int(step == "begin")) == len(inside)
 
 
 def test_later_counts_scan_at_most_two_segments() -> None:
@@ -88,22 +80,11 @@ def test_later_counts_scan_at_most_two_segments() -> None:
     assert keys.walked <= 2 * 2 * LIMITS.segment_rows
 
 
-def test_a_count_over_its_row_budget_fails_cleanly() -> None:
-    """The count raises OverBudget and leaves no segment half split."""
-    keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
-    with pytest.raises(OverBudget):
-        keys.count(counts, b"05", b"85", budget=20)
-    assert not counts
-    assert keys.walked <= 2 * LIMITS.segment_rows + 20 + 2 * LIMITS.segment_rows
-
-
-def test_a_journal_overflow_discards_a_workers_counts() -> None:
-    """The journal of later changes is bounded, and the worker's counts are useless without it."""
-    keys, counts = Keys(*map(name, range(50))), KeyCounts(LIMITS)
-    copy = counts.lend()
-    assert keys.count(copy, b"01", b"45") == 44
-    keys.change(counts, list(map(name, range(50, 95))), 1)
-    assert not counts
-    counts.merge_worker_copy(copy, failed=False)
-    assert not counts
-    assert keys.count(counts, b"01", b"60") == 59
+def test_a_count_over_its_row_budget_continues_at_the_next_call() -> None:
+    keys, counts, found = Keys(*map(name, range(90))), KeyCounts(LIMITS), []
+    for _ in range(5):
+        keys.walked = 0
+        with suppress(Uncounted):
+            found.append(keys.count(counts, b"05", b"85", budget=20))
+        assert keys.walked <= 20 + 5 * LIMITS.segment_rows
+    assert found == [80, 80]

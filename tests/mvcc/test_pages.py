@@ -7,10 +7,11 @@ from random import Random
 import pytest
 
 from corum.mvcc.pages import PageCounts
-from corum.mvcc.store import RangeJob, Store
+from corum.mvcc.store import Store
 from corum.pb.codec.key_values import key_of
 from corum.pb.codec.requests import RangeOptions
 from corum.pb.codec.results import RangeResult
+from support import ranges
 from support.ranges import plan_range
 
 from .metered import MeteredBackend
@@ -33,14 +34,7 @@ def change(store: Store) -> None:
 
 
 def served(store: Store, start: bytes, options: RangeOptions) -> RangeResult:
-    plan = plan_range(store, start, b"l", options)
-    if isinstance(plan, RangeJob):
-        kvs = [kv for piece in plan.stream() for kv in piece]
-        result = store.finish(plan)
-        assert result is not None
-        return RangeResult(kvs, result.count, result.more, result.revision)
-    assert plan is not None
-    return plan
+    return ranges.served(store, start, b"l", options)
 
 
 @pytest.mark.parametrize("keys_only", [False, True])

@@ -11,12 +11,13 @@ from corum.backend import schema
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.backend.thresholds import Thresholds
+from corum.mvcc.counts import Uncounted
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import stored_key
-from corum.mvcc.store import RangeJob, Store
+from corum.mvcc.store import Store
 from corum.pb.codec.key_values import key_of
-from corum.pb.codec.requests import RangeOptions
-from support.ranges import plan_range
+from corum.pb.codec.requests import Range, RangeOptions
+from support.ranges import LargeRange, plan_range
 
 from .metered import MeteredBackend
 
@@ -118,71 +119,29 @@ def test_big_ranges_become_jobs() -> None:
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%02d" % n for n in range(11)])
     small = plan_range(store, b"k", b"k10")
-    assert not isinstance(small, RangeJob)
+    assert not isinstance(small, LargeRange)
     assert small.count == 10
     job = plan_range(store, b"k", b"l")
-    assert isinstance(job, RangeJob)
+    assert isinstance(job, LargeRange)
     put(store, b"k99")
     result = job.run()
     assert (result.count, len(result.kvs)) == (11, 11)
-    assert store.finish(job) is result
-    stream = plan_range(store, b"k", b"l")
-    assert isinstance(stream, RangeJob)
-    assert sum(len(kvs) for kvs in stream.stream()) == 12
-    assert store.finish(stream).count == 12
     assert store.backend.open_views == 0
 
 
-def test_a_big_count_is_kept_up_to_date() -> None:
-    """A worker counts once. The count then follows concurrent and later writes."""
-    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=1))
+def test_a_big_count_takes_several_calls_and_follows_the_writes_between_them() -> None:
+    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=200))
     put(store, *[b"k%04d" % n for n in range(2_000)], b"other")
-    store.backend.flush_own()
-    commit(store, 1)
-    job = plan_range(store, b"k", b"l", COUNT)
-    assert isinstance(job, RangeJob)
-    put(store, b"knew", b"k0000")  # after the job's view
-    delete(store, b"k0001")
-    delete(store, b"k0002", b"k0004")
-    assert job.run().count == 2_000
-    store.finish(job)
-    for change in (lambda: None, lambda: put(store, b"k0001"), lambda: put(store, b"m")):
-        change()
-        known = plan_range(store, b"k", b"l", COUNT)
-        assert not isinstance(known, RangeJob)
-        assert known.count == store.range(b"k", b"l", COUNT).count
-    page = plan_range(store, b"k", b"l", RangeOptions(limit=1))
-    assert not isinstance(page, RangeJob)
-    assert (page.count, page.more) == (1_999, True)
-
-
-def test_pages_share_one_workers_count() -> None:
-    """The loop serves pages once a worker has counted their range."""
-    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
-    put(store, *[b"k%04d" % n for n in range(2_000)])
-    page = RangeOptions(limit=5)
-    job = plan_range(store, b"k", b"l", page)
-    assert isinstance(job, RangeJob)
-    whole = plan_range(store, b"k", b"l")
-    assert isinstance(whole, RangeJob)
-    assert plan_range(store, b"k", b"k0005") == store.range(b"k", b"k0005")
-    assert whole.run().count == job.run().count == 2_000
-    store.finish(whole)
-    store.finish(job)
-    assert plan_range(store, b"k", b"l", page) == store.range(b"k", b"l", page)
-
-
-def test_a_failed_count_is_discarded() -> None:
-    """A job that never ran leaves nothing behind; the next one counts anew."""
-    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=1))
-    put(store, *[b"k%04d" % n for n in range(2_000)])
-    store.backend.flush_own()
-    commit(store, 1)
-    for _ in range(20):
-        job = plan_range(store, b"k", b"l", COUNT)
-        assert isinstance(job, RangeJob)
-        assert store.finish(job) is None
-    assert not store.buckets.counts
+    for number in range(4):
+        with pytest.raises(Uncounted):
+            store.try_range(Range(b"k", b"l", False, COUNT), 200)
+        put(store, b"k%04dnew" % number, b"knew%d" % number)
+        delete(store, b"k%04d" % (500 * number))
+    assert plan_range(store, b"k", b"l", COUNT).count == 2_004
+    put(store, b"k0000", b"m")
+    page = store.try_range(Range(b"k", b"l", False, RangeOptions(limit=1)), 200)
+    assert (page.count, page.more) == (2_005, True)
+    assert store.backend.open_views == 0
 
 
 def test_a_batch_of_changes_ends_at_a_revision_boundary(store: Store) -> None:
@@ -376,12 +335,12 @@ def test_a_few_large_values_are_read_by_a_worker(options: RangeOptions) -> None:
     put(store, b"other")
     backend.start_metering()
     job = plan_range(store, b"k", b"l", options)
-    assert isinstance(job, RangeJob)
+    assert isinstance(job, LargeRange)
     assert backend.fetched_bytes < 2 << 20
-    pieces = [sum(map(len, kvs)) for kvs in job.stream()]
+    assert job.run().count == 20
+    pieces = [sum(map(len, kvs)) for kvs in job.pieces]
     assert max(pieces) < 2 << 20
     assert sum(pieces) > (options.limit or 20) << 20
-    assert store.finish(job).count == 20
 
 
 def test_recovery_after_a_crash_reads_a_bounded_number_of_bytes() -> None:

@@ -16,12 +16,12 @@ from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.backend.thresholds import SMALL
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import from_stored_key, stored_key
-from corum.mvcc.store import Page, RangeJob, Store
+from corum.mvcc.store import Page, Store
 from corum.mvcc.txn import execute_delete
 from corum.pb.codec.key_values import decode_kv, key_of
-from corum.pb.codec.requests import Delete, RangeOptions
+from corum.pb.codec.requests import Delete, Range, RangeOptions
 from corum.pb.codec.responses import range_response, range_tail
-from support.ranges import plan_range
+from support.ranges import LargeRange, served
 
 from .model import Model, encoded
 
@@ -94,11 +94,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     def served(self, key: bytes, end: bytes, options: RangeOptions):
         """Read as the server does, which also fills the caches of counts."""
-        plan = plan_range(self.store, key, end, options)
-        if not isinstance(plan, RangeJob):
-            return plan
-        plan.run()
-        return self.store.finish(plan)
+        return served(self.store, key, end, options)
 
     @rule(key=KEYS, end=ENDS, back=st.integers(0, 6), limit=st.integers(0, 3))
     def read(self, key: bytes, end: bytes, back: int, limit: int) -> None:
@@ -123,7 +119,7 @@ class StoreMachine(RuleBasedStateMachine):
         """A page equals the plain read, whatever happens until a worker copies it."""
         revision = max(self.model.revision - back, self.model.compacted, 1)
         options = RangeOptions(revision=revision, limit=limit)
-        page = self.store.try_page(key, b"\0", options, 100)
+        page = self.store.try_range(Range(key, b"\0", False, options), 100, may_copy=True)
         plain = self.store.range(key, b"\0", options)
         kvs = [encoded(kv) for kv in self.model.range(key, b"\0", revision)]
         assert plain.kvs == kvs[: limit or None]
@@ -198,8 +194,7 @@ class StoreMachine(RuleBasedStateMachine):
     def view(self) -> None:
         """A job on a view answers for the moment it was made, whatever is written afterwards."""
         before = [encoded(kv) for kv in self.model.range(b"\0", b"\0", self.model.revision)]
-        view = self.backend.view()
-        job = RangeJob(view, self.store._reads_of(view), b"\0", b"\0", RangeOptions())
+        job = LargeRange(self.store, Range(b"\0", b"\0", False, RangeOptions()))
         write = self.store.begin()
         write.put(b"b", b"later", 0)
         write.delete_range(b"c", b"\0")

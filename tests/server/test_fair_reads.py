@@ -9,15 +9,15 @@ import pytest
 from corum import errors
 from corum.backend.thresholds import Thresholds
 from corum.common.values import MIB, NS_PER_MS
-from corum.mvcc import reads
+from corum.mvcc import cursor
 from corum.pb import rpc
-from corum.pb.codec.requests import plan_of
+from corum.pb.codec.requests import plan_of, range_of
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket
 from corum.server.reads.large_answers import CHUNK_BYTES
-from corum.server.reads.range_stream import STREAM_BATCH_BYTES
 from corum.server.reads.ranges import SLICE_NS
+from corum.server.upkeep.compactions import HOLDS_WAIT_NS
 from support.lone_node import Lone
 
 FLOOD, OTHER = range(1_000, 1_030), 2_000
@@ -47,6 +47,8 @@ class Member(Lone):
             request = plan_of(rpc.TxnRequest(success=[{"request_range": request}]))
         elif method == "serve_key":
             request = b"value"
+        else:
+            request = range_of(request)
         for call in calls:
             getattr(self.ranges, method)(call, request, http_meta("", client))
 
@@ -140,26 +142,29 @@ def with_unread_streams(**request: Any) -> Member:
     for key in b"ab":
         member.propose(op.PUT, rpc.PutRequest(key=b"k0500%c" % key, value=bytes(MIB)))
     member.transport.unread.update(FLOOD)
-    asked = rpc.RangeRequest(key=b"k", range_end=b"l", **request)
+    asked = range_of(rpc.RangeRequest(key=b"k", range_end=b"l", **request))
     for call in FLOOD:
         member.ranges.stream(call, asked, http_meta("", "reader"))
     member.turn()
     return member
 
 
-@pytest.mark.parametrize("options", [{}, {"keys_only": True}, {"revision": 3}])
-def test_unread_streams_hold_one_chunk_each_and_delay_nothing(options: dict[str, Any]) -> None:
+@pytest.mark.parametrize("options", [{}, {"revision": 3}, {"limit": ALL}])
+def test_unread_streams_hold_two_chunks_each_and_delay_nothing(options: dict[str, Any]) -> None:
     member = with_unread_streams(**options)
-    assert all(0 < len(streamed(member, call).kvs) <= 400 for call in FLOOD[1:])
-    member.ask("reader", [OTHER], ALL)
+    receivers = [call for call, _ in member.transport.sent]
+    assert all(1 <= receivers.count(call) <= 2 for call in FLOOD)
+    assert not set(FLOOD) & set(member.answered)
+    asked = range_of(rpc.RangeRequest(key=b"k", range_end=b"l", **options))
+    member.ranges.serve(OTHER, asked, http_meta("", "reader"))
     member.turn()
-    assert OTHER in member.answered
+    whole = member.transport.replies[OTHER]
     member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"k0600", range_end=b"l"))
     member.propose(op.PUT, rpc.PutRequest(key=b"k0700a"))
     member.transport.unread.remove(FLOOD[-1])
     member.turn(0, member.node.context.streams.of(FLOOD[-1]).writable)
     assert FLOOD[-1] in member.answered
-    assert streamed(member, FLOOD[-1]) == streamed(member, FLOOD[0])
+    assert streamed(member, FLOOD[-1]) == rpc.RangeResponse.FromString(whole)
     for call in FLOOD[:-1]:
         member.turn(0, member.node.context.streams.of(call).writable)
         member.transport.end(call)
@@ -172,7 +177,7 @@ def second_stream(member: Member, **request: Any) -> list[bytes]:
     """Return the chunks of a stream whose client has left another one unread."""
     member.transport.unread.add(FLOOD[0])
     member.ask("reader", FLOOD[:1], ALL, "stream")
-    asked = rpc.RangeRequest(key=b"m", range_end=b"n", **request)
+    asked = range_of(rpc.RangeRequest(key=b"m", range_end=b"n", **request))
     member.ranges.stream(OTHER, asked, http_meta("", "reader"))
     member.turn()
     assert OTHER in member.answered
@@ -194,36 +199,37 @@ def test_a_stream_in_parts_decodes_few_old_values_twice(monkeypatch: pytest.Monk
     for n in range(100):
         member.propose(op.PUT, rpc.PutRequest(key=b"m%03d" % n, value=bytes(100_000)))
     member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"m", range_end=b"n"))
-    decode = Mock(wraps=reads.decode_kv)
-    monkeypatch.setattr(reads, "decode_kv", decode)
+    decode = Mock(wraps=cursor.decode_kv)
+    monkeypatch.setattr(cursor, "decode_kv", decode)
     second_stream(member, revision=102)
     assert len(streamed(member, OTHER).kvs) == 100
     assert decode.call_count < 200
 
 
-def test_a_stream_in_parts_fails_if_its_revision_is_compacted() -> None:
+def test_unread_streams_delay_one_compaction_for_a_while_and_then_fail() -> None:
     member = with_unread_streams()
+    store, streams = member.node.stores.kv, member.node.context.streams
     member.propose(op.PUT, rpc.PutRequest(key=b"k0999"))
     member.propose(op.COMPACTION, rpc.CompactionRequest(revision=5))
-    member.turn(0, member.node.context.streams.of(FLOOD[1]).writable)
+    member.transport.unread.remove(FLOOD[0])
+    member.turn(1_000, streams.of(FLOOD[0]).writable)
+    assert streamed(member, FLOOD[0]).kvs[-1].value == bytes(1_000)
+    member.turn(HOLDS_WAIT_NS // NS_PER_MS)
+    assert store.retained == 5
+    member.turn(0, streams.of(FLOOD[1]).writable)
     assert member.transport.failures[FLOOD[1]][1] == errors.COMPACTED().text
+    member.propose(op.PUT, rpc.PutRequest(key=b"k0999"))
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=6))
+    assert store.retained == 6
 
 
-def test_unread_streams_with_a_limit_delay_no_other_read() -> None:
-    member = with_unread_streams(limit=ALL)
-    assert member.ranges.large.waiting
-    member.ask("reader", [OTHER], ALL)
-    member.turn()
-    assert OTHER in member.answered
-
-
-@pytest.mark.parametrize("limit", [0, ALL], ids=["parts", "whole"])
+@pytest.mark.parametrize("limit", [0, ALL], ids=["all", "limited"])
 def test_range_streams_can_be_read_in_the_order_of_their_requests(limit: int) -> None:
     member = Member(client_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
     for call in FLOOD:
         end = b"k%04d" % (ALL if call == FLOOD[0] else LARGE)
-        request = rpc.RangeRequest(key=b"k", range_end=end, limit=limit)
+        request = range_of(rpc.RangeRequest(key=b"k", range_end=end, limit=limit))
         member.ranges.stream(call, request, http_meta("", "reader"))
     member.turn()
     for call in FLOOD:
@@ -269,19 +275,19 @@ def test_cancelled_reads_are_dropped(method: str) -> None:
     assert member.ranges.large.held_bytes == member.backend.open_views == 0
 
 
-def test_a_long_range_stream_waits_for_the_transport() -> None:
-    member = Member()
-    count = STREAM_BATCH_BYTES // MIB + 2
+def test_a_range_stream_is_read_only_as_fast_as_its_client_takes_it() -> None:
+    member, count = Member(), 10
     for n in range(count):
         member.propose(op.PUT, rpc.PutRequest(key=b"k%04d" % n, value=bytes(MIB)))
+    member.transport.unread.add(OTHER)
     member.ask("reader", [OTHER], count, "stream")
     member.turn()
-    assert len(member.transport.sent) == count - 2
-    assert OTHER not in member.answered
-    member.turn(0, lambda: member.node.context.streams.of(OTHER).writable())
-    assert len(member.transport.sent) == count + 1
+    assert len(member.transport.sent) == 2
+    assert member.ranges.large.held_bytes == member.backend.open_views == 0
+    member.transport.unread.clear()
+    member.turn(0, member.node.context.streams.of(OTHER).writable)
+    assert len(streamed(member, OTHER).kvs) == count
     assert OTHER in member.answered
-    assert member.ranges.large.held_bytes == 0
 
 
 def test_only_the_client_with_a_full_queue_is_refused() -> None:
@@ -298,7 +304,9 @@ def test_only_the_client_with_a_full_queue_is_refused() -> None:
 def test_transactions_and_failed_ranges_have_durations_of_their_own(keys: int) -> None:
     member = Member()
     member.ask("reader", [OTHER], keys, "read_txn")
-    member.ranges.serve(OTHER + 1, rpc.RangeRequest(key=b"k", revision=99), http_meta("", None))
+    member.ranges.serve(
+        OTHER + 1, range_of(rpc.RangeRequest(key=b"k", revision=99)), http_meta("", None)
+    )
     member.turn()
     counts = [line for line in member.metrics.text().splitlines() if "seconds_count{" in line]
     ones = [line for line in counts if line.endswith(" 1") and "range" in line.lower()]
@@ -308,7 +316,9 @@ def test_transactions_and_failed_ranges_have_durations_of_their_own(keys: int) -
 
 
 def ticket(client: object) -> Ticket:
-    return Ticket(0, 0, None, http_meta("", client), client)
+    one = Ticket()
+    one.client = client
+    return one
 
 
 def test_an_expensive_read_is_not_starved_by_cheap_ones() -> None:

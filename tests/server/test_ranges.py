@@ -5,8 +5,9 @@ import pytest
 from corum import errors
 from corum.api.http import gateway
 from corum.backend.thresholds import Thresholds
+from corum.common.steps import complete
 from corum.pb import rpc
-from corum.pb.codec.requests import plan_of
+from corum.pb.codec.requests import Range, plan_of, range_of
 from corum.server.core import operations as op
 from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.reads.ranges import COPIES_MAX
@@ -30,15 +31,14 @@ def lone() -> Lone:
 
 
 def test_concurrent_first_pages_share_one_count(lone: Lone) -> None:
-    """Of many first pages, a worker reads only one and counts the keys. The loop then answers the
-    others."""
+    """Of many first pages, none needs a worker: the loop counts the keys once, in steps."""
     ranges = lone.node.ranges
-    page = rpc.RangeRequest(key=b"k", range_end=b"l", limit=3)
+    page = range_of(rpc.RangeRequest(key=b"k", range_end=b"l", limit=3))
     for call in range(1_000, 1_010):
         ranges.serve(call, page, CALLER)
     ranges.step()
     ranges.stream(1_010, page, CALLER)
-    assert len(lone.jobs.queue) == 1
+    assert not lone.jobs.queue
     lone.turn()
     for call in range(1_000, 1_010):
         answer = rpc.RangeResponse.FromString(lone.transport.replies[call])
@@ -99,7 +99,7 @@ def test_hashes_and_snapshots_are_refused_over_the_reader_limit(lone: Lone) -> N
 def test_stream_chunks_merge_into_the_range_response(lone: Lone) -> None:
     """The chunks of a stream, merged, are the answer of a range; several, and bounded."""
     ranges = lone.node.ranges
-    everything = rpc.RangeRequest(key=b"k", range_end=b"l")
+    everything = range_of(rpc.RangeRequest(key=b"k", range_end=b"l"))
     ranges.serve(1_000, everything, CALLER)
     ranges.stream(1_001, everything, CALLER)
     lone.turn()
@@ -113,10 +113,10 @@ def test_stream_chunks_merge_into_the_range_response(lone: Lone) -> None:
     assert all(len(chunk) < CHUNK_BYTES + 2_000 for _, chunk in chunks)
 
 
-def put_pages(lone: Lone, values: list[bytes]) -> rpc.RangeRequest:
+def put_pages(lone: Lone, values: list[bytes]) -> Range:
     for n, value in enumerate(values):
         lone.propose(op.PUT, rpc.PutRequest(key=b"p%02d" % n, value=value))
-    return rpc.RangeRequest(key=b"p", range_end=b"q")
+    return range_of(rpc.RangeRequest(key=b"p", range_end=b"q"))
 
 
 def test_workers_copy_pages_and_the_loop_helps_when_they_are_busy(lone: Lone) -> None:
@@ -149,4 +149,4 @@ def test_json_encoded_in_parts_equals_json_encoded_at_once(runs: int) -> None:
     fields = [{"header": {"revision": 2}}, *[{"kvs": [{"key": b"k"}]}, {}] * runs, {"count": runs}]
     parts = [rpc.RangeResponse(**one).SerializeToString() for one in fields]
     method = gateway.find("/v3/kv/range")
-    assert gateway.encode_parts(method, parts) == gateway.encode(method, b"".join(parts))
+    assert complete(gateway.encode_parts(method, parts)) == gateway.encode(method, b"".join(parts))

@@ -8,6 +8,7 @@ from corum.auth import SimpleTokens
 from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.daemon.log_files import SLOW_SYNC_NS, LogFiles
 from corum.pb import rpc
+from corum.pb.codec.requests import range_of
 from corum.raft import HardState
 from corum.server.core import operations as op
 from corum.wal import Wal
@@ -111,7 +112,7 @@ def test_ranges_are_measured_by_the_batch() -> None:
     """Those of one batch share its time; each is counted once."""
     member = Lone()
     ranges = member.node.ranges
-    request = rpc.RangeRequest(key=b"k")
+    request = range_of(rpc.RangeRequest(key=b"k"))
 
     def read(call: int) -> None:
         def slow(call: int, request: Any, _: object) -> None:

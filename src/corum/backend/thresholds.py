@@ -31,6 +31,8 @@ class Thresholds:
     """Changed keys of one table that may wait for the next slice of a defragmentation."""
     views_max: int = 256
     """Views that may be open at once."""
+    view_renewal_ns: int = NS_PER_S // 2
+    """A long job gets a new view this often, so that the file can reuse its free pages."""
     view_idle_ns: int = 600 * NS_PER_S
     """A view expires when its remote reader has read nothing for this long."""
     view_idle_short_ns: int = 10 * NS_PER_S
@@ -51,8 +53,6 @@ class Thresholds:
     """Index rows in a new segment of `KeyCounts`."""
     spare_segments: int = 64
     """The number of `KeyCounts` segments allowed regardless of the number of rows."""
-    journal_keys_max: int = 100_000
-    """A worker's count is discarded if more than this many keys changed while it ran."""
     page_counts_max: int = 1_000
     """The total number of cached range counts at past revisions."""
     long_revision_changes: int = 2_000
@@ -110,7 +110,7 @@ SMALL: Final = Thresholds(
     large_deletion_keys=1,
     segment_rows=1,
     spare_segments=2,
-    journal_keys_max=4,
+    view_renewal_ns=1,
     page_counts_max=5,
     long_revision_changes=1,
     superseded_bytes_max=200,

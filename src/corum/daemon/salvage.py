@@ -28,8 +28,8 @@ from corum.daemon.settings import lone_settings
 from corum.datadir.intact_rows import Progress, Survey, no_progress
 from corum.lease import bucket_key
 from corum.membership.bootstrap import FirstList
+from corum.mvcc.cursor import bounds
 from corum.mvcc.index import DEAD
-from corum.mvcc.reads import bounds
 from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
 from corum.pb.codec.records import encode_lease

@@ -17,8 +17,9 @@ from corum.backend import BackendCorrupt
 from corum.backend.layers import Data, Row
 from corum.common.steps import Steps
 from corum.mvcc.buckets import Buckets
+from corum.mvcc.cursor import PIECE_BYTES, bounds
 from corum.mvcc.index import DEAD, LEASE, LEASE_ID, NO_LEASE, STORED
-from corum.mvcc.reads import PIECE_BYTES, ReadView, bounds
+from corum.mvcc.reads import ReadView
 from corum.mvcc.revision import stored_tombstone, stored_tombstones
 from corum.pb.codec.key_values import encode_tombstones
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 
 class Holds:
@@ -12,7 +13,8 @@ class Holds:
     not done then keeps its last view.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, retained: Callable[[], int]) -> None:
+        self._retained = retained
         self._counts: Counter[int] = Counter()
 
     def add(self, revision: int) -> None:
@@ -25,4 +27,6 @@ class Holds:
             del self._counts[revision]
 
     def any_before(self, revision: int) -> bool:
-        return any(held < revision for held in self._counts)
+        """Holds that a compaction has passed do not count, so each delays at most one."""
+        retained = self._retained()
+        return any(retained <= held < revision for held in self._counts)

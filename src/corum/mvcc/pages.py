@@ -3,8 +3,6 @@
 A past revision never changes, so the next page's count is this page's count minus its length.
 Clients page through a prefix at the revision of its first page: each page caches the count for the
 next one, so no page has to scan all the remaining keys.
-
-Owned by the loop; a worker gets a copy and only reads it.
 """
 
 from __future__ import annotations
@@ -22,14 +20,10 @@ class PageCounts:
 
     __slots__ = ("_marks", "_marks_max", "_oldest")
 
-    def __init__(self, marks_max: int, marks: list[Mark] | None = None) -> None:
+    def __init__(self, marks_max: int) -> None:
         self._marks_max = marks_max
-        self._marks: list[Mark] = marks or []  # sorted
+        self._marks: list[Mark] = []  # sorted
         self._oldest: deque[Mark] = deque()
-
-    def copy(self) -> PageCounts:
-        """Return a copy for a worker."""
-        return PageCounts(self._marks_max, self._marks.copy())
 
     def remember(self, revision: int, start: bytes, end: bytes | None, count: int) -> None:
         """Cache the number of live keys in [start, end) at `revision`, which must be complete."""

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
 from corum.common.steps import Steps
+from corum.mvcc.cursor import bounds
 from corum.mvcc.deletion import Deletion
 from corum.mvcc.index import DEAD
-from corum.mvcc.reads import bounds
 from corum.mvcc.store import Store
 from corum.pb.codec.requests import Delete, Plan, Put, Range
 

@@ -1,89 +1,38 @@
-"""Reads keys and ranges at a revision, from the live buckets or from a view.
+"""Reads keys and ranges at once: small ones for clients, and those inside write transactions.
 
-The same code serves the loop (small ranges, inside transactions) and worker threads (big ones, as
-a `RangeJob` on a view). Results are the stored KeyValue bytes, to be spliced into an answer.
+A range is a `Cursor` that runs to its end without a pause. With a budget of keys it gives up
+instead of taking long. The keys beyond a limit are counted by `counts` and `pages`, not one by one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain
-from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from corum import errors
-from corum.backend import Reader, schema
+from corum.backend import Reader
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.changes import LongRevision, changes_since
-from corum.mvcc.counts import KeyCounts, OverBudget
-from corum.mvcc.index import (
-    CREATE,
-    DEAD,
-    MOD,
-    RECORD,
-    STORED,
-    VERSION,
-    Index,
-    Row,
-)
+from corum.mvcc.counts import KeyCounts, OverBudget, Uncounted
+from corum.mvcc.cursor import BUDGET_KEY_BYTES, PIECE_BYTES, Cursor, Tables, bounds
+from corum.mvcc.index import DEAD, RECORD, STORED
 from corum.mvcc.pages import PageCounts
-from corum.mvcc.revision import MAIN, from_stored_key, is_tombstone
-from corum.pb.codec.key_values import KeyValue, decode_kv, encode_kv, key_of
-from corum.pb.codec.requests import (
-    BY_CREATE,
-    BY_MOD,
-    BY_VALUE,
-    BY_VERSION,
-    DESCEND,
-    EVERYTHING,
-    NONE,
-    RangeOptions,
-)
+from corum.mvcc.revision import is_tombstone
+from corum.pb.codec.key_values import KeyValue, key_of
+from corum.pb.codec.requests import EVERYTHING, Range, RangeOptions
 from corum.pb.codec.results import RangeResult
 
-_FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
-    BY_VERSION: itemgetter(VERSION),
-    BY_CREATE: itemgetter(CREATE),
-    BY_MOD: itemgetter(MOD),
-}
-_STEP_MIN: Final = 16
-_COUNT_DISCOUNT: Final = 8  # counting a key is this many times cheaper than fetching it
-PIECE_BYTES: Final = 1 << 20
-"""Bytes of KeyValues that a worker copies at once."""
-BUDGET_KEY_BYTES: Final = 4_096
-"""Bytes that a read may fetch for each key of its budget."""
+KEY_COST_BYTES: Final = 256
+"""Finding a KeyValue takes as long as copying this many bytes."""
 _SAMPLE_BYTES: Final = 64 << 10
 _SAMPLE_KEYS: Final = 16
 _ESTIMATE_KEYS: Final = 8_000
-KEY_COST_BYTES: Final = 256
-"""Finding a KeyValue takes as long as copying this many bytes."""
 _CHANGE_COST: Final = 16  # looking at one change takes as long as counting this many keys
 
-T = TypeVar("T")
 
-
-def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:
-    """Convert a request's key and range_end to [start, end). An end of None is unbounded."""
-    if not end:
-        return key, key + b"\0"
-    return key, None if end == b"\0" else end
-
-
-class ReadView:
+class ReadView(Tables):
     """Reads a store at `revision`. On the loop's instance, each write advances `revision`."""
-
-    __slots__ = (
-        "compacted",
-        "counts",
-        "dead",
-        "index",
-        "key",
-        "live",
-        "pages",
-        "retained",
-        "revision",
-        "thresholds",
-    )
 
     def __init__(
         self,
@@ -93,18 +42,22 @@ class ReadView:
         dead: int,
         thresholds: Thresholds,
     ) -> None:
-        self.thresholds = thresholds
-        self.index = Index(bucket)
-        self.key = bucket(schema.KEY)
+        super().__init__(bucket, dead, thresholds)
         self.counts = counts
         self.pages = PageCounts(thresholds.page_counts_max)
         self.live = live
-        self.dead = dead
         self.revision = 1
         self.compacted = -1
         self.retained = -1
         """The history is complete from this revision on. It is below `compacted` while a
-        compaction waits for watchers."""
+        compaction waits for watchers or cursors."""
+
+    def on(self, bucket: Callable[[str], Reader]) -> ReadView:
+        """Return a worker's reader for the buckets of a view that has just been opened."""
+        reads = ReadView(bucket, KeyCounts(self.thresholds), self.live, self.dead, self.thresholds)
+        reads.revision = self.revision
+        reads.compacted, reads.retained = self.compacted, self.retained
+        return reads
 
     def count_deleted(self, keys: list[bytes]) -> None:
         """Update the counts for these sorted live keys, which are being deleted."""
@@ -162,119 +115,76 @@ class ReadView:
 
         With `budget`, raises OverBudget rather than look at more than about that many keys.
         """
-        current = self.revision
-        at = self._checked(options.revision)
         if not end and not (options.filtered or options.count_only or options.keys_only):
+            at = self._checked(options.revision)
             kv = self.kv_at(key, at) if at else self.get(key)
             kvs = [] if kv is None else [kv]
-            return RangeResult(kvs, len(kvs), False, current)
-        if options.is_verbatim:
-            stored, result = self.locate(key, end, options, budget)
-            result.kvs.extend(self.fetch(stored, budget))
-            return result
-        start, stop = bounds(key, end)
-        if options.count_only:
-            return RangeResult([], self._count(start, stop, at, budget), False, current)
-        if options.plain and options.limit <= 0 and not budget:
-            kvs = list(chain.from_iterable(self._chunks(start, stop, options, at)))
-            return RangeResult(kvs, len(kvs), False, current)
-        whole = options.sort_order != NONE or options.filtered
-        wanted = 0 if whole or options.limit <= 0 else options.limit + 1
-        found, rest = self._select(self._alive, start, stop, at, wanted, budget)
-        count = self._total(start, stop, at, len(found), rest, budget)
-        if wanted:
-            found = found[:wanted]
-        if options.filtered:
-            found = _filtered(found, options)
-        kvs, more = self._finish(found, options, budget)
-        return RangeResult(kvs, count, more, current)
+            return RangeResult(kvs, len(kvs), False, self.revision)
+        return self.result(self.locate(key, end, options, budget), budget)
 
-    def locate(
-        self, key: bytes, end: bytes, options: RangeOptions, budget: int
-    ) -> tuple[list[bytes], RangeResult]:
-        """Like `range` for verbatim options, but return the stored keys in place of `kvs`."""
-        start, stop = bounds(key, end)
-        at, limit = self._checked(options.revision), max(options.limit, 0)
-        found, rest = self._select(self._records, start, stop, at, limit and limit + 1, budget)
-        if not limit and 0 < budget < len(found):
+    def locate(self, key: bytes, end: bytes, options: RangeOptions, budget: int) -> Cursor:
+        """Return a cursor that has found and counted all its keys. Raises like `range`."""
+        cursor = Cursor(key, end, options, self._checked(options.revision))
+        chunk = self.thresholds.chunk_keys
+        while cursor.is_finding:
+            if 0 < budget < cursor.looked:
+                raise OverBudget
+            cursor.find(self, budget + 1 - cursor.looked if budget else chunk)
+        if 0 < budget < len(cursor.found):
             raise OverBudget
-        count = self._total(start, stop, at, len(found), rest, budget)
-        more = 0 < limit < len(found)
-        stored = _stored(found[:limit] if more else found)
-        return stored, RangeResult([], count, more, self.revision)
+        if cursor.rest is not None:
+            total = self._known(cursor.start, cursor.end, cursor.at, budget) if cursor.at else None
+            if total is None:
+                total = cursor.passed + self.count(cursor.rest, cursor.end, cursor.at, budget)
+            cursor.total = total
+        return cursor
 
-    def chunks(
-        self, key: bytes, end: bytes, options: RangeOptions
-    ) -> Generator[list[bytes], None, tuple[int, bytes | None]]:
-        """Yield a plain range in lists of about `PIECE_BYTES`.
+    def result(self, cursor: Cursor, budget: int) -> RangeResult:
+        """Read the KeyValues that `locate` has found."""
+        kvs = self.fetch(cursor.found, budget) if cursor.finds_stored else cursor.found
+        return RangeResult(kvs, cursor.count, cursor.more, self.revision)
 
-        Returns the count and the next page's first key, if any. Streaming keeps a large response in
-        memory only once, in its encoded form.
+    def cursor(self, request: Range) -> Cursor:
+        """Begin a read that writes may interrupt. Raises COMPACTED, FUTURE_REV."""
+        at = self._checked(request.options.revision) or self.revision
+        return Cursor(request.key, request.range_end, request.options, at)
+
+    def count_ahead(self, cursor: Cursor) -> None:
+        """Spare a new cursor counting the keys beyond its limit, if that is cheap here.
+
+        Raises Uncounted if it will be cheap after more calls.
         """
-        assert options.plain, "sorted or filtered: needs all of it at once"
-        if options.limit <= 0:
-            start, stop = bounds(key, end)
-            count = 0
-            for kvs in self._chunks(start, stop, options, self._checked(options.revision)):
-                count += len(kvs)
-                yield kvs
-            return count, None
-        stored, result = self.locate(key, end, options, 0)
-        piece: list[bytes] = []
-        for piece in self.pieces(stored):
-            yield piece
-        return result.count, key_of(piece[-1]) + b"\0" if result.more else None
+        options, budget = cursor.options, self.thresholds.inline_keys_max
+        if options.count_only or (options.limit > 0 and options.plain):
+            try:
+                cursor.total = self.count(
+                    cursor.start, cursor.end, self._checked(cursor.at), budget
+                )
+            except OverBudget as error:
+                if isinstance(error, Uncounted):
+                    raise
 
-    def part(
-        self, start: bytes, end: bytes | None, options: RangeOptions, step: int, size_bytes: int
-    ) -> tuple[list[bytes], bytes | None]:
-        """Scan `step` keys. Return up to about `size_bytes` of KeyValues, and the next key."""
-        rows, rest = self._alive(start, end, self._checked(options.revision), step)
-        if options.keys_only:
-            headers = [_header_only(key, record) for key, record in rows]
-            kvs = next(in_pieces(headers, size_bytes)) if headers else headers
-        else:
-            kvs = self.key.get_some([record[STORED] for _, record in rows], size_bytes)
-        return kvs, rows[len(kvs)][0] if len(kvs) < len(rows) else rest
+    def remember(self, cursor: Cursor, last: bytes) -> None:
+        """Keep a finished cursor's count for later pages. `last` is its last KeyValue."""
+        options, at = cursor.options, cursor.at or self.revision
+        if at < self.revision and (options.limit > 0 or options.count_only):
+            self.pages.remember(at, cursor.start, cursor.end, cursor.count)
+        if cursor.more and options.plain:
+            self.pages.remember(at, key_of(last) + b"\0", cursor.end, cursor.count - options.limit)
 
     def estimate(self, key: bytes, end: bytes, options: RangeOptions) -> int:
         """Roughly estimate a range's cost in bytes, from a bounded count and its first values."""
         start, stop = bounds(key, end)
         keys, rest = self.index.current.count(start, stop, _ESTIMATE_KEYS)
         if rest is not None:
-            keys *= 4
+            keys = max(keys, self.counts.at_most(start, stop, self.live))
         if options.plain and options.limit > 0:
             keys = min(keys, options.limit)
         if options.count_only or options.keys_only:
             return keys * KEY_COST_BYTES
-        records, _ = self._records(start, stop, 0, _SAMPLE_KEYS)
-        sample = self.key.get_some(_stored(records), _SAMPLE_BYTES)
+        records, _ = self.records(start, stop, 0, _SAMPLE_KEYS)
+        sample = self.key.get_some([record[STORED] for record in records], _SAMPLE_BYTES)
         return keys * (KEY_COST_BYTES + sum(map(len, sample)) // max(1, len(sample)))
-
-    # ---- the parts of a range
-
-    def _total(
-        self,
-        start: bytes,
-        end: bytes | None,
-        at: int,
-        found: int,
-        rest: bytes | None,
-        budget: int,
-    ) -> int:
-        """Count the keys in [start, end). `found` keys before `rest` are already counted."""
-        if rest is None:
-            return found
-        if at:
-            known = self._known(start, end, at, budget)
-            if known is not None:
-                return known
-        return found + self._count(rest, end, at, budget)
-
-    def _known(self, start: bytes, end: bytes | None, at: int, budget: int) -> int | None:
-        """Count the keys in [start, end) at a past revision, using the cached counts of earlier
-        pages."""
-        return self.pages.count(at, start, end, lambda a, b: self._count_past(a, b, at, budget))
 
     def _checked(self, revision: int) -> int:
         """Validate `revision` and return it, or 0 if it means the current revision."""
@@ -283,101 +193,10 @@ class ReadView:
         self.check_revision(revision)
         return revision if revision < self.revision else 0
 
-    def _alive(
-        self, start: bytes, end: bytes | None, at: int, step: int
-    ) -> tuple[list[Row], bytes | None]:
-        """Scan `step` keys. Returns the rows alive at `at`, and the key to continue at."""
-        rows = self.index.current.range(start, end, step)
-        rest = rows[-1][0] + b"\0" if len(rows) == step else None
-        if at:
-            return self._as_of(rows, at), rest
-        if self.dead:
-            return [row for row in rows if not row[1][DEAD]], rest
-        return rows, rest
+    # ---- counts
 
-    def _records(
-        self, start: bytes, end: bytes | None, at: int, step: int
-    ) -> tuple[list[bytes], bytes | None]:
-        """Scan like `_alive`, but return only the records. Older ones hold only `STORED`."""
-        records, rest = self.index.current.values(start, end, step)
-        if not at:
-            return [one for one in records if not one[DEAD]] if self.dead else records, rest
-        found: list[bytes] = []
-        after = MAIN.pack(at + 1)
-        for record in records:
-            if record >= after:
-                stored = self.index.at(record, at)
-                if stored is not None and not is_tombstone(stored):
-                    found.append(stored)
-            elif not record[DEAD]:
-                found.append(record)
-        return found, rest
-
-    def _chunks(
-        self, start: bytes, end: bytes | None, options: RangeOptions, at: int
-    ) -> Iterator[list[bytes]]:
-        """Yield KeyValues in key order, in chunks.
-
-        A million row tuples at once would keep the garbage collector busy for 100 ms.
-        """
-        rest: bytes | None = start
-        while rest is not None:
-            if options.keys_only:
-                rows, rest = self._alive(rest, end, at, self.thresholds.chunk_keys)
-                yield [_header_only(key, record) for key, record in rows]
-            else:
-                records, rest = self._records(rest, end, at, self.thresholds.chunk_keys)
-                yield from self.pieces(_stored(records))
-
-    def _select(
-        self,
-        read: Callable[[bytes, bytes | None, int, int], tuple[list[T], bytes | None]],
-        start: bytes,
-        end: bytes | None,
-        at: int,
-        limit: int,
-        budget: int,
-    ) -> tuple[list[T], bytes | None]:
-        """Collect about `limit` keys (0: all) that are alive at revision `at`.
-
-        `read` is `_alive` or `_records`. Returns its results and the key to continue at.
-        """
-        found: list[T] = []
-        looked = 0
-        rest: bytes | None = start
-        while rest is not None and not (limit and len(found) >= limit):
-            # Some keys may turn out to be deleted, so keep a minimum step size.
-            step = max(limit - len(found), _STEP_MIN) if limit else self.thresholds.chunk_keys
-            if budget:
-                if looked > budget:
-                    raise OverBudget
-                step = min(step, budget + 1 - looked)
-            rows, rest = read(rest, end, at, step)
-            found += rows
-            looked += step
-        return found, rest
-
-    def _as_of(self, rows: list[Row], revision: int) -> list[Row]:
-        """Return the rows as they were at `revision`, omitting keys that did not exist then."""
-        out: list[Row] = []
-        bound = MAIN.pack(revision)
-        for row in rows:
-            key, record = row
-            if record[MOD] <= bound:
-                if not record[DEAD]:
-                    out.append(row)
-                continue
-            stored = self.index.at(record, revision)
-            if stored is not None and not is_tombstone(stored):
-                kv = self.key.get(stored)
-                assert kv is not None, f"{stored.hex()} is in the history but not in the store"
-                old = decode_kv(kv)
-                main, sub = from_stored_key(stored)
-                fields = (main, b"_", sub, False, old.create_revision, old.version, old.lease, 0, 0)
-                out.append((key, RECORD.pack(*fields)))
-        return out
-
-    def _count(self, start: bytes, end: bytes | None, at: int, budget: int) -> int:
+    def count(self, start: bytes, end: bytes | None, at: int, budget: int) -> int:
+        """Count the keys in [start, end) at revision `at` (0: now). Raises OverBudget."""
         if at:
             known = self._known(start, end, at, budget)
             if known is None:
@@ -385,9 +204,12 @@ class ReadView:
             return self._count_past(start, end, at, budget) if known is None else known
         if end is None and start <= b"\0":
             return self.live
-        budget *= _COUNT_DISCOUNT
         live, dead = self.live, self.dead
         return self.counts.count(start, end, self._walk, live=live, dead=dead, budget=budget)
+
+    def _known(self, start: bytes, end: bytes | None, at: int, budget: int) -> int | None:
+        """Count the keys at a past revision from the counts of earlier pages, if there are any."""
+        return self.pages.count(at, start, end, lambda a, b: self._count_past(a, b, at, budget))
 
     def _count_by_changes(
         self, start: bytes, end: bytes | None, at: int, budget: int
@@ -398,7 +220,7 @@ class ReadView:
         """
         if self.revision - at > self.live // _CHANGE_COST:
             return None
-        count = self._count(start, end, 0, budget)
+        count = self.count(start, end, 0, budget)
         left = min(count // _CHANGE_COST, budget or count)
         if self.revision - at > left:
             return None
@@ -420,58 +242,29 @@ class ReadView:
         for key in changed:
             record = self.index.get(key) if start <= key and (end is None or key < end) else None
             if record is not None:
-                count += self._was_alive(record, at, MAIN.pack(at + 1)) - (not record[DEAD])
+                stored = self.index.at(record, at)
+                count += (stored is not None and not is_tombstone(stored)) - (not record[DEAD])
         return count
 
     def _count_past(self, start: bytes, end: bytes | None, at: int, budget: int) -> int:
         """Count the keys in [start, end) at a past revision by checking each one."""
         number = looked = 0
-        after = MAIN.pack(at + 1)
         rest: bytes | None = start
         while rest is not None:
             if budget and looked > budget:
                 raise OverBudget
-            records, rest = self.index.current.values(rest, end, self.thresholds.chunk_keys)
-            number += sum([self._was_alive(record, at, after) for record in records])
+            records, rest = self.records(rest, end, at, self.thresholds.chunk_keys)
+            number += len(records)
             looked += self.thresholds.chunk_keys
         return number
 
-    def _was_alive(self, record: bytes, at: int, after: bytes) -> bool:
-        """Whether the record's key existed at revision `at`. `after` is `at + 1`, packed."""
-        if record < after:
-            return not record[DEAD]
-        stored = self.index.at(record, at)
-        return stored is not None and not is_tombstone(stored)
-
     def _walk(self, start: bytes, end: bytes | None, rows: int) -> tuple[int, bytes | None]:
         if self.dead:
-            records, rest = self.index.current.values(start, end, rows)
-            return len([record for record in records if not record[DEAD]]), rest
+            records, rest = self.records(start, end, 0, rows)
+            return len(records), rest
         return self.index.current.count(start, end, rows)
 
-    def _finish(
-        self, found: list[Row], options: RangeOptions, budget: int
-    ) -> tuple[list[bytes], bool]:
-        """Sort and limit the rows. Return their KeyValues and whether the limit left any out."""
-        order, target, limit = options.sort_order, options.sort_target, options.limit
-        descend = order == DESCEND
-        if target == BY_VALUE:
-            kvs = self.fetch([record[STORED] for _, record in found], budget)
-            kvs.sort(key=lambda kv: decode_kv(kv).value, reverse=descend)
-            more = 0 < limit < len(kvs)
-            kvs = kvs[:limit] if more else kvs
-            return ([_without_value(kv) for kv in kvs] if options.keys_only else kvs), more
-        field = _FIELDS.get(target)  # None: sort by key, also for an unknown target
-        if field is not None:
-            found.sort(key=lambda row: field(row[1]), reverse=descend)
-        elif descend:
-            found.reverse()
-        more = 0 < limit < len(found)
-        if more:
-            found = found[:limit]
-        if options.keys_only:
-            return [_header_only(key, record) for key, record in found], more
-        return self.fetch([record[STORED] for _, record in found], budget), more
+    # ---- values
 
     def fetch(self, keys: list[bytes], budget: int = 0) -> list[bytes]:
         """Return the KeyValues with these stored keys.
@@ -497,45 +290,3 @@ class ReadView:
                 done = len(kvs)
                 del keys[:done]
                 yield kvs
-
-
-def in_pieces(kvs: list[bytes], size_bytes: int = PIECE_BYTES) -> Iterator[list[bytes]]:
-    """Split KeyValues into lists that end after `size_bytes`."""
-    piece: list[bytes] = []
-    bytes_left = size_bytes
-    for kv in kvs:
-        piece.append(kv)
-        bytes_left -= len(kv)
-        if bytes_left <= 0:
-            yield piece
-            piece, bytes_left = [], size_bytes
-    if piece:
-        yield piece
-
-
-def _stored(records: list[bytes]) -> list[bytes]:
-    return [record[STORED] for record in records]
-
-
-def _filtered(rows: list[Row], options: RangeOptions) -> list[Row]:
-    for field, low, high in (
-        (_FIELDS[BY_MOD], options.min_mod_revision, options.max_mod_revision),
-        (_FIELDS[BY_CREATE], options.min_create_revision, options.max_create_revision),
-    ):
-        if high:
-            bound = MAIN.pack(max(high, 0))
-            rows = [row for row in rows if field(row[1]) <= bound]
-        if low > 0:
-            bound = MAIN.pack(low)
-            rows = [row for row in rows if field(row[1]) >= bound]
-    return rows
-
-
-def _header_only(key: bytes, record: bytes) -> bytes:
-    main, _, _, _, create, version, lease, _, _ = RECORD.unpack(record)
-    return encode_kv(key, create, main, version, b"", lease)
-
-
-def _without_value(kv: bytes) -> bytes:
-    old = decode_kv(kv)
-    return encode_kv(old.key, old.create_revision, old.mod_revision, old.version, b"", old.lease)

@@ -1,35 +1,33 @@
 """The multi-version key-value store, which `server/writes/apply` writes to.
 
-Owned by the loop. Large reads and hashes are returned as jobs, which a worker runs on a view.
+Owned by the loop. Large reads and hashes run in workers, on a `HeldView`.
 Durable state is in the backend. After a crash the store opens at the last committed batch, and the
 later entries are replayed from the log.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from corum import errors
-from corum.backend import Backend, Bucket, View, schema
+from corum.backend import Backend, Bucket, schema
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import value
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
-from corum.mvcc.counts import KeyCounts, OverBudget
+from corum.mvcc.counts import OverBudget
+from corum.mvcc.cursor import BUDGET_KEY_BYTES
 from corum.mvcc.hashing import HashJob, HashKvJob
+from corum.mvcc.held_view import HeldView
 from corum.mvcc.holds import Holds
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
-from corum.mvcc.reads import BUDGET_KEY_BYTES, KEY_COST_BYTES, ReadView, bounds, in_pieces
+from corum.mvcc.reads import KEY_COST_BYTES, ReadView
 from corum.mvcc.revision import MAIN, Change, main_of, stored_key
 from corum.mvcc.write import Write
-from corum.pb.codec.key_values import key_of
-from corum.pb.codec.requests import EVERYTHING, RangeOptions
+from corum.pb.codec.requests import EVERYTHING, Range, RangeOptions
 from corum.pb.codec.results import RangeResult
-
-VIEW_PENDING_MAX: Final = 20_000
-"""Pending index rows above which a view requests a commit. Each view copies them (0.4 ms)."""
 
 
 @value
@@ -39,52 +37,6 @@ class Page:
     stored: list[bytes]
     result: RangeResult  # without `kvs`
     estimated_bytes: int
-
-
-class RangeJob:
-    """A range too large for the loop. Call `run` in a worker, then `Store.finish` on the loop."""
-
-    __slots__ = ("_reads", "_view", "counts", "end", "key", "next_key", "options", "result")
-
-    def __init__(
-        self, view: View, reads: ReadView, key: bytes, end: bytes, options: RangeOptions
-    ) -> None:
-        self._view = view
-        self._reads = reads
-        self.key: Final = key
-        self.end: Final = end
-        self.options: Final = options
-        self.counts: Final = reads.counts
-        self.result: RangeResult | None = None
-        self.next_key: bytes | None = None
-        """The start of the next page, if there is one."""
-
-    def run(self) -> RangeResult:
-        """Read the range and close the view. Runs in a worker thread."""
-        try:
-            self.result = self._reads.range(self.key, self.end, self.options)
-            self.next_key = _next_key(self.options, self.result)
-        finally:
-            self._view.close()
-        return self.result
-
-    def stream(self) -> Generator[list[bytes], None, None]:
-        """Like `run`, but yields the KeyValues in pieces. Runs in a worker.
-
-        Sets `result` at the end. For a range that was streamed as it was read, `result.kvs` is
-        empty.
-        """
-        options = self.options
-        if not options.plain or options.count_only or (options.keys_only and options.limit > 0):
-            kvs = self.run().kvs
-            yield from in_pieces(kvs)
-            return
-        try:
-            count, next_key = yield from self._reads.chunks(self.key, self.end, options)
-            self.next_key = next_key
-            self.result = RangeResult([], count, next_key is not None, self._reads.revision)
-        finally:
-            self._view.close()
 
 
 class Store:
@@ -97,7 +49,7 @@ class Store:
     def __init__(self, backend: Backend, thresholds: Thresholds = DEFAULT) -> None:
         self.backend: Final = backend
         self.thresholds: Final = thresholds
-        self.holds: Final = Holds()
+        self.holds: Final = Holds(self._retained)
         self.open()
 
     def open(self) -> None:
@@ -129,6 +81,9 @@ class Store:
     @property
     def retained(self) -> int:
         """The oldest revision whose rows are all still stored; at most `compacted`."""
+        return self.reads.retained
+
+    def _retained(self) -> int:
         return self.reads.retained
 
     @property
@@ -181,76 +136,32 @@ class Store:
         """
         return self.reads.range(key, end, options)
 
-    def try_range(self, key: bytes, end: bytes, options: RangeOptions, budget: int) -> RangeResult:
-        """Like `range`, but raises OverBudget rather than look at more than about `budget` keys."""
-        if not end:
-            return self.reads.range(key, end, options)
-        result = self.reads.range(key, end, options, budget=budget)
-        self._remember(key, end, options, result, _next_key(options, result))
-        return result
-
-    def try_page(
-        self, key: bytes, end: bytes, options: RangeOptions, budget: int
+    def try_range(
+        self, request: Range, budget: int, *, may_copy: bool = False
     ) -> RangeResult | Page:
-        """Like `try_range`, but leave the KeyValues unread if a worker should copy them."""
-        if not end or not options.is_verbatim:
-            return self.try_range(key, end, options, budget)
-        stored, result = self.reads.locate(key, end, options, budget)
-        count, bytes_min = len(stored), self.thresholds.gather_bytes_min
-        if count * BUDGET_KEY_BYTES > bytes_min:  # a few keys are not worth a sample
+        """Like `range`, but raises OverBudget rather than look at more than about `budget` keys.
+
+        With `may_copy`, it leaves the KeyValues unread if a worker should copy them.
+        """
+        reads = self.reads
+        if not request.range_end:
+            return reads.range(request.key, b"", request.options)
+        cursor = reads.locate(request.key, request.range_end, request.options, budget)
+        count, bytes_min = len(cursor.found), self.thresholds.gather_bytes_min
+        # A few keys are not worth a sample.
+        if may_copy and count * BUDGET_KEY_BYTES > bytes_min and cursor.finds_stored:
             # The last KeyValue is a sample of the size, and tells where the next page starts.
-            (last,) = self.reads.fetch(stored[-1:])
+            (last,) = reads.fetch(cursor.found[-1:])
             if count * len(last) > budget * BUDGET_KEY_BYTES:
                 raise OverBudget
             if count * (len(last) + KEY_COST_BYTES) >= bytes_min:
-                next_key = key_of(last) + b"\0" if result.more else None
-                self._remember(key, end, options, result, next_key)
-                return Page(stored, result, count * len(last))
-        result.kvs.extend(self.reads.fetch(stored, budget))
-        self._remember(key, end, options, result, _next_key(options, result))
+                reads.remember(cursor, last)
+                result = RangeResult([], cursor.count, cursor.more, reads.revision)
+                return Page(cursor.found, result, count * len(last))
+        result = reads.result(cursor, budget)
+        if cursor.at or cursor.more:
+            reads.remember(cursor, result.kvs[-1] if result.kvs else b"")
         return result
-
-    def range_job(self, key: bytes, end: bytes, options: RangeOptions = EVERYTHING) -> RangeJob:
-        """Prepare a range for a worker."""
-        counting = options.count_only or options.limit > 0 or not options.plain
-        view, reads = self.lend(counting=counting)
-        reads.pages = self.reads.pages.copy()
-        return RangeJob(view, reads, key, end, options)
-
-    def lend(self, *, counting: bool = True) -> tuple[View, ReadView]:
-        """Return a view and a reader for a worker, which must close the view.
-
-        With `counting`, pass the reader's counts to `buckets.counts.merge_worker_copy` afterwards.
-        """
-        if self.backend.own_pending > VIEW_PENDING_MAX:
-            self.backend.flush_own()
-        view = self.backend.view()
-        return view, self._reads_of(view, self.buckets.counts.lend() if counting else None)
-
-    def finish(self, job: RangeJob) -> RangeResult | None:
-        """Return a job's result, or None if it failed or was abandoned. Call it once per job."""
-        result = job.result
-        self.buckets.counts.merge_worker_copy(job.counts, failed=result is None)
-        if result is not None:
-            self._remember(job.key, job.end, job.options, result, job.next_key)
-        return result
-
-    def _remember(
-        self,
-        key: bytes,
-        end: bytes,
-        options: RangeOptions,
-        result: RangeResult,
-        next_key: bytes | None,
-    ) -> None:
-        """Remember this range's count for later pages at the same revision."""
-        start, stop = bounds(key, end)
-        pages = self.reads.pages
-        if 0 < options.revision < result.revision and (options.limit > 0 or options.count_only):
-            pages.remember(options.revision, start, stop, result.count)
-        if next_key is not None:
-            revision = options.revision if options.revision > 0 else result.revision
-            pages.remember(revision, next_key, stop, result.count - options.limit)
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
         """Return the encoded KeyValue of `key` at `revision`, or None if absent or compacted."""
@@ -308,26 +219,15 @@ class Store:
     def hash_kv(self, revision: int = 0) -> HashKvJob:
         """Prepare a HashKV job up to `revision` (0: current). Raises COMPACTED, FUTURE_REV."""
         self.reads.check_revision(revision)
-        view = self.backend.view()
-        return HashKvJob(view, self._reads_of(view), revision or self.revision)
+        return HashKvJob(HeldView(self, max(self.compacted, 0)), revision or self.revision)
 
     def hash(self) -> HashJob:
-        """Prepare a job that hashes the whole backend in a worker."""
-        return HashJob(self.backend.view())
+        """Prepare a job that hashes the whole backend."""
+        return HashJob(self.hold_all())
 
-    def _reads_of(self, view: View, counts: KeyCounts | None = None) -> ReadView:
-        """Create a worker's reader for `view`, which must have just been opened."""
-        counts = KeyCounts(self.thresholds) if counts is None else counts
-        live, dead = self.reads.live, self.reads.dead
-        reads = ReadView(view.bucket, counts, live, dead, self.thresholds)
-        reads.revision = self.revision
-        reads.compacted = reads.retained = self.compacted
-        return reads
-
-
-def _next_key(options: RangeOptions, result: RangeResult) -> bytes | None:
-    """Return the next page's start key, or None for a last, sorted or filtered page."""
-    return key_of(result.kvs[-1]) + b"\0" if result.more and options.plain else None
+    def hold_all(self) -> HeldView:
+        """Begin a job that needs every stored row. A running compaction is deleting some."""
+        return HeldView(self, max(self.compacted, 0) if self.compaction is None else None)
 
 
 def _revision_in(meta: Bucket, key: bytes) -> int:

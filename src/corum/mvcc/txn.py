@@ -17,7 +17,8 @@ from typing import Final
 from corum import errors
 from corum.backend import BackendCorrupt
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import BUDGET_KEY_BYTES, ReadView
+from corum.mvcc.cursor import BUDGET_KEY_BYTES
+from corum.mvcc.reads import ReadView
 from corum.mvcc.write import Write
 from corum.pb.codec.key_values import KeyValue, decode_kv
 from corum.pb.codec.requests import (

@@ -1,7 +1,8 @@
 """Adds up the rows of the `key` bucket by prefix, without I/O.
 
-Rows are ordered by revision, so a row is live only if no later row has its key. A first pass finds
-the newest row of each key by hashes, in 16 bytes per row; a second pass adds up the sizes.
+Rows are ordered by revision, so a row is live only if no later row has its key. A member learns
+that from its index (`store_usage`). A saved file has none, so there a first pass finds the newest
+row of each key by hashes, in 16 bytes per row, and a second pass adds up the sizes (`measure`).
 """
 
 from __future__ import annotations
@@ -76,6 +77,9 @@ class Tally:
             self._rank(self._largest, size_bytes, key)
         else:
             sizes.history_bytes += size_bytes
+        self.add_versions(key, versions)
+
+    def add_versions(self, key: bytes, versions: int) -> None:
         if versions > 1:
             self._rank(self._rewritten, versions, key)
 

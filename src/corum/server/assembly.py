@@ -48,7 +48,7 @@ def services_of(node: Node) -> Services:
         election=ElectionService(steps),
         v2=V2Service(node.v2, state, reads, ports),
         monitoring=monitoring,
-        usage=UsageService(state, context.backend, ports.jobs),
+        usage=UsageService(node.stores.kv, ports),
         meter=meter,
         history=history,
         out=out,

@@ -10,7 +10,7 @@ from corum.pb import rpc
 from corum.pb.codec.known_fields import encoded
 from corum.pb.codec.operation_counts import check_operations
 from corum.pb.codec.request_reader import decode_plan, decode_put, lone_key
-from corum.pb.codec.requests import Plan, delete_of, is_read_only, plan_of, put_of
+from corum.pb.codec.requests import Plan, delete_of, is_read_only, plan_of, put_of, range_of
 from corum.pb.scanner import Unusual
 from corum.server.admission import LIGHT_BYTES
 from corum.server.core.callers import Meta
@@ -32,12 +32,12 @@ class KvHandlers:
             return
         request = decoded(rpc.RangeRequest, message)
         check_range(request)
-        self._kv.range(call, request, meta)
+        self._kv.range(call, range_of(request), meta)
 
     def range_stream(self, call: int, message: bytes, meta: Meta) -> None:
         request = decoded(rpc.RangeRequest, message)
         check_stream(request)
-        self._kv.range_stream(call, request, meta)
+        self._kv.range_stream(call, range_of(request), meta)
 
     def put(self, call: int, message: bytes, meta: Meta) -> None:
         try:

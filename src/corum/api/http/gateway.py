@@ -17,6 +17,7 @@ from typing import Any, Final
 from corum import errors
 from corum.api.http import json_messages
 from corum.api.http.rules import JSON, Answer, text_answer
+from corum.common.steps import Steps
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.common.versions import Emulated
 from corum.pb import lenient
@@ -193,17 +194,24 @@ def encode(method: Method, message: bytes) -> bytes:
     return without_surrogates(text).encode()
 
 
-def encode_parts(method: Method, parts: Iterable[bytes]) -> bytes:
-    """Convert a response to JSON one part at a time (see `Converter.prepare`)."""
+def encode_parts(method: Method, parts: Iterable[bytes]) -> Steps[bytes]:
+    """Convert a response to JSON one part at a time (see `Converter.prepare`).
+
+    Returns no bytes after an error, which `encode` then meets again and reports.
+    """
     out: list[bytes] = []
     kvs, in_kvs = b'"kvs":[', False
     for part in filter(None, parts):
-        fields = encode(method, part)[1:-1]
+        try:
+            fields = encode(method, part)[1:-1]
+        except Exception:
+            return b""
         if in_kvs and fields.startswith(kvs):
             out[-1], fields = out[-1].removesuffix(b"]"), fields.removeprefix(kvs)
         else:
             in_kvs = fields.startswith(kvs)
         out += [b",", fields]
+        yield
     return b"".join([b"{", *out[1:], b"}"])
 
 

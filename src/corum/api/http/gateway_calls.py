@@ -7,7 +7,6 @@ to a `_Call`, which turns them into JSON.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corum import errors
@@ -24,6 +23,7 @@ from corum.api.http.rules import (
 )
 from corum.api.http.websocket import is_upgrade
 from corum.api.http.websocket import refusal as websocket_refusal
+from corum.common.steps import Steps
 from corum.common.versions import Emulated
 from corum.pb.methods import Method
 from corum.server import policies
@@ -239,10 +239,9 @@ class _Call:
         if self.method.name != "Watch":
             self._owner.end(self.call)
 
-    def prepare(self, parts: Iterable[bytes]) -> int:
+    def prepare(self, parts: Iterable[bytes]) -> Steps[int]:
         """See `outbox.Converter`."""
-        with suppress(Exception):  # `answer` tries again and reports the error
-            self.body = gateway.encode_parts(self.method, parts)
+        self.body = yield from gateway.encode_parts(self.method, parts)
         return len(self.body)
 
     def answer(self, message: bytes) -> None:

@@ -57,11 +57,6 @@ class RangeOptions:
         return in_order and not self.filtered
 
     @property
-    def is_verbatim(self) -> bool:
-        """Whether the answer consists of stored KeyValues in key order."""
-        return self.plain and not (self.keys_only or self.count_only)
-
-    @property
     def filtered(self) -> bool:
         return bool(
             self.min_mod_revision

@@ -8,6 +8,7 @@ from typing import Protocol, TypeAlias, cast
 from corum import errors
 from corum._transport import Pieces
 from corum.backend import BackendCorrupt
+from corum.common.steps import Steps
 
 GRPC_OK = 0
 
@@ -39,7 +40,7 @@ class Answers(Protocol):
 class Converter(Protocol):
     """Receives the answers of a JSON gateway call in place of the gRPC transport."""
 
-    def prepare(self, parts: Iterable[bytes]) -> int:
+    def prepare(self, parts: Iterable[bytes]) -> Steps[int]:
         """Encode a message ahead of `answer`, on any thread, and return the encoded size.
 
         `parts` is either the whole message, or a range response in pieces: the header, groups of

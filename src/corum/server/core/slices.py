@@ -11,6 +11,7 @@ from typing import Final, Generic, Protocol, TypeVar, cast
 
 from corum.common.steps import Steps
 from corum.common.values import NS_PER_MS
+from corum.mvcc.held_view import HeldView
 from corum.server.core.ports import Clock, Jobs, Share
 
 SLICE_NS: Final = 5 * NS_PER_MS
@@ -86,3 +87,21 @@ class Sliced(Generic[T]):
             self.start()
         else:
             self._done(cast("T | BaseException", result))
+
+
+def on_views(
+    workers: Workers,
+    share: Share,
+    held: HeldView,
+    steps: Steps[T],
+    done: Callable[[T | BaseException], None],
+) -> Sliced[T]:
+    """Start a job that reads `held`, which is renewed between the slices and closed at the end."""
+
+    def ended(result: T | BaseException) -> None:
+        held.close()
+        done(result)
+
+    job = Sliced(workers, share, steps, ended, lambda: held.renew(workers.clock_ns()))
+    job.start()
+    return job

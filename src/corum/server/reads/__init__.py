@@ -1,5 +1,5 @@
-"""Answers reads. Start with `ranges`, which sorts them by size.
+"""Answers reads. Start with `ranges`, which sorts them by size, and `kinds`.
 
-`fair_queue` orders those that must wait, `large_answers` encodes them in a worker, and
-`range_stream` sends chunks. `lease_list` encodes the list of all leases.
+`fair_queue` orders those that must wait. `large_reads` runs the large ones in slices, and
+`large_answers` encodes them. `range_stream` sends chunks, and `lease_list` the list of all leases.
 """

@@ -10,11 +10,10 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from corum import errors
 from corum.common.values import NS_PER_S
-from corum.server.core.callers import Meta
 
 ANSWERS_MIN: Final = 2
 """A client may always hold this many answers, so that it can consume one while the next is read."""
@@ -26,21 +25,18 @@ _DUE: Final = attrgetter("due")
 
 
 class Ticket:
-    """One read, from its arrival until its answer is sent."""
+    """A place in a queue."""
 
-    def __init__(self, kind: int, call: int, request: Any, meta: Meta, client: object) -> None:
-        self.kind = kind
-        self.call = call
-        self.request = request
-        self.meta = meta
-        self.client = client
-        self.queue: FairQueue | None = None
-        self.cost_bytes = 0
-        self.held_bytes = 0
-        self.due: tuple[float, int] = (0.0, 0)  # virtual finish time, then order of arrival
-        self.is_waiting = False
-        self.is_running = False
-        self.has_ended = False
+    client: object = None
+    keeps_order = False
+    """Such reads of a client do not overtake each other, so it can read their answers in order."""
+    size_class = 0
+    queue: FairQueue | None = None
+    cost_bytes = 0
+    held_bytes = 0
+    due: tuple[float, int] = (0.0, 0)  # virtual finish time, then order of arrival
+    is_waiting = False
+    is_running = False
 
 
 class _Account:
@@ -80,13 +76,15 @@ class FairQueue:
         account = self._accounts.get(client)
         return account is None or (not account.waiting and self._may_start(account))
 
-    def add(self, ticket: Ticket, cost_bytes: int, *, in_order: bool = False) -> None:
-        """Queue a read with its estimated cost. Raises TOO_MANY_REQUESTS.
+    def account_of(self, ticket: Ticket) -> object:
+        return ticket.client
 
-        A client's reads with `in_order` do not overtake each other, so it can read their answers
-        one after the other.
-        """
-        account = self._account(ticket.client)
+    def has_room_for(self, ticket: Ticket) -> bool:
+        return True
+
+    def add(self, ticket: Ticket, cost_bytes: int) -> None:
+        """Queue a read with its estimated cost. Raises TOO_MANY_REQUESTS."""
+        account = self._account(self.account_of(ticket))
         if len(account.waiting) >= self._client_waiting_max:
             self.refused_total += 1
             raise errors.TOO_MANY_REQUESTS()
@@ -96,7 +94,7 @@ class FairQueue:
             account.since = self._clock
         ticket.queue, ticket.is_waiting = self, True
         due = account.clock + cost_bytes
-        if in_order:
+        if ticket.keeps_order:
             due = account.in_order_due = max(due, account.in_order_due)
         self._arrivals += 1
         ticket.cost_bytes, ticket.due = cost_bytes, (due, self._arrivals)
@@ -107,7 +105,7 @@ class FairQueue:
     def peek(self) -> Ticket | None:
         """Return the next read that may start."""
         for account in self._order:
-            if self._may_start(account):
+            if self._may_start(account) and self.has_room_for(account.waiting[0]):
                 return account.waiting[0]
         return None
 
@@ -115,7 +113,7 @@ class FairQueue:
         """Like `peek`, and remove the read."""
         ticket = self.peek()
         if ticket is not None:
-            account = self._accounts[ticket.client]
+            account = self._accounts[self.account_of(ticket)]
             self._clock += ticket.cost_bytes / len(self._order)
             account.clock += ticket.cost_bytes / len(account.waiting)
             account.since = self._clock
@@ -128,7 +126,7 @@ class FairQueue:
         If `is_running` is true, the client's other reads must wait.
         """
         self.remove(ticket)
-        account = self._account(ticket.client)
+        account = self._account(self.account_of(ticket))
         ticket.queue, ticket.held_bytes, ticket.is_running = self, size_bytes, is_running
         account.is_running |= is_running
         account.answers += 1
@@ -138,7 +136,7 @@ class FairQueue:
         """Remove the ticket from the queue, and release any memory that it holds."""
         if ticket.queue is not self:
             return
-        account = self._accounts[ticket.client]
+        account = self._accounts[self.account_of(ticket)]
         if ticket.is_waiting:
             _delete(self._order, account)
             _delete(account.waiting, ticket)
@@ -151,7 +149,7 @@ class FairQueue:
             self._charge(account, -ticket.held_bytes)
         ticket.queue, ticket.is_waiting, ticket.is_running = None, False, False
         if not account.waiting and not account.answers:
-            del self._accounts[ticket.client]
+            del self._accounts[self.account_of(ticket)]
 
     def tick(self, now_ns: int) -> None:
         """Let each stalled client hold one more answer; see `STALL_NS`."""
@@ -185,5 +183,8 @@ class FairQueue:
         self.held_bytes += size_bytes
 
 
-def _delete(items: list[Any], item: Ticket | _Account) -> None:
+T = TypeVar("T", Ticket, _Account)
+
+
+def _delete(items: list[T], item: T) -> None:
     del items[bisect_left(items, item.due, key=_DUE)]

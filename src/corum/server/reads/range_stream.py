@@ -1,94 +1,102 @@
-"""Sends the chunks of a RangeStream call as fast as its client reads them."""
+"""Reads the chunks of a RangeStream call only as fast as its client takes them.
+
+While it waits for the client, a stream holds a cursor and no view. As in etcd, the call fails if
+its revision is compacted meanwhile, though here the compaction first waits a while.
+"""
 
 from __future__ import annotations
 
-from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from corum import errors
-from corum.backend import BackendCorrupt
-from corum.common.values import MIB
-from corum.mvcc.reads import bounds
-from corum.pb.codec.requests import RangeOptions
-from corum.pb.codec.responses import kv_fields, range_tail
-from corum.pb.codec.results import RangeResult
+from corum.mvcc.counts import Uncounted
+from corum.mvcc.held_view import HeldView
 from corum.server.core.context import NodeContext
 from corum.server.core.stores import Stores
 from corum.server.core.streams import Stream
 from corum.server.reads.fair_queue import Ticket
-from corum.server.reads.large_answers import CHUNK_BYTES
+from corum.server.reads.kinds import StreamRead
+from corum.server.reads.large_answers import CHUNK_BYTES, stream_chunks
+from corum.server.reads.large_reads import LargeReads
 
-STREAM_BATCH_BYTES: Final = 32 * MIB
-"""A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
-FIRST_STEP_KEYS: Final = 16
+PART_CHUNKS_MAX: Final = 4
+"""The chunks of one job. The first jobs read fewer, because the client may never take them."""
+
+
+class Part(Ticket):
+    """A stream's turn in the queue of large reads."""
+
+    def __init__(self, client: object, start: Callable[[], None]) -> None:
+        self.client = (client, "parts")
+        self.start = start
 
 
 class RangeStream(Stream):
-    """Sends the next batch of chunks whenever the client has caught up."""
-
-    def __init__(self, context: NodeContext, call: int, chunks: list[bytes]) -> None:
-        self._context = context
-        self._call = call
-        self._chunks = deque(chunks)
-
-    def writable(self) -> None:
-        chunks, out, size_bytes = self._chunks, self._context.out, 0
-        while chunks and size_bytes < STREAM_BATCH_BYTES:
-            size_bytes += len(chunks[0])
-            out.messages.append((self._call, chunks.popleft()))
-        if not chunks:
-            del self._context.streams.owners[self._call]
-            out.finish(self._call)
-
-
-class RangeInParts(Stream):
-    """Reads each chunk only when the client has taken the earlier ones, all at one revision.
-
-    As in etcd, the call fails if that revision is compacted meanwhile.
-    """
+    """Raises COMPACTED, FUTURE_REV. Call `writable` to begin, and `close` when the call ends."""
 
     def __init__(
-        self, context: NodeContext, stores: Stores, ticket: Ticket, due: dict[RangeInParts, None]
+        self, context: NodeContext, stores: Stores, large: LargeReads, read: StreamRead
     ) -> None:
-        """The stream is in `due` whenever it wants a call of `send_next`."""
-        self.ticket = ticket
-        self._out = context.out
+        self._context = context
         self._store = store = stores.kv
-        self._due = due
+        self._large = large
+        self._call = read.call
         self._header = stores.headers.at(store.revision)
-        request = ticket.request
-        revision: int = request.revision if request.revision > 0 else store.revision
-        self._options = RangeOptions(revision, keys_only=request.keys_only)
-        self._start, self._end = bounds(request.key, request.range_end)
-        self._step = FIRST_STEP_KEYS
-        self._count = 0
+        self._cursor = store.reads.cursor(read.request)
+        with suppress(Uncounted):  # waiting for the count would change the order of the streams
+            store.reads.count_ahead(self._cursor)
+        self._part = Part(read.client, self._read_part)
+        self._cancel: Callable[[], None] | None = None
+        self._sent = 0
+        self._is_blocked = self._is_closed = False
+        store.holds.add(self._cursor.at)
+        context.streams.owners[read.call] = self
 
     def blocked(self) -> None:
-        self._due.pop(self, None)
+        self._is_blocked = True
+        if self._part.is_waiting:
+            self._large.remove(self._part)
 
     def writable(self) -> None:
-        self._due[self] = None
+        self._is_blocked = False
+        if self._part.queue is None and not self._is_closed:
+            self._large.add(self._part, CHUNK_BYTES)
 
-    def send_next(self) -> None:
-        ticket, out, reads = self.ticket, self._out, self._store.reads
-        if ticket.has_ended:
-            return
+    def close(self) -> None:
+        if not self._is_closed:
+            self._is_closed = True
+            self.blocked()
+            if self._cancel is not None:
+                self._cancel()
+            self._store.holds.remove(self._cursor.at)
+            del self._context.streams.owners[self._call]
+
+    def _read_part(self) -> None:
+        cursor, count = self._cursor, min(max(self._sent, 1), PART_CHUNKS_MAX)
         try:
-            kvs, rest = reads.part(self._start, self._end, self._options, self._step, CHUNK_BYTES)
-        except (errors.EtcdError, BackendCorrupt) as error:
-            out.error(ticket.call, error)
+            if cursor.at < self._store.retained:
+                raise errors.COMPACTED()
+            held = HeldView(self._store, cursor.at)
+        except errors.EtcdError as error:
+            self._send(error)
+        else:
+            steps = stream_chunks(held, cursor, self._header, count)
+            self._cancel = self._large.run(self._part, held, steps, self._send)
+
+    def _send(self, chunks: list[bytes] | BaseException) -> None:
+        out = self._context.out
+        if self._is_closed:
             return
-        self._count += len(kvs)
-        if rest is None:
-            tail = range_tail(RangeResult([], self._count, False, self._options.revision))
-            out.messages.append((ticket.call, kv_fields(kvs, self._header, tail, is_streamed=True)))
-            out.finish(ticket.call)
-            ticket.has_ended = True
+        if isinstance(chunks, BaseException):
+            out.error(self._call, chunks)
+            self.close()
             return
-        if kvs:
-            out.messages.append((ticket.call, kv_fields(kvs, is_streamed=True)))
-        # Keys beyond a full chunk are scanned again for the next, so the step follows their size.
-        is_full = sum(map(len, kvs)) >= CHUNK_BYTES
-        self._step = len(kvs) if is_full else min(2 * self._step, reads.thresholds.chunk_keys)
-        self._start = rest
-        self.writable()
+        out.messages += [(self._call, chunk) for chunk in chunks]
+        self._sent += len(chunks)
+        if self._cursor.done:
+            out.finish(self._call)
+            self.close()
+        elif not self._is_blocked:
+            self.writable()

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
 from corum.pb import rpc
-from corum.pb.codec.requests import Delete, Plan, Put, ranges_of
+from corum.pb.codec.requests import Delete, Plan, Put, Range, ranges_of
 from corum.server.admission import Admission
 from corum.server.core.callers import Meta
 from corum.server.core.linearizable import Reads
@@ -49,15 +48,15 @@ class KvService:
         else:
             self._reads.add(self._ranges.serve_key, call, key, meta)
 
-    def range(self, call: int, request: Any, meta: Meta) -> None:
+    def range(self, call: int, request: Range, meta: Meta) -> None:
         self._read(call, request, meta, self._ranges.serve)
 
-    def range_stream(self, call: int, request: Any, meta: Meta) -> None:
+    def range_stream(self, call: int, request: Range, meta: Meta) -> None:
         """Send a range in chunks; the last one carries header, `more` and `count`."""
         self._read(call, request, meta, self._ranges.stream)
 
     def _read(
-        self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any, Meta], None]
+        self, call: int, request: Range, meta: Meta, serve: Callable[[int, Range, Meta], None]
     ) -> None:
         if request.serializable:
             self._admission.authorize_read(meta, request.key, request.range_end)

@@ -1,19 +1,18 @@
-"""Measures the store by prefix in a worker, one query at a time."""
+"""Measures the store by prefix in slices, one query at a time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
-from itertools import chain
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from corum import errors
-from corum.backend import schema
-from corum.backend.backend import Backend, Row, View
 from corum.common.values import JsonObject
-from corum.mvcc.usage import Query, measure
-from corum.server.core.ports import Jobs
-from corum.server.core.state import NodeState
+from corum.mvcc.held_view import HeldView
+from corum.mvcc.store import Store
+from corum.mvcc.store_usage import measure_store
+from corum.mvcc.usage import Query
+from corum.server.core.ports import UPKEEP
+from corum.server.core.slices import Workers, on_views
 
 WAITING_MAX: Final = 8
 
@@ -22,10 +21,9 @@ Done: TypeAlias = Callable[[object], None]
 
 
 class UsageService:
-    def __init__(self, state: NodeState, backend: Backend, jobs: Jobs) -> None:
-        self._state = state
-        self._backend = backend
-        self._jobs = jobs
+    def __init__(self, store: Store, workers: Workers) -> None:
+        self._store = store
+        self._workers = workers
         self._read_bytes = 0
         self._waiting: dict[Query, list[Done]] = {}
         """Callbacks by query, so that equal queries share a result.
@@ -43,29 +41,22 @@ class UsageService:
             self._start()
 
     def progress(self) -> JsonObject:
-        """Estimate the progress of the running query, which reads the store twice."""
-        return {"done_bytes": self._read_bytes, "total_bytes": 2 * self._backend.size_in_use}
+        """Estimate the progress of the running query."""
+        return {"done_bytes": self._read_bytes, "total_bytes": self._store.backend.size_in_use}
 
     def _start(self) -> None:
         self._read_bytes = 0
         query = next(iter(self._waiting))
         try:
-            view = self._backend.view()
+            held = HeldView(self._store, self._store.revision)
         except errors.EtcdError as error:
             self._finished(error)
         else:
-            self._jobs.start(lambda: self._run(view, query), self._finished)
+            steps = measure_store(held, query, self._has_read)
+            on_views(self._workers, UPKEEP, held, steps, self._finished)
 
-    def _run(self, view: View, query: Query) -> JsonObject:
-        def scan() -> Iterator[Sequence[Row]]:
-            for rows in view.bucket(schema.KEY).scan():
-                if self._state.stopping:
-                    raise errors.STOPPED()
-                self._read_bytes += sum(map(len, chain.from_iterable(rows)))
-                yield rows
-
-        with closing(view):
-            return measure(scan, query)
+    def _has_read(self, size_bytes: int) -> None:
+        self._read_bytes += size_bytes
 
     def _finished(self, result: object) -> None:
         for done in self._waiting.pop(next(iter(self._waiting))):

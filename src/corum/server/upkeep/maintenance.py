@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from corum import errors
+from corum.mvcc.hashing import HashKv, Job
 from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
+from corum.server.core.ports import UPKEEP
 from corum.server.core.proposals import Proposals
+from corum.server.core.slices import on_views
 from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.upkeep.compaction_hashes import CompactionHashes
@@ -17,6 +20,8 @@ from corum.server.upkeep.defragmentation import Defragmentation
 from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.prometheus import Histogram
+
+T = TypeVar("T")
 
 DOWNLOADS_MAX: Final = 16
 """Limit on concurrent downloads. Each costs a worker a full scan of the backend."""
@@ -32,61 +37,52 @@ class Hashing:
     ) -> None:
         self._store = store
         self.compaction_hashes = compaction_hashes
-        self._jobs = context.ports.jobs
-        self._clock_ns = context.ports.clock_ns
+        self._ports = context.ports
         self._durations = context.ports.metrics.mvcc.hash_duration_seconds
         self._revision_durations = context.ports.metrics.mvcc.hash_rev_duration_seconds
         self._running = 0
 
-    def whole(self, done: Callable[[Any], None]) -> None:
+    def whole(self, done: Callable[[int | BaseException], None]) -> None:
         """Hash all buckets. Raises TOO_MANY_REQUESTS."""
         self._check_capacity()
-        self._start(self._store.hash().run, done, self._durations)
+        self._start(self._store.hash(), done, self._durations)
 
-    def up_to(self, revision: int, done: Callable[[Any], None]) -> None:
+    def up_to(self, revision: int, done: Callable[[HashKv | BaseException], None]) -> None:
         """Hash the keys up to a revision (0: the newest one). A compacted revision gives the
         compaction's own hash. Raises COMPACTED, FUTURE_REV, TOO_MANY_REQUESTS."""
         if not self.compaction_hashes.when_hashed(revision, done):
             self.afresh(revision, done)
 
-    def afresh(self, revision: int, done: Callable[[Any], None]) -> None:
+    def afresh(self, revision: int, done: Callable[[HashKv | BaseException], None]) -> None:
         """Like `up_to`, but ignores the hashes of compactions, even of one to revision 0."""
         self._check_capacity()
-        run = self._store.hash_kv(revision).run
-        self._start(run, done, self._revision_durations)
+        self._start(self._store.hash_kv(revision), done, self._revision_durations)
 
     def _check_capacity(self) -> None:
         if self._running >= HASHES_MAX:
             raise errors.TOO_MANY_REQUESTS()
 
     def _start(
-        self,
-        run: Callable[[], object],
-        done: Callable[[Any], None],
-        durations: Histogram,
+        self, job: Job[T], done: Callable[[T | BaseException], None], durations: Histogram
     ) -> None:
-        clock_ns = self._clock_ns
+        began_ns = self._ports.clock_ns()
 
-        def measured() -> tuple[Any, int]:
-            began_ns = clock_ns()
-            return run(), clock_ns() - began_ns
-
-        def finished(result: Any) -> None:
+        def finished(result: T | BaseException) -> None:
             self._running -= 1
             if not isinstance(result, BaseException):
-                result, took_ns = result
-                durations.observe_ns(took_ns)
+                durations.observe_ns(self._ports.clock_ns() - began_ns)
             done(result)
 
         self._running += 1
-        self._jobs.start(measured, finished)
+        on_views(self._ports, UPKEEP, job.held, job.steps(), finished)
 
 
 class Downloads:
     """Starts and counts the snapshots that clients are downloading."""
 
-    def __init__(self, context: NodeContext) -> None:
+    def __init__(self, context: NodeContext, store: Store) -> None:
         self._context = context
+        self._store = store
         self._calls: set[int] = set()
 
     def send_to_client(self, call: int, version: str) -> None:
@@ -94,7 +90,7 @@ class Downloads:
         if len(self._calls) >= DOWNLOADS_MAX:
             raise errors.TOO_MANY_REQUESTS()
         context, ports = self._context, self._context.ports
-        view, began_ns = context.backend.view(), ports.clock_ns()
+        held, began_ns = self._store.hold_all(), ports.clock_ns()
 
         def finished(call: int) -> None:
             self._calls.discard(call)
@@ -102,7 +98,7 @@ class Downloads:
             took_ns = ports.clock_ns() - began_ns
             ports.metrics.disk.backend_snapshot_duration_seconds.observe_ns(took_ns)
 
-        stream = SnapshotStream(call, view, version, context.out, ports.jobs, finished)
+        stream = SnapshotStream(call, held, version, context.out, ports, finished)
         self._calls.add(call)
         context.streams.owners[call] = stream
         stream.start()
@@ -122,4 +118,4 @@ class Maintenance:
         self.compactions = Compactions(context, stores, space, commits, proposals)
         self.defragmentation = Defragmentation(context, stores.kv, commits)
         self.hashing = Hashing(context, stores.kv, self.compactions.hashes)
-        self.downloads = Downloads(context)
+        self.downloads = Downloads(context, stores.kv)

@@ -2,21 +2,25 @@
 
 A worker produces chunks of 32 KiB, as in etcd. The last message holds the file's SHA-256, which
 `remaining_bytes` does not count (rpc §8). At most `PIECES` chunks are in memory in addition to the
-client's send queue.
+client's send queue. The view is renewed as long as the client reads (`HeldView`).
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from itertools import islice
+from typing import Final
 
 from corum import errors
-from corum.backend import BackendCorrupt, View
-from corum.backend.bbolt import Image, image_of
+from corum.backend import BackendCorrupt
+from corum.backend.bbolt import Image, Source
+from corum.common.steps import Steps
+from corum.mvcc.held_view import HeldView
 from corum.pb import rpc
 from corum.server.core.outbox import Outbox
-from corum.server.core.ports import Jobs
+from corum.server.core.ports import RECOVERY
+from corum.server.core.slices import Sliced, Workers
 from corum.server.core.streams import Stream
 
 BLOB_BYTES: Final = 32 * 1024
@@ -30,22 +34,22 @@ class SnapshotStream(Stream):
     def __init__(
         self,
         call: int,
-        view: View,
+        held: HeldView,
         version: str,
         out: Outbox,
-        jobs: Jobs,
+        workers: Workers,
         finished: Callable[[int], None],
     ) -> None:
-        """The stream closes `view` when it ends."""
+        """The stream closes `held` when it ends."""
         self.call = call
-        self._view = view
+        self._held = held
         self._version = version
         self._out = out
-        self._jobs = jobs
+        self._workers = workers
         self._finished = finished
         self._pieces: Iterator[bytes] | None = None
+        self._job: Sliced[list[bytes]] | None = None
         self._blocked = False
-        self._working = False
         self._gone = False
 
     def start(self) -> None:
@@ -59,10 +63,12 @@ class SnapshotStream(Stream):
         self._work()
 
     def gone(self) -> None:
-        """End the download, after any running worker job has finished."""
+        """End the download, after any running slice has finished."""
         self._gone = True
-        if not self._working:
+        if self._job is None:
             self._end()
+        else:
+            self._job.cancel()
 
     def _expired(self) -> None:
         if self._blocked and not self._gone:
@@ -70,22 +76,23 @@ class SnapshotStream(Stream):
             self.gone()
 
     def _work(self) -> None:
-        if not (self._working or self._blocked or self._gone):
-            self._working = True
-            self._jobs.start(self._produce, self._produced)
+        if not (self._job or self._blocked or self._gone):
+            self._job = Sliced(
+                self._workers, RECOVERY, self._produce(), self._produced, self._renew
+            )
+            self._job.start()
 
-    def _produce(self) -> tuple[list[bytes], bool]:
-        """Return the next messages, and whether they are the last. Runs in a worker."""
-        if self._gone:
-            return [], True
+    def _renew(self) -> None:
+        self._held.renew(self._workers.clock_ns())
+        self._held.view.renew(self._expired)
+
+    def _produce(self) -> Steps[list[bytes]]:
+        """Return the next messages. The last batch has fewer than `PIECES`."""
         if self._pieces is None:
-            self._pieces = self._messages(image_of(self._view))
-        batch: list[bytes] = []
-        for message in self._pieces:
-            batch.append(message)
-            if len(batch) == PIECES:
-                return batch, False
-        return batch, True
+            scans = self._held.etcd_buckets().items()
+            image = yield from Image.planned([Source(name.encode(), scan) for name, scan in scans])
+            self._pieces = self._messages(image)
+        return list(islice(self._pieces, PIECES))
 
     def _messages(self, image: Image) -> Iterator[bytes]:
         digest, remaining = hashlib.sha256(), image.size
@@ -101,9 +108,8 @@ class SnapshotStream(Stream):
         response = rpc.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=self._version)
         return response.SerializeToString()
 
-    def _produced(self, result: Any) -> None:
-        self._working = False
-        self._view.renew(self._expired)
+    def _produced(self, result: list[bytes] | BaseException) -> None:
+        self._job = None
         if isinstance(result, BackendCorrupt):
             # After Unavailable, Go's client would ask this member again for ever.
             result = errors.EtcdError(errors.DATA_LOSS, errors.DAMAGED_TEXT)
@@ -113,15 +119,15 @@ class SnapshotStream(Stream):
             self._out.error(self.call, result)
             self._end()
         else:
-            batch, last = result
-            self._out.messages += [(self.call, message) for message in batch]
-            if last:
+            self._out.messages += [(self.call, message) for message in result]
+            if len(result) < PIECES:
                 self._out.finish(self.call)
                 self._end()
             else:
-                self._jobs.start(lambda: None, lambda _: self._work())
+                self._renew()
+                self._work()
 
     def _end(self) -> None:
         self._gone = True
-        self._view.close()
+        self._held.close()
         self._finished(self.call)

@@ -1,0 +1,106 @@
+"""A long job's access to the store: a series of short-lived views.
+
+An open view keeps the file from reusing any page, so the loop replaces it between the job's slices.
+That changes no answer while the job's revisions are retained, and a compaction waits a while for
+them (`holds`). If it goes on regardless, or a snapshot replaces the store, the job keeps its last
+view. So it always finishes, as in etcd.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final, Protocol
+
+from corum import errors
+from corum.backend import Backend, Reader, View, schema
+from corum.mvcc.holds import Holds
+from corum.mvcc.index import Row
+from corum.mvcc.reads import ReadView
+from corum.mvcc.revision import stored_key
+
+VIEW_PENDING_MAX: Final = 20_000
+"""Pending index rows above which a view requests a commit. Each view copies them (0.4 ms)."""
+
+
+class Viewed(Protocol):
+    """The parts of the store that a job uses."""
+
+    @property
+    def backend(self) -> Backend: ...
+    @property
+    def reads(self) -> ReadView: ...
+    @property
+    def holds(self) -> Holds: ...
+
+
+class HeldView:
+    """The loop creates, renews and closes it. A worker must look up `reads` anew in each step."""
+
+    def __init__(self, store: Viewed, oldest: int | None) -> None:
+        """`oldest` is the oldest revision that the job reads. With None, the first view is kept.
+
+        Raises TOO_MANY_REQUESTS.
+        """
+        self._store = store
+        self._origin = store.reads
+        self._holds = store.holds
+        self._oldest = oldest
+        self._renewed_ns: int | None = None
+        self.view, self.reads = self._open()
+        self.revision: Final = self.reads.revision
+        self.compacted: Final = self.reads.compacted
+        if oldest is not None:
+            self._holds.add(oldest)
+
+    def _open(self) -> tuple[View, ReadView]:
+        backend = self._store.backend
+        if backend.own_pending > VIEW_PENDING_MAX:
+            backend.flush_own()
+        view = backend.view()
+        return view, self._origin.on(view.bucket)
+
+    def renew(self, now_ns: int) -> None:
+        """Replace the view if it is old, and a new one gives the same answers."""
+        origin, oldest = self._origin, self._oldest
+        if self._renewed_ns is None:
+            self._renewed_ns = now_ns
+        is_old = now_ns - self._renewed_ns >= origin.thresholds.view_renewal_ns
+        if (
+            is_old
+            and oldest is not None
+            and origin.retained <= oldest
+            and origin is self._store.reads
+        ):
+            with suppress(errors.TOO_MANY_REQUESTS):
+                old, (self.view, self.reads) = self.view, self._open()
+                old.close()
+                self._renewed_ns = now_ns
+
+    def close(self) -> None:
+        self.view.close()
+        if self._oldest is not None:
+            self._holds.remove(self._oldest)
+            self._oldest = None
+
+    def bucket(self, name: str) -> Reader:
+        return self.view.bucket(name)
+
+    def revisions(self, first: int = 0, last: int | None = None) -> Iterator[list[Row]]:
+        """Yield the rows of these main revisions in batches. The view may change between them."""
+        start = stored_key(first, 0)
+        end = stored_key((self.revision if last is None else last) + 1, 0)
+        chunk = self.reads.thresholds.chunk_keys
+        while rows := next(self.bucket(schema.KEY).scan(start, end, chunk), None):
+            start = rows[-1][0] + b"\0"
+            yield rows
+
+    def etcd_buckets(self) -> dict[str, Callable[[], Iterator[list[Row]]]]:
+        """Return a repeatable scan of each of etcd's buckets. Call it in the job's first step.
+
+        Only `key` has revisions. The others are copied; a member holds them in memory anyway.
+        """
+        return {
+            name: self.revisions if name == schema.KEY else list(self.bucket(name).scan()).__iter__
+            for name in schema.ETCD_BUCKETS
+        }

@@ -1,0 +1,73 @@
+"""Measures a member's store by prefix, in steps and with bounded memory; see `usage`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import chain
+
+from corum.backend import schema
+from corum.common.steps import Steps
+from corum.common.values import JsonObject
+from corum.mvcc.cursor import PIECE_BYTES
+from corum.mvcc.held_view import HeldView
+from corum.mvcc.index import (
+    BIRTH,
+    DEAD,
+    ENDED_BY,
+    LAST,
+    LAST_STORED,
+    MOD,
+    STONE,
+    STORED,
+    SUB,
+    history_key,
+)
+from corum.mvcc.revision import MAIN, REVISION_BYTES, stored_key
+from corum.mvcc.sweep import Sweep, after
+from corum.mvcc.usage import Query, Tally
+from corum.pb.codec.key_values import key_of
+
+
+def measure_store(held: HeldView, query: Query, read: Callable[[int], None]) -> Steps[JsonObject]:
+    """Return the report for a member's store. `read` receives the bytes of each step."""
+    tally, prefix, limits = Tally(query), query.prefix, held.reads.thresholds
+    sweep = Sweep(held.revision, stored_key(held.revision + 1, 0), limits)
+    while not sweep.done:
+        rows, superseded = sweep.read(held.bucket, limits.chunk_keys, PIECE_BYTES)
+        for revision, row in rows:
+            key = key_of(row)
+            if key and key.startswith(prefix):
+                is_live = len(revision) == REVISION_BYTES and revision not in superseded
+                tally.add(key, len(revision) + len(row), is_live, 0)
+        read(sum(map(len, chain.from_iterable(rows))))
+        yield
+    start: bytes | None = prefix
+    while start is not None:
+        rows = held.bucket(schema.CURRENT).range(start, None, limits.chunk_keys)
+        rows = [row for row in rows if row[0].startswith(prefix)]
+        for key, record in rows:
+            if record[BIRTH] != record[MOD] + record[SUB]:
+                tally.add_versions(key, (yield from _versions(held, record)))
+        start = after(rows, limits.chunk_keys)
+        yield
+    return tally.report()
+
+
+def _versions(held: HeldView, record: bytes) -> Steps[int]:
+    """Count the stored revisions of a record's key, up to the job's revision."""
+    bound, chunk = MAIN.pack(held.revision), held.reads.thresholds.chunk_keys
+    stored = [record[STONE] if record[DEAD] else record[STORED]]
+    # A compaction deletes the put before a tombstone earlier than its rows in the index.
+    doubtful = [record[LAST_STORED]] if record[DEAD] else []
+    count, end = 0, record[BIRTH] + b"\xff" * 17
+    start: bytes | None = history_key(record[LAST:] if record[DEAD] else record) + b"\0"
+    while start is not None:
+        rows = held.bucket(schema.HISTORY).range(start, end, chunk)
+        stored += [row[ENDED_BY] or row[STORED] for _, row in rows]
+        doubtful += [row[STORED] for _, row in rows if row[ENDED_BY]]
+        stored += [one for one in doubtful if held.bucket(schema.KEY).get(one) is not None]
+        count += sum([one[MOD] <= bound for one in stored])
+        stored, doubtful, start = [], [], after(rows, chunk)
+        if start is not None:
+            yield
+    return count
