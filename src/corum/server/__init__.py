@@ -57,9 +57,9 @@ A watch, a range stream, a snapshot download, and a lock or election call each p
     leaderless  no leader for several election timeouts; an observer that requires one ends
     stopped     the member shuts down; locks, elections and v2 waits end, downloads go on
 
-A paused watch queues nothing, and catches up from the store. A paused download produces no chunks.
-The request side of a watch or keep-alive stream belongs to `api.grpc.dispatch`, which also ends
-these streams without a leader and at shutdown.
+A paused watch queues nothing, and catches up from the store. A paused download or range stream
+produces no chunks. The request side of a watch or keep-alive stream belongs to `api.grpc.dispatch`,
+which also ends these streams without a leader and at shutdown.
 
 What waits where
 ----------------
@@ -82,6 +82,7 @@ names another outcome. The request timeout is 5 s plus two election timeouts.
     committed entry  a long entry     drive                   UNAPPLIED_BYTES_MAX: as for the log
     read             its read index   core.linearizable       WAITING_MAX; request timeout
     larger read      its turn         reads.fair_queue        Thresholds.waiting_reads_max
+    large read       a free job       reads.large_reads       JOBS_MAX run, of each size class
     page             a worker         reads.ranges            COPIES_MAX: the loop copies it
     renewal          the leader       leases.renewals         WAITING_MAX; request timeout
     TTL, promotion   the leader       cluster.leader_queries  WAITING_MAX; request timeout
