@@ -101,10 +101,10 @@ def test_later_writes_do_not_change_a_compaction_hash() -> None:
     before = member.node.stores.kv.hash_kv(4).run()
     member.propose(op.COMPACTION, rpc.CompactionRequest(revision=4))
     member.propose(op.PUT, put(b"c"))
-    told: list[Any] = []
-    assert member.node.maintenance.compactions.hashes.when_hashed(4, told.append)
-    assert not member.node.maintenance.compactions.hashes.when_hashed(3, told.append)
-    assert told == [before]
+    results: list[Any] = []
+    assert member.node.maintenance.compactions.hashes.when_hashed(4, results.append)
+    assert not member.node.maintenance.compactions.hashes.when_hashed(3, results.append)
+    assert results == [before]
     assert "storing new hash" in member.lines
 
 
@@ -113,12 +113,12 @@ def test_a_hash_request_waits_for_a_running_compaction() -> None:
     member.propose(op.PUT, put(b"a"))
     member.propose(op.PUT, put(b"a"))
     hashes = member.node.maintenance.compactions.hashes
-    told: list[Any] = []
+    results: list[Any] = []
     member.node.stores.kv.compact(3)
-    assert hashes.when_hashed(3, told.append)
-    assert told == []
+    assert hashes.when_hashed(3, results.append)
+    assert results == []
     member.turn(100)
-    assert [one.compact_revision for one in told] == [-1]
+    assert [one.compact_revision for one in results] == [-1]
 
 
 @pytest.mark.parametrize(

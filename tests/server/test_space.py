@@ -195,8 +195,8 @@ def test_a_member_warns_once_at_80_and_once_at_90_per_cent() -> None:
     for part in (0.79, 0.81, 0.85, 0.79, 0.81, 0.91, 0.89, 0.91, 0.5, 0.81):
         member.node.space.quota_bytes = int(size / part)
         member.turn(100)
-    told = [line for line in member.lines if "of its quota" in line]
-    assert [int(line.partition("uses ")[2].split()[0]) for line in told] == [80, 90, 80]
+    warnings = [line for line in member.lines if "of its quota" in line]
+    assert [int(line.partition("uses ")[2].split()[0]) for line in warnings] == [80, 90, 80]
 
 
 def test_the_leader_ends_the_space_alarm_of_a_removed_member() -> None:

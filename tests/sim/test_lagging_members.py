@@ -236,3 +236,13 @@ def test_a_follower_whose_database_hangs_stops_taking_entries_until_it_returns()
     assert follower.node.raft.status().last_index == last
     scene.wait(15)
     assert scene.get(b"later", at=follower) == b"v"
+
+
+def test_a_follower_whose_database_hangs_keeps_up_while_few_writes_wait() -> None:
+    scene = ClusterScene(segment_bytes=MIB)
+    follower = scene.followers[0]
+    follower.backend_hangs_until_ns = scene.world.now_ns + 60 * NS_PER_S
+    scene.put(b"first", b"v")
+    scene.wait(5)
+    scene.put(b"later", b"v")
+    assert scene.get(b"later", at=follower) == b"v"

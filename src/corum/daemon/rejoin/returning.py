@@ -108,9 +108,10 @@ class Returning:
         """Return the members' standings. Go etcd and earlier releases report only their members."""
         if not running:
             return {}
-        told = self._others.standings(list(running))
+        standings = self._others.standings(list(running))
         return {
-            url: told.get(url) or Standing(url, "foreign", one.cluster, members=(*one.members,))
+            url: standings.get(url)
+            or Standing(url, "foreign", one.cluster, members=(*one.members,))
             for url, one in running.items()
         }
 

@@ -60,8 +60,8 @@ class ClusterInfo:
         found = ATTRIBUTES_PATH.fullmatch(path)
         if found is not None:
             with contextlib.suppress(ValueError):
-                told = Member.from_json(text, int(found[1], 16))
-                self._name(told.id, told.name, told.client_urls)
+                published = Member.from_json(text, int(found[1], 16))
+                self._name(published.id, published.name, published.client_urls)
 
     def mirror(self, operation: int, request: Request) -> None:
         """Copy an applied change of member attributes or cluster version to the v2 store."""
