@@ -20,12 +20,7 @@ CONSTRUCTOR_ARGUMENTS_MAX: Final = 8
 MEMBER: Final = tuple(f"src/corum/{name}/" for name in ("server", "api", "peer", "daemon"))
 """Where constructors are limited. Public classes elsewhere take their options as keywords."""
 TYPED: Final = ("src/corum/server/", "src/corum/mvcc/")
-MAY_USE_ANY: Final = (
-    "src/corum/server/core/callers.py",
-    *("src/corum/server/reads/fair_queue.py", "src/corum/server/reads/ranges.py"),
-    *("src/corum/server/services/kv.py", "src/corum/server/upkeep/maintenance.py"),
-    "src/corum/server/upkeep/snapshot_stream.py",
-)
+MAY_USE_ANY: Final = ("src/corum/server/core/callers.py",)
 """The transport's tuple of a call's metadata."""
 
 CORES: Final = (

@@ -165,3 +165,26 @@ def test_a_transaction_in_steps_has_the_result_of_one_at_once(seed: int) -> None
         one_turn(member)
     answers = [rpc.WatchResponse.FromString(data) for _, data in member.transport.sent]
     assert [(e.kv.mod_revision, e.kv.key) for one in answers for e in one.events] == changes
+
+
+EVERY = {"key": b"k", "range_end": b"l"}
+PUT, GET = {"request_put": {"key": b"k+"}}, {"request_range": EVERY}
+
+
+@pytest.mark.parametrize(
+    ("asked", "counts"),
+    [
+        ({"success": [GET, PUT]}, [30, 0]),
+        ({"success": [PUT, GET]}, [0, 31]),
+        ({"compare": [{**EVERY, "version": 1}], "success": [PUT]}, [0]),
+    ],
+)
+def test_a_transaction_reads_a_large_range_in_several_turns(asked: Any, counts: list[int]) -> None:
+    member, turns = filled(), 0
+    submit(member, op.TXN, rpc.TxnRequest(**asked))
+    while not is_answered(member):
+        one_turn(member)
+        turns += 1
+    answer = rpc.TxnResponse.FromString(member.transport.replies[CALL])
+    assert [len(one.response_range.kvs) for one in answer.responses] == counts
+    assert turns >= 10

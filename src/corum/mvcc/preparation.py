@@ -1,8 +1,9 @@
-"""Does the long reads of a transaction in steps, before its first write.
+"""Does the long reads of a transaction in steps, outside the one step that writes.
 
-The reads see the store as it was before the transaction, so they must allow for its earlier
-operations. That is easy after deletions. After a put into a range that is deleted later, which
-validation permits only for a range without an end, the remaining operations stay unprepared.
+Most run before the first write, and must allow for the transaction's earlier operations. That is
+easy for a deletion after deletions. A range whose keys are written earlier is read after the last
+write instead. Two rare kinds are left to the writing step: a range whose keys are written both
+earlier and later, and all operations from a deletion of a key that the transaction has put.
 """
 
 from __future__ import annotations
@@ -10,12 +11,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
+from corum.backend import BackendCorrupt
 from corum.common.steps import Steps
-from corum.mvcc.cursor import bounds
+from corum.mvcc.counts import OverBudget
+from corum.mvcc.cursor import Cursor, bounds
 from corum.mvcc.deletion import Deletion
 from corum.mvcc.index import DEAD
+from corum.mvcc.reads import ReadView
 from corum.mvcc.store import Store
-from corum.pb.codec.requests import Delete, Plan, Put, Range
+from corum.mvcc.txn import holds, holds_for
+from corum.pb.codec.requests import EVERYTHING, Compare, Delete, Plan, Put, Range
+from corum.pb.codec.results import RangeResult, TxnResult
 
 OVERLAYS_MAX: Final = 4
 """Limit on the overlays of one transaction."""
@@ -38,6 +44,36 @@ def has_ranges(plan: Plan) -> bool:
             elif not isinstance(step, Put) and step is not None and step.range_end:
                 return True
     return False
+
+
+def choose_in_steps(reads: ReadView, plan: Plan) -> Steps[list[bool]]:
+    """Like `txn.choose`."""
+    taken = True
+    for number, compare in enumerate(plan.compares):
+        if number and compare.range_end:
+            yield
+        try:
+            taken = holds(reads, compare, reads.thresholds.chunk_keys)
+        except OverBudget:
+            taken = yield from _holds_in_steps(reads, compare)
+        if not taken:
+            break
+    path = [taken]
+    for step in plan.success if taken else plan.failure:
+        if isinstance(step, Plan):
+            nested = yield from choose_in_steps(reads, step)
+            path += nested
+    return path
+
+
+def _holds_in_steps(reads: ReadView, compare: Compare) -> Steps[bool]:
+    cursor = Cursor(compare.key, compare.range_end, EVERYTHING, 0)
+    while not cursor.done:
+        yield
+        kvs = cursor.step(reads)
+        if kvs and not holds_for(compare, kvs):
+            return False
+    return cursor.count > 0 or holds_for(compare, [])
 
 
 def operations_of(plan: Plan, path: Iterator[bool]) -> list[Operation]:
@@ -63,11 +99,16 @@ class Preparation:
         self._put: list[bytes] = []
         self._deleted: set[bytes] = set()
         self._deleted_spans: list[Span] = []
+        self._later: list[tuple[RangeResult, Range]] = []
+        """The ranges to read after the writes, each with the result that stands in for it."""
         self.deletions: list[Deletion] = []
+        self.ranges: list[RangeResult | None] = []
+        """The results of the ranges that have an end. None: read it between the writes."""
+        self.is_answer_lost = False
 
     def prepare(self, operations: list[Operation]) -> Steps[None]:
         work = 0
-        for operation in operations:
+        for number, operation in enumerate(operations):
             if work >= self._store.thresholds.chunk_keys:
                 work = 0
                 yield
@@ -76,7 +117,7 @@ class Preparation:
                 self._sub += 1
             elif isinstance(operation, Delete):
                 span = bounds(operation.key, operation.range_end)
-                if any(_holds(span, key) for key in self._put):
+                if any(_contains(span, key) for key in self._put):
                     return
                 work += 1 + (len(self._put) + len(self._deleted_spans)) // _CHECKS_PER_KEY
                 if operation.range_end:
@@ -84,10 +125,59 @@ class Preparation:
                     work += len(self.deletions[-1].keys)
                 else:
                     self._delete_key(operation.key)
+            elif operation.range_end and self._is_awaited:
+                found = yield from self._range(operation, operations, number)
+                self.ranges.append(found)
+                work += len(operations) // _CHECKS_PER_KEY + (found.count if found else 0)
+
+    def _range(
+        self, request: Range, operations: list[Operation], number: int
+    ) -> Steps[RangeResult | None]:
+        revision = self._store.revision + (1 if self._sub else 0)
+        span = bounds(request.key, request.range_end)
+        if request.options.revision > 0 or not _writes_to(span, operations[:number]):
+            return (yield from self._read(request, revision))
+        if _writes_to(span, operations[number:]):
+            return None
+        self._later.append((RangeResult([], 0, False, revision), request))
+        return self._later[-1][0]
+
+    def finish(self, result: TxnResult) -> Steps[None]:
+        """After the writes, read the ranges that were left for then, and put them into `result`."""
+        for at, response in enumerate(result.responses):
+            if not self._later:
+                return
+            stand_in, request = self._later[0]
+            if isinstance(response, TxnResult):
+                yield from self.finish(response)
+            elif response is stand_in:
+                del self._later[0]
+                found = yield from self._read(request, stand_in.revision)
+                result.responses[at] = found
+                if self._later:
+                    yield
+
+    def _read(self, request: Range, revision: int) -> Steps[RangeResult]:
+        """Damage must not stop the transaction, which the other members complete."""
+        reads, budget = self._store.reads, self._store.thresholds.chunk_keys
+        try:
+            try:
+                found = reads.range(request.key, request.range_end, request.options, budget=budget)
+                return RangeResult(found.kvs, found.count, found.more, revision)
+            except OverBudget:
+                cursor = reads.cursor(request)
+            kvs: list[bytes] = []
+            while not cursor.done:
+                yield
+                kvs += cursor.step(reads)
+        except BackendCorrupt:
+            self.is_answer_lost = True
+            return RangeResult([], 0, False, revision)
+        return RangeResult(kvs, cursor.count, cursor.more, revision)
 
     def _delete_key(self, key: bytes) -> None:
         record = self._store.reads.index.get(key)
-        is_gone = key in self._deleted or any(_holds(span, key) for span in self._deleted_spans)
+        is_gone = key in self._deleted or any(_contains(span, key) for span in self._deleted_spans)
         if record is not None and not record[DEAD] and not is_gone:
             self._deleted.add(key)
             self._sub += 1
@@ -112,13 +202,22 @@ class Preparation:
         keys, spans = self._deleted, [one for one in self._deleted_spans if _overlap(one, span)]
         if not keys and not spans:
             return None
-        return lambda key: key in keys or any(_holds(one, key) for one in spans)
+        return lambda key: key in keys or any(_contains(one, key) for one in spans)
 
 
-def _holds(span: Span, key: bytes) -> bool:
+def _writes_to(span: Span, operations: list[Operation]) -> bool:
+    for one in operations:
+        if isinstance(one, Put) and _contains(span, one.key):
+            return True
+        if isinstance(one, Delete) and _overlap(span, bounds(one.key, one.range_end)):
+            return True
+    return False
+
+
+def _contains(span: Span, key: bytes) -> bool:
     start, end = span
     return start <= key and (end is None or key < end)
 
 
 def _overlap(one: Span, other: Span) -> bool:
-    return _holds(one, other[0]) or _holds(other, one[0])
+    return _contains(one, other[0]) or _contains(other, one[0])

@@ -51,7 +51,7 @@ def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:
     """
     taken = True
     for compare in plan.compares:
-        if not _holds(reads, compare, budget):
+        if not holds(reads, compare, budget):
             taken = False
             break
     path = [taken]
@@ -61,7 +61,8 @@ def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:
     return path
 
 
-def _holds(reads: ReadView, compare: Compare, budget: int) -> bool:
+def holds(reads: ReadView, compare: Compare, budget: int) -> bool:
+    """Evaluate a comparison. With `budget`, raises OverBudget like `choose`."""
     if compare.range_end:
         kvs = reads.range(compare.key, compare.range_end, budget=budget).kvs
     elif compare.target != TARGET_VALUE:
@@ -199,6 +200,9 @@ def execute_range(write: Write, request: Range) -> RangeResult | None:
     """Execute a range. Damage must not stop the transaction, which the other members complete."""
     if not write.is_awaited:
         return None
+    prepared = write.ranges.pop() if request.range_end and write.ranges else None
+    if prepared is not None:
+        return prepared
     try:
         return write.range(request.key, request.range_end, request.options)
     except BackendCorrupt:
@@ -222,7 +226,7 @@ def read_inputs(reads: ReadView, step: Step) -> None:
     elif isinstance(step, Plan):
         for compare in step.compares:
             if compare.range_end or compare.target == TARGET_VALUE:
-                _holds(reads, compare, 0)
+                holds(reads, compare, 0)
         for inner in (*step.success, *step.failure):
             read_inputs(reads, inner)
 

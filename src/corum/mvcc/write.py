@@ -49,6 +49,7 @@ class Write:
         "is_awaited",
         "lease_changes",
         "prepared",
+        "ranges",
         "reads",
         "runs",
         "size",
@@ -71,7 +72,9 @@ class Write:
         self.is_answer_lost = False
         """Whether damage has hit a read that only the answer needs. The writes are complete."""
         self.prepared: list[Deletion] = []
-        """The results of a `Preparation` that are not used yet, last first."""
+        """The deletions of a `Preparation` that are not used yet, last first."""
+        self.ranges: list[RangeResult | None] = []
+        """Likewise its ranges."""
         self.runs: list[list[bytes]] | None = None
         """If set, collects sorted lists of the changed keys, and `end` returns no changes."""
 

@@ -17,8 +17,8 @@ from corum.common.steps import Steps
 from corum.common.values import LeaseId
 from corum.lease import bucket_key
 from corum.mvcc.deletion import Deletion, LeaseChange, sorted_keys
-from corum.mvcc.preparation import Preparation, has_ranges, operations_of
-from corum.mvcc.txn import apply_put, apply_txn, check_apply, choose, execute, execute_delete
+from corum.mvcc.preparation import Preparation, choose_in_steps, has_ranges, operations_of
+from corum.mvcc.txn import apply_put, apply_txn, check_apply, execute, execute_delete
 from corum.mvcc.write import Write, put_alone
 from corum.pb import rpc
 from corum.pb.codec.requests import Delete, Plan, Put, range_options
@@ -155,7 +155,7 @@ class Applier:
         return self._transacted(write, plan, result)
 
     def _txn_in_steps(self, plan: Plan) -> Steps[Result]:
-        path = choose(self.store.reads, plan)
+        path = yield from choose_in_steps(self.store.reads, plan)
         try:
             check_apply(self.store.reads, plan, path, self._lease_exists)
         except errors.EtcdError as error:
@@ -163,8 +163,11 @@ class Applier:
         prepared = Preparation(self.store, is_awaited=self.is_awaited)
         yield from prepared.prepare(operations_of(plan, iter(path)))
         write = self._begin_prepared(prepared.deletions)
+        write.ranges = prepared.ranges[::-1]
         result = execute(write, plan, iter(path))
         yield from self._finish_in_steps(write)
+        yield from prepared.finish(result)
+        write.is_answer_lost |= prepared.is_answer_lost
         return self._transacted(write, plan, result)
 
     def _transacted(self, write: Write, plan: Plan, result: TxnResult) -> Result:
