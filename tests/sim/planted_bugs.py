@@ -60,10 +60,7 @@ BUGS: dict[str, dict[str, str]] = {
         "commit_to(msg.commit)": "commit_to(min(msg.commit, raft.log.last_index))",
     },
     "a deposed leader renews leases": {
-        "self._reads.confirm(confirmed, failed)\n        except errors.TOO_MANY_REQUESTS as error:"
-        "\n            failed(error)\n\n    def _renew(": (
-            "confirmed()\n        finally:\n            pass\n\n    def _renew("
-        ),
+        "self._reads.confirm(confirmed, failed, overtakes=True)": "confirmed()",
     },
     "a deposed leader revokes leases": {
         "self.lessor.demote()": "pass",

@@ -205,8 +205,8 @@ class Host(ABC, Generic[T]):
         (self.peer_port.links or self.peer_port.open()).send(messages)
 
     def members_changed(self) -> None:
-        if self.peer_port.links is not None:
-            self.peer_port.links.sync()
+        if (links := self.peer_port.links) is not None:
+            links.sync()
         elif self._others or any(m.id != self._members.local for m in self._members):
             self.peer_port.open()
 

@@ -167,11 +167,12 @@ class Runtime(Host[_transport.Transport]):
         if settings.node.skip_entries or checks_hashes:
             from corum.daemon import start_checks
 
-            start_checks.check_skipped_entries(node, sockets.dial_tls, settings.local_address)
+            members, tls = self._members, sockets.dial_tls
+            start_checks.check_skipped_entries(
+                node.committed_entries.skipped, members, settings, tls
+            )
             if checks_hashes:
-                start_checks.check_hashes(
-                    node, sockets.dial_tls, settings.local_address, self._logger
-                )
+                start_checks.check_hashes(node.stores.kv, members, settings, tls, self._logger)
         return sockets.listen_to_peers() if self._peer_listeners is None else self._peer_listeners
 
     def _make_http(self, services: Services, calls: Calls) -> HttpRouter:

@@ -10,12 +10,18 @@ from typing import Final
 from corum import _transport
 from corum.common.values import NS_PER_MS
 from corum.daemon.blocking_http import ask_all
+from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError
-from corum.membership.members import Member
+from corum.membership.members import Member, Members
 from corum.mvcc.hashing import HashKv
-from corum.server.node import Node
+from corum.mvcc.store import Store
 from corum.server.upkeep.corruption import PATH, parse, question
-from corum.server.writes.skipped_entries import POSITION_PATH, AlreadyApplied, has_applied
+from corum.server.writes.skipped_entries import (
+    POSITION_PATH,
+    AlreadyApplied,
+    SkippedEntries,
+    has_applied,
+)
 from corum.telemetry.logger import Logger
 
 SKIP_TIMEOUT_MS: Final = 2_000
@@ -28,53 +34,58 @@ _REFUSALS: Final = {
 
 
 def check_skipped_entries(
-    node: Node, tls: _transport.ClientTls | None, local_address: str | None
+    skipped: SkippedEntries, members: Members, settings: Settings, tls: _transport.ClientTls | None
 ) -> None:
     """Refuse `--unsafe-skip-entry`, with AlreadyApplied, if another member has applied the entry.
 
     An unreachable member that has applied it refuses the flag itself.
     """
-    wanted = node.committed_entries.skipped.unrecorded
-    others = [one for one in node.members if one.id != node.members.local]
-    members = {url: one.id for one in others for url in one.peer_urls}
-    if not wanted or not members:
+    wanted = skipped.unrecorded
+    others = [one for one in members if one.id != members.local]
+    ids = {url: one.id for one in others for url in one.peer_urls}
+    if not wanted or not ids:
         return
-    for url, answer in ask_all(list(members), POSITION_PATH, SKIP_TIMEOUT_MS, tls, local_address):
+    address = settings.local_address
+    for url, answer in ask_all(list(ids), POSITION_PATH, SKIP_TIMEOUT_MS, tls, address):
         for name in wanted:
             if has_applied(answer.status, answer.body, name):
-                raise AlreadyApplied(name, f"member {members[url]:x}")
+                raise AlreadyApplied(name, f"member {ids[url]:x}")
 
 
 def check_hashes(
-    node: Node, tls: _transport.ClientTls | None, local_address: str | None, logger: Logger
+    store: Store,
+    members: Members,
+    settings: Settings,
+    tls: _transport.ClientTls | None,
+    logger: Logger,
 ) -> None:
     """Raise BootstrapError if another member's hash differs (the gate `InitialCorruptCheck`).
 
     Lagging members are ignored. The peer port opens after this check, so that members that start
     together do not wait for each other.
     """
-    local = {"local-member-id": f"{node.members.local:x}"}
+    local = {"local-member-id": f"{members.local:x}"}
     logger("info", "starting initial corruption check", **local)
-    mine = node.stores.kv.hash_kv().run()
-    others = [member for member in node.members if member.id != node.members.local]
-    wrong = sum(_differs(node, mine, member, tls, logger, local_address) for member in others)
+    mine = store.hash_kv().run()
+    others = [member for member in members if member.id != members.local]
+    wrong = sum(_differs(member, mine, members, settings, tls, logger) for member in others)
     if wrong:
-        raise BootstrapError(f"{node.members.local:x} found data inconsistency with peers")
+        raise BootstrapError(f"{members.local:x} found data inconsistency with peers")
     logger("info", "initial corruption checking passed; no corruption", **local)
 
 
 def _differs(
-    node: Node,
-    mine: HashKv,
     member: Member,
+    mine: HashKv,
+    members: Members,
+    settings: Settings,
     tls: _transport.ClientTls | None,
     logger: Logger,
-    local_address: str | None,
 ) -> bool:
     """Whether the member's hash differs at the same revision and compact revision."""
-    headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
-    fields = {"local-member-id": f"{node.members.local:x}", "remote-peer-id": f"{member.id:x}"}
-    timeout_ms = node.context.config.timeout_ns // NS_PER_MS
+    headers = [("X-Etcd-Cluster-ID", f"{members.cluster:x}")]
+    fields = {"local-member-id": f"{members.local:x}", "remote-peer-id": f"{member.id:x}"}
+    timeout_ms, local_address = settings.node.timeout_ns // NS_PER_MS, settings.local_address
     body = question(mine.hash_revision)
     for url in member.peer_urls:
         asked = ask_all([url], PATH, timeout_ms, tls, local_address, body=body, headers=headers)
