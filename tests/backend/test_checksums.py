@@ -15,12 +15,13 @@ import pytest
 
 from corum.backend import BackendCorrupt, BackendError, BackendFull, lmdb_checksums, schema
 from corum.backend.backend import SCRUB_START, BadCopy
-from corum.backend.bbolt_transfer import commit
+from corum.backend.bbolt import commit
 from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_checksums import CATALOG, FREE_LIST, SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.lmdb_writer import Writer, finish_copy
+from corum.common.steps import complete
 from corum.pb.wire import bytes_field
 from support.waiting import WAIT_S
 
@@ -286,11 +287,12 @@ def test_damage_is_not_copied(path: Path, backend: LmdbBackend) -> None:
     assert isinstance(job.run(), BackendCorrupt)
     backend.defragmented(job)
     job.free()
-    view, copy = backend.view(), Copy(path.with_name("received"))
-    with closing(view), closing(view.open_copy()) as sending:
+    view, received = backend.view(), path.with_name("received")
+    with closing(view), closing(view.open_copy()) as sending, received.open("wb") as file:
+        copy = Copy(file)
         copy.feed(list(sending.chunks({})))
     with pytest.raises(BadCopy, match="the sender's database is damaged"):
-        copy.finish()
+        complete(copy.finish(received))
     backend.close()
     with LmdbFile(path) as saved, pytest.raises(BackendCorrupt):
         saved.copy_to(path.with_name("backup"))

@@ -9,7 +9,7 @@ import pytest
 
 import corum
 from corum.backend import schema
-from corum.backend.bbolt_transfer import commit, image_of, load
+from corum.backend.bbolt import commit, image_of, load
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import open_saved, value_in
 from corum.mvcc.store import Store

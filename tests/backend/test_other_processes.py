@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from corum.backend import schema
-from corum.backend.bbolt_transfer import commit
+from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import GIB, MIB
 

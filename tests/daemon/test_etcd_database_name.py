@@ -13,9 +13,10 @@ from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile
+from corum.backend.saved import index_in
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
-from corum.daemon.received_databases import Received, consistent_index, index_in, taken_over_index
+from corum.daemon.received_databases import Received, consistent_index, taken_over_index
 from corum.datadir.database import defragment_lmdb, repair_index
 from corum.wal import DataDir
 from support import servers

@@ -1,8 +1,9 @@
-"""A database from another member is imported as a backend, during or after its transfer."""
+"""A database from another member is imported as a backend."""
 
 import errno
 import os
 from pathlib import Path
+from stat import S_IMODE
 
 import pytest
 
@@ -10,6 +11,7 @@ from corum.backend import schema
 from corum.backend.backend import BadCopy
 from corum.backend.bbolt import BboltError, commit, image_of
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.common.steps import complete
 from corum.common.values import ClusterId, LeaseId, MemberId
 from corum.daemon.boot import join, restart
 from corum.daemon.received_databases import Received, consistent_index, take_over, whole_of
@@ -65,8 +67,8 @@ def received(data: DataDir, image: bytes, piece: int) -> dict[str, list[tuple[by
     file = keeper.create()
     for at in range(0, len(image), piece):
         file.write(image[at : at + piece])
-    keeper.keep(file, INDEX)
-    keeper.prepare(file, INDEX, TERM)
+    complete(keeper.prepare(file, INDEX, TERM))
+    assert S_IMODE(whole_of(data.backend, INDEX).stat().st_mode) == 0o600
     backend = LmdbBackend(data.backend)
     keeper.install(backend, Snapshot(INDEX, TERM, ConfState((1,)), b""))
     keeper.release(INDEX)
@@ -78,8 +80,7 @@ def received(data: DataDir, image: bytes, piece: int) -> dict[str, list[tuple[by
     return found
 
 
-def test_streamed_and_buffered_imports_are_equal(tmp_path: Path, image: bytes) -> None:
-    """A file marked as ordered is imported as it arrives; an unmarked one (Go's) afterwards."""
+def test_files_of_corum_and_go_are_imported_alike(tmp_path: Path, image: bytes) -> None:
     unmarked = image[:1_024] + bytes(3_072) + image[4_096:]
     ways = [
         received(data_dir(tmp_path / str(n)), one, piece)
@@ -158,10 +159,11 @@ def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
     data = data_dir(tmp_path)
 
     def arrive(*pieces: bytes) -> None:
-        file = Received(data).create()
+        keeper = Received(data)
+        file = keeper.create()
         try:
             file.write(*pieces)
-            file.finish(INDEX, TERM, whole_of(data.backend, INDEX))
+            complete(keeper.prepare(file, INDEX, TERM))
         finally:
             file.close()
 
@@ -173,7 +175,7 @@ def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
         arrive(image[:-9])
     with pytest.raises(BadCopy):
         arrive(image, b"more")
-    assert [each.name for each in data.backend.parent.glob("db.lmdb*")] == []
+    assert [each.name for each in data.snap.iterdir()] == []
 
 
 def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) -> None:
@@ -183,17 +185,16 @@ def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) ->
     cut = keeper.create()
     cut.write(image[: len(image) // 2])
     keeper.discard(cut)
-    damaged = keeper.create()
-    with pytest.raises(BboltError):
-        damaged.write(image[:8_192] + image)
-    keeper.discard(damaged)
-    short = keeper.create()
-    short.write(image[: len(image) // 2])
-    keeper.keep(short, INDEX)
-    with pytest.raises(BboltError):
-        keeper.prepare(short, INDEX, TERM)
-    keeper.discard(short)
-    assert [each.name for each in data.backend.parent.glob("db.lmdb*")] == []
+    for wrong in (
+        image[:8_192] + image,
+        image[: len(image) // 2],
+        image[:-50] + b"x" + image[-49:],
+    ):
+        file = keeper.create()
+        file.write(wrong)
+        with pytest.raises(BboltError):
+            complete(keeper.prepare(file, INDEX, TERM))
+    assert [each.name for each in data.snap.iterdir()] == []
 
 
 def test_a_snapshot_whose_record_follows_a_hole_is_not_installed(
@@ -266,8 +267,7 @@ def test_a_swap_interrupted_by_a_crash_is_finished_at_startup(tmp_path: Path, im
     for index in (INDEX, INDEX + 5):
         file = keeper.create()
         file.write(image)
-        keeper.keep(file, index)
-        keeper.prepare(file, index, TERM)
+        complete(keeper.prepare(file, index, TERM))
     again = Received(data)  # the process died, and another one starts
     backend = LmdbBackend(data.backend)
     missing = data.snap / "missing"

@@ -13,6 +13,7 @@ from corum.backend.copying import Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.backend.thresholds import SMALL
+from corum.common.steps import complete
 from corum.mvcc.store import Store
 from corum.pb.codec.requests import RangeOptions
 
@@ -165,11 +166,12 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
     view = backend.view()
     file = view.open_copy()
     assert file is not None
-    copy = Copy(tmp_path / "two")
-    copy.feed(list(file.chunks({})))
+    with (tmp_path / "two").open("wb") as received:
+        copy = Copy(received)
+        copy.feed(list(file.chunks({})))
     file.close()
     view.close()
-    rows = copy.finish()
+    rows = complete(copy.finish(tmp_path / "two"))
     other = LmdbBackend(tmp_path / "two")
     other.write_stored(rows)
     assert Store(other).range(b"\0", b"\0") == store.range(b"\0", b"\0")

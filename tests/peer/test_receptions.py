@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from corum import _transport
+from corum.common import progress
+from corum.common.steps import Steps
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb.codec.raft import encode_message
 from corum.peer.codec import frame
@@ -35,6 +37,7 @@ class Peers:
         self.metrics = Metrics()
         sink = SimpleNamespace(offer=lambda message, done: self.offered.append(done))
         self.durations = PeerDurations(self.metrics.network, self.metrics.disk)
+        self.noted: list[dict[str, Any]] = []
         self.unreadable: list[str] = []
         self.answers: dict[int, tuple[int, str]] = {}
         self.files: set[int] = set()
@@ -44,7 +47,8 @@ class Peers:
     def answer(self, call: int, status: int, text: str = "") -> None:
         self.answers[call] = status, text
 
-    def note(self, *about: Any, **fields: Any) -> None: ...
+    def note(self, *about: Any, **fields: Any) -> None:
+        self.noted.append(fields)
 
     def statistics(self) -> dict[int, LinkStatistics]:
         return self.counts
@@ -56,6 +60,9 @@ class Peers:
 
     def start(self, run: Callable[[], Any], done: Callable[[Any], None]) -> None:
         self.work.append((run, done))
+
+    def start_slice(self, share: str, run: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        self.start(run, done)
 
     def do_work(self) -> None:
         while self.work:
@@ -72,11 +79,11 @@ class Peers:
     def discard(self, file: Any) -> None:
         self.files.remove(file.number)
 
-    def keep(self, file: Any, index: int) -> int:
-        return 2 * NS_PER_MS
-
-    def prepare(self, file: Any, index: int, term: int) -> int:
-        return NS_PER_MS
+    def prepare(self, file: Any, index: int, term: int) -> Steps[int]:
+        for done in range(3):
+            progress.report("checking", done, 3)
+            yield
+        return 3 * NS_PER_MS
 
     # ---- what the test does
 
@@ -113,11 +120,11 @@ def test_a_transfer_from_a_dead_machine_is_abandoned(peers: Peers) -> None:
     peers.head(7, SENDER)
     peers.do_work()
     peers.pass_time(IDLE_NS - NS_PER_S)
-    assert peers.incoming.is_receiving(SENDER)
+    assert peers.incoming.progress_of(SENDER) is not None
     assert peers.files
     peers.pass_time(NS_PER_S)
     peers.do_work()
-    assert not peers.incoming.is_receiving(SENDER)
+    assert peers.incoming.progress_of(SENDER) is None
     assert not peers.files
     assert peers.answers[7][0] == 500
     assert peers.counts[SENDER].snapshots_refused == 1
@@ -133,7 +140,7 @@ def test_silent_connections_do_not_block_other_transfers(peers: Peers) -> None:
     peers.pass_time(IDLE_NS)
     peers.open(9, SENDER)
     assert 9 not in peers.answers
-    assert peers.incoming.is_receiving(SENDER)
+    assert peers.incoming.progress_of(SENDER) is not None
 
 
 def test_a_slow_local_disk_does_not_time_out_the_sender(peers: Peers) -> None:
@@ -144,7 +151,7 @@ def test_a_slow_local_disk_does_not_time_out_the_sender(peers: Peers) -> None:
     peers.do_work()
     for _ in range(3):
         peers.pass_time(IDLE_NS - NS_PER_S)
-        assert peers.incoming.is_receiving(SENDER)
+        assert peers.incoming.progress_of(SENDER) is not None
         peers.chunk(7)
         peers.do_work()
     peers.incoming.end((_transport.HTTP_END, 7, ()))
@@ -159,7 +166,7 @@ def test_a_paused_member_does_not_time_out_its_senders(peers: Peers) -> None:
     """A turn of the loop counts once, even if it took an hour."""
     peers.open(7, SENDER)
     peers.pass_time(3_600 * NS_PER_S, 3_600 * NS_PER_S)
-    assert peers.incoming.is_receiving(SENDER)
+    assert peers.incoming.progress_of(SENDER) is not None
 
 
 def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> None:
@@ -172,7 +179,7 @@ def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> Non
     peers.open(9, SENDER)
     peers.do_work()
     assert set(peers.answers) == {7}
-    assert peers.incoming.is_receiving(SENDER)
+    assert peers.incoming.progress_of(SENDER) is not None
     peers.head(9, SENDER)
     peers.incoming.end((_transport.HTTP_END, 9, ()))
     peers.incoming.cancelled(8)
@@ -180,6 +187,24 @@ def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> Non
     peers.do_work()
     assert set(peers.answers) == {7}
     assert peers.offered
+
+
+def test_a_long_check_tells_the_sender_and_the_log_how_far_it_is(peers: Peers) -> None:
+    peers.open(7, SENDER)
+    peers.head(7, SENDER)
+    peers.do_work()
+    peers.incoming.end((_transport.HTTP_END, 7, ()))
+    answers = set[int | None]()
+    for _ in range(3):
+        peers.pass_time(10 * NS_PER_S)
+        run, done = peers.work.popleft()
+        done(run())
+        answers.add(peers.incoming.progress_of(SENDER))
+    assert len(answers) == 3
+    assert [one["done"] for one in peers.noted if "step" in one] == [0, 1, 2]
+    peers.incoming.cancelled(7)
+    peers.do_work()
+    assert (peers.files, peers.offered) == (set(), [])
 
 
 def test_durations_are_recorded(peers: Peers) -> None:

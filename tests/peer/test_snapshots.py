@@ -15,7 +15,8 @@ from corum.pb.codec.raft import encode_message
 from corum.peer.codec import frame
 from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
-from corum.peer.snapshots import ASK_NS, FEED_NS, RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
+from corum.peer.snapshots import RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
+from corum.peer.transfer import ASK_NS, FEED_NS
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.core.peering import LinkStatistics, PeerDurations
 from corum.telemetry.metrics import Metrics
@@ -30,6 +31,7 @@ class Peers:
         self.work: deque[Any] = deque()
         self.sent: list[bytes] = []
         self.finished = False
+        self.backend = MemoryBackend(MemoryDisk())
         self.calls: dict[int, Any] = {}
         self.identity = Identity(ME, 3, "3.7.3")
         self.peer_urls = ["http://127.0.0.1:2380"]
@@ -52,7 +54,7 @@ class Peers:
 
     def capture(self) -> CapturedState:
         snapshot = Snapshot(7, 1, ConfState((ME, MEMBER)), b"")
-        view = MemoryBackend(MemoryDisk()).view()
+        view = self.backend.view()
         return CapturedState(snapshot, v2store.capture(v2store.Store()), view, False)
 
     def release(self) -> None: ...
@@ -82,7 +84,7 @@ class Peers:
     def snapshot_ended(self, member: int, ok: bool) -> None:
         self.outcomes.append(ok)
 
-    def start(self, run: Any, done: Any) -> None:
+    def start_slice(self, share: str, run: Any, done: Any) -> None:
         self.work.append((run, done))
 
     def transfer(self, *, while_it_is_made: int) -> bytes:
@@ -136,3 +138,27 @@ def test_a_corum_receiver_is_asked_whether_it_needs_more_time(status: int, limit
     peers.peer.is_corum = True
     peers.peer.request = lambda *request: request[-1](status, [], b"")
     assert peers.time_until_failure() == limit_ns
+
+
+def test_a_receiver_that_gets_on_has_no_deadline() -> None:
+    peers = Peers()
+    peers.peer.is_corum = True
+    peers.peer.request = lambda *request: request[-1](200, [], b"%d" % peers.now_ns)
+    with pytest.raises(AssertionError, match="no deadline"):
+        peers.time_until_failure()
+
+
+@pytest.mark.parametrize("is_blocked", [False, True])
+def test_an_aborted_transfer_closes_its_view_once_no_worker_reads_it(is_blocked: bool) -> None:
+    peers = Peers()
+    peers.backend.put("key", b"large", bytes(3 << 20))
+    peers.wire.http_send = lambda call, data: True
+    peers.outgoing.start(peers.peer, Message(MessageType.SNAP))  # type: ignore[arg-type]
+    if is_blocked:
+        run, done = peers.work.popleft()
+        done(run())
+    peers.calls[CALL].end(1, "reset", 0)
+    assert (peers.outcomes, peers.backend.open_views) == ([False], 0 if is_blocked else 1)
+    for run, done in list(peers.work):
+        done(run())
+    assert (peers.outcomes, peers.backend.open_views) == ([False], 0)

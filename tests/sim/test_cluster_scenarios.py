@@ -9,6 +9,7 @@ import pytest
 from corum.backend.thresholds import Thresholds
 from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
+from corum.server.core.ports import Share
 from corum.sim.environment.machines import Machine, Mangling
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Client, Operation
@@ -241,16 +242,16 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     for number in range(30):
         scene.put(b"k", b"%d" % number)
     begun: list[float] = []
-    start = behind.jobs.start
+    start = behind.jobs.start_slice
 
-    def slowly(run: Callable[[], object], done: Callable[[object], None]) -> None:
+    def slowly(share: Share, run: Callable[[], object], done: Callable[[object], None]) -> None:
         if getattr(run, "__qualname__", "").startswith("Reception._write"):
             begun.append(scene.world.now_ns)
-            behind.later(30 * NS_PER_S, lambda: start(run, done))
+            behind.later(30 * NS_PER_S, lambda: start(share, run, done))
         else:
-            start(run, done)
+            start(share, run, done)
 
-    behind.jobs.start = slowly
+    behind.jobs.start_slice = slowly
     told: list[tuple[int, int]] = []
     leader.peers.outgoing._durations.snapshot_sent = lambda *what: told.append(what)
     scene.heal()
@@ -263,7 +264,7 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     revision = leader.node.stores.kv.revision
     scene.until(lambda: behind.node.stores.kv.revision == revision, "it never has it", 150)
     assert scene.leader is leader
-    assert len(begun) <= 2, "once for what came first, once for the rest"
+    assert len(begun) <= 3, "for what came first, for the rest, and for the conversion"
     scene.until(lambda: bool(told), "nobody is told that it was sent")
     ((member, took_ns),) = told
     assert (member, link.statistics.snapshots_going) == (behind.node.members.local, 0)

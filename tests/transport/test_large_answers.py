@@ -16,7 +16,7 @@ import pytest
 
 from corum import _transport
 from corum.backend import schema
-from corum.backend.bbolt_transfer import commit
+from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.pb.wire import bytes_field
 

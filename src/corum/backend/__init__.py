@@ -9,7 +9,8 @@ over sealed over committed), `layered` (batches, shared by both backends), then 
 the number and age of views), `lmdb_backend` and `memory_backend`. The limits of LMDB stay in
 `lmdb_long_keys` and `lmdb_map`. `lmdb_writer` commits to a file, and `lmdb_rewrite` defragments it.
 `lmdb_checksums` finds damage, and `lmdb_salvage` reads around it.
-`bbolt` is Go etcd's format.
+`bbolt` is Go etcd's format. `saved` opens a file of either format, `copying` sends a backend as it
+is, and `incoming` receives one.
 """
 
 from corum.backend.backend import (

@@ -136,6 +136,41 @@ class DefragmentJob(Protocol):
         ...
 
 
+class SavedBucket(Protocol):
+    """One bucket of a file."""
+
+    name: bytes
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of `key`, or None."""
+        ...
+
+    def last(self) -> Row | None:
+        """Return the row with the greatest key."""
+        ...
+
+    def scan(self) -> Iterator[list[Row]]:
+        """Yield all rows in key order, in non-empty batches."""
+        ...
+
+
+class Saved(Protocol):
+    """A database file that is open for reading (`saved`). A context manager."""
+
+    @property
+    def size(self) -> int:
+        """Bytes of pages in use or free."""
+        ...
+
+    def buckets(self) -> Iterator[SavedBucket]:
+        """Yield the file's etcd buckets, sorted by name."""
+        ...
+
+    def __enter__(self) -> Saved: ...
+
+    def __exit__(self, *_: object) -> None: ...
+
+
 class Backend(Protocol):
     """A member's storage. The module's docstring says which thread may call which method."""
 

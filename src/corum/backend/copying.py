@@ -14,13 +14,14 @@ import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from struct import Struct
-from typing import Final
+from typing import BinaryIO, Final
 
 from corum._transport import crc32c
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BadCopy
 from corum.backend.layers import Data
-from corum.backend.lmdb_checksums import Checksums, Meta, check_file
+from corum.backend.lmdb_checksums import Checksums, Meta, checking
+from corum.common.steps import Steps
 from corum.common.values import GIB
 
 MARK: Final = b"corum: a backend as it is, 1\n"
@@ -94,10 +95,9 @@ def _unpacked(body: bytes) -> tuple[str, Data]:
 class Copy:
     """Receives a copy of a backend. The file is valid only after `finish`."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        # buffered, so a write stores the whole piece or raises an error
-        self._file = path.open("wb")
+    def __init__(self, file: BinaryIO) -> None:
+        """`file` is buffered, so that a write stores the whole piece or raises an error."""
+        self._file = file
         self._head = b""
         self._head_bytes = len(MARK)
         """The expected size of the next header: `MARK` first, then frame headers."""
@@ -160,17 +160,12 @@ class Copy:
             self._above.append(_unpacked(b"".join(self._rows)))
             self._rows = []
 
-    def finish(self) -> list[tuple[str, Data]]:
-        """Check the complete file, and return the rows to write to it. Raises BadCopy, OSError."""
-        self.close()
+    def finish(self, path: Path) -> Steps[list[tuple[str, Data]]]:
+        """Check the closed file, and return the rows to write to it. Raises BadCopy, OSError."""
         if self._kind != _END or self._head:
             raise BadCopy("a copy of a backend does not end where it says")
         try:
-            check_file(self._path)
+            yield from checking(path, is_cached=True)
         except BackendCorrupt as error:
             raise BadCopy(f"the sender's database is damaged: {error.cause}") from None
         return self._above
-
-    def close(self) -> None:
-        """Abandon an incomplete copy. Idempotent."""
-        self._file.close()

@@ -33,7 +33,8 @@ from corum._transport import PageDamage, Pages, Table, TransportError, crc32c
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError, Findings
 from corum.backend.lmdb_long_keys import DATABASES, OF_INDEX
-from corum.common import system
+from corum.common import progress, system
+from corum.common.steps import Steps
 from corum.common.values import MIB, value
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ GROUP_BYTES: Final = 4 * Pages.GROUP_PAGES
 UNLIMITED: Final = (1 << 64) - 1
 
 META: Final = Struct("=24x48s48sQQ")
+_CHECK_BYTES: Final = 8 * MIB
 _META_PAGES: Final = 2
 _OPTIONS_BYTES: Final = 6  # at the start of a tree's record
 _UNWRITTEN_PAGES_MAX: Final = 1 << 20
@@ -152,7 +154,8 @@ class Checksums:
         if not self._load_stored():
             read_ahead(self.path)
             names = [name for name in trees if name not in _BOOKKEEPING]
-            self._in_tables = sum(self._adopt(name, trees[name]) for name in names)
+            with progress.of_io("computing checksums", self.path.stat().st_size):
+                self._in_tables = sum(self._adopt(name, trees[name]) for name in names)
         if not self.is_saved:
             self.check_free_list()
 
@@ -330,17 +333,28 @@ def row_check(key: bytes, stored: bytes) -> bytes:
     return _U32.pack(crc32c(key + stored))
 
 
-def check_file(path: Path) -> None:
+def checking(path: Path, *, is_cached: bool = False) -> Steps[None]:
     """Check all of a file that no process writes. Raises BackendError, OSError.
 
     etcd's buckets come first, so that `is_index_only` of the error holds for the whole file.
     """
     checksums = Checksums(path)
     checksums.load(checksums.meta)
-    if not checksums.digests:
+    if checksums.digests:  # the file had no checksums, so `load` has read all of it
+        return
+    if not is_cached:
         read_ahead(path)
-        checksums.check_all(sorted(DATABASES, key=_DERIVED.__contains__))
-        checksums.check_free_list()
+    names = sorted(DATABASES, key=_DERIVED.__contains__)
+    done = 0
+    total = sum(checksums.table(name).pages() for name in names) * checksums.pages.page_bytes
+    for name in names:
+        record, rest = checksums.trees.get(name, b""), b""
+        while rest is not None:
+            rest, size, _ = checksums.check(name, record, rest, _CHECK_BYTES, from_disk=False)
+            done += size
+            progress.report("checking the database", done, total)
+            yield
+    checksums.check_free_list()
 
 
 def _damaged(findings: Findings, path: Path, name: str, text: str) -> BackendCorrupt:
@@ -350,7 +364,7 @@ def _damaged(findings: Findings, path: Path, name: str, text: str) -> BackendCor
 
 def read_ahead(path: Path) -> None:
     """Fill the kernel's cache in the file's order, which is much faster than the trees' order."""
-    buffer = bytearray(MIB)
+    buffer, size = bytearray(MIB), path.stat().st_size
     with path.open("rb", buffering=0) as file, suppress(OSError):  # the page may be a free one
         while file.readinto(buffer):
-            pass
+            progress.report("reading the database", file.tell(), size)

@@ -17,13 +17,14 @@ import lmdb
 from corum.backend import schema
 from corum.backend.backend import BackendError, Row
 from corum.backend.layers import Base
-from corum.backend.lmdb_checksums import Checksums, Meta, check_file
+from corum.backend.lmdb_checksums import Checksums, Meta, checking
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
 from corum.backend.lmdb_map import create_lock, lock_of
 from corum.backend.lmdb_writer import finish_copy
 from corum.common import system
 from corum.common.files import is_same_file
+from corum.common.steps import complete
 
 if TYPE_CHECKING:
     from lmdb import Environment
@@ -49,7 +50,7 @@ def check_database(path: Path) -> None:
     """
     with path.open("rb") as file:
         system.drop_cache(file.fileno())
-    check_file(path)
+    complete(checking(path))
 
 
 class LmdbFile:

@@ -1,49 +1,25 @@
-"""Read-only access to a database file in either format: etcd's bbolt or corum's LMDB."""
+"""Database files that no backend has open, in either format: etcd's bbolt or corum's LMDB."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Protocol
 
-from corum.backend.backend import Row
-from corum.backend.bbolt_read import Database
+from corum.backend import schema
+from corum.backend.backend import Saved, SavedBucket
+from corum.backend.bbolt import BboltError, Database
 from corum.backend.lmdb_read import LmdbFile, is_lmdb
+from corum.backend.lmdb_writer import remove_database
 
-
-class SavedBucket(Protocol):
-    """One bucket of a file."""
-
-    name: bytes
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return the value of `key`, or None."""
-        ...
-
-    def last(self) -> Row | None:
-        """Return the row with the greatest key."""
-        ...
-
-    def scan(self) -> Iterator[list[Row]]:
-        """Yield all rows in key order, in non-empty batches."""
-        ...
-
-
-class Saved(Protocol):
-    """An open database file. A context manager."""
-
-    @property
-    def size(self) -> int:
-        """Bytes of pages in use or free."""
-        ...
-
-    def buckets(self) -> Iterator[SavedBucket]:
-        """Yield the file's etcd buckets, sorted by name."""
-        ...
-
-    def __enter__(self) -> Saved: ...
-
-    def __exit__(self, *_: object) -> None: ...
+__all__ = [
+    "Saved",
+    "SavedBucket",
+    "index_in",
+    "is_bbolt",
+    "is_lmdb",
+    "open_saved",
+    "remove_database",
+    "value_in",
+]
 
 
 def open_saved(path: Path) -> Saved:
@@ -56,3 +32,19 @@ def value_in(saved: Saved, bucket: str, key: bytes) -> bytes | None:
     name = bucket.encode()
     found = next((each for each in saved.buckets() if each.name == name), None)
     return None if found is None else found.get(key)
+
+
+def index_in(database: Path) -> int:
+    """Return the consistent index of a database file."""
+    with open_saved(database) as saved:
+        return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
+
+
+def is_bbolt(path: Path) -> bool:
+    if not path.exists() or is_lmdb(path):
+        return False
+    try:
+        Database(path).close()
+    except BboltError:
+        return False
+    return True

@@ -7,14 +7,20 @@ The listener belongs to the thread, so the functions in between need no paramete
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from typing import Final
+
+from corum.common import system
 
 Listener = Callable[[str, int, int], None]
 """Takes the step's name, the work done, and all its work in the same unit (0 if unknown)."""
 
+_IO_POLL_S: Final = 0.5
+_IO_BYTES_MIN: Final = 1 << 16
+"""Less than this is not progress, because looking at the counter also reads."""
 _LISTENERS: Final[ContextVar[tuple[Listener, ...]]] = ContextVar("progress", default=())
 
 
@@ -32,3 +38,31 @@ def reported_to(listener: Listener) -> Generator[None]:
         yield
     finally:
         _LISTENERS.reset(token)
+
+
+@contextmanager
+def of_io(step: str, total_bytes: int) -> Generator[None]:
+    """Report the bytes that the process reads during a long call that cannot report them itself."""
+    is_over, first = threading.Event(), _read_bytes()
+
+    def watch() -> None:
+        reported = first
+        while not is_over.wait(_IO_POLL_S):
+            if (now := _read_bytes()) >= reported + _IO_BYTES_MIN:
+                reported = now
+                report(step, min(now - first, total_bytes), total_bytes)
+
+    watcher = threading.Thread(target=copy_context().run, args=(watch,), daemon=True)
+    if _LISTENERS.get():
+        watcher.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        if watcher.is_alive():
+            watcher.join()
+
+
+def _read_bytes() -> int:
+    words = system.read_proc("self/io").split()
+    return int(words[1]) if words else 0

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.backend.saved import index_in
 from corum.common.files import PART
 from corum.common.values import ClusterId, MemberId, value
 from corum.daemon import forcing, notes, received_databases
@@ -153,7 +154,7 @@ def require_unused(data: DataDir, backend: Backend) -> None:
     """
     is_used = received_databases.consistent_index(backend) or backend.bucket(schema.KEY).last()
     if not is_used and data.has_other_database():
-        is_used = received_databases.index_in(data.bbolt)
+        is_used = index_in(data.bbolt)
     if is_used or any(data.snap.glob("*.snap")):
         raise WalFilesMissing(
             f"{data.wal} holds no log, but {data.snap} holds a database: check --wal-dir"

@@ -6,7 +6,7 @@ import errno
 from typing import Final
 
 from corum.backend import BackendCorrupt, BackendError, BackendFull
-from corum.backend.bbolt_format import BboltError
+from corum.backend.bbolt import BboltError
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.membership.lineage import Replaced
 from corum.raft import LogLost

@@ -11,10 +11,10 @@ from dataclasses import asdict
 from typing import Final, Literal, get_args
 
 from corum.backend import BackendCorrupt, BackendError, schema
+from corum.backend.saved import is_bbolt
 from corum.common.files import write_file
 from corum.common.values import NS_PER_S, value
 from corum.daemon import notes
-from corum.daemon.received_databases import is_bbolt
 from corum.mvcc.index import INDEXED_KEY
 from corum.mvcc.revision import stored_key
 from corum.telemetry.logger import Logger

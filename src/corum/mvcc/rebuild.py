@@ -6,15 +6,18 @@ may be interrupted: the index is marked as complete only at the end.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from corum.backend import Backend, BackendError, schema
+from corum.common import progress
+from corum.common.steps import Steps, complete
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY
 from corum.mvcc.revision import MAIN, main_of
 
 _BATCH_ROWS: Final = 10_000
+_ROW_COST_BYTES: Final = 16_384
+"""Reading this many bytes counts as one more row of a batch."""
 _SCAN_ROWS: Final = 64
 """Rows read at a time. The number is small because each row may hold a megabyte."""
 
@@ -27,49 +30,43 @@ def needs_index(backend: Backend) -> bool:
     )
 
 
-class Indexing:
-    """Builds a backend's index incrementally, from revisions in ascending order."""
-
-    def __init__(self, backend: Backend) -> None:
-        backend.defer_own = False
-        self._backend = backend
-        self._buckets = Buckets(backend)
-
-    def add(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """Index rows of the `key` bucket. The caller commits rows and index together."""
-        add = self._buckets.add_revision
-        for stored, kv in rows:
-            add(stored, kv)
-        self._backend.put(schema.INDEX_META, INDEXED_KEY, MAIN.pack(main_of(rows[-1][0])))
-
-    def finish(self) -> None:
-        """Mark the index as complete. The mark is written with the next commit."""
-        self._backend.put(schema.INDEX_META, LAYOUT_KEY, LAYOUT)
-
-
 def rebuild_index(backend: Backend) -> None:
     """Rebuild the index, with commits in between; needs exclusive use of the backend.
 
     Raises BackendError. Call it before `Store(backend)`, and never on the loop of a running member.
     """
+    complete(indexing(backend))
+
+
+def indexing(backend: Backend) -> Steps[None]:
+    """Like `rebuild_index`, with a pause after each commit."""
     backend.defer_own = False
     for name in schema.OWN_BUCKETS:
+        done, total = 0, backend.bucket(name).entries()
         while rows := backend.range(name, limit=_BATCH_ROWS):
             backend.bucket(name).pending.update(dict.fromkeys([key for key, _ in rows]))
             _commit(backend)
-    indexing = Indexing(backend)
-    waiting = 0
+            done += len(rows)
+            progress.report("deleting the old index", done, total)
+            yield
+    buckets = Buckets(backend)
+    done = waiting = 0
     bumps: list[bytes] = []
-    for rows in backend.bucket(schema.KEY).scan(rows=_SCAN_ROWS):
-        indexing.add(rows)
+    for rows in buckets.key.scan(rows=_SCAN_ROWS):
+        for stored, kv in rows:
+            buckets.add_revision(stored, kv)
+        buckets.index_meta.put(INDEXED_KEY, MAIN.pack(main_of(rows[-1][0])))
         bumps += [stored for stored, kv in rows if not kv]
-        waiting += len(rows)
+        done += len(rows)
+        waiting += len(rows) + sum([len(kv) for _, kv in rows]) // _ROW_COST_BYTES
         if waiting >= _BATCH_ROWS:
             waiting = 0
             _commit(backend)
+            progress.report("building the index", done, buckets.key.entries())
+            yield
     for stored in bumps[:-1]:  # Go's etcd keeps only the empty row of the last --bump-revision
-        backend.bucket(schema.KEY).delete(stored)
-    indexing.finish()
+        buckets.key.delete(stored)
+    buckets.index_meta.put(LAYOUT_KEY, LAYOUT)
     _commit(backend)
 
 

@@ -401,7 +401,8 @@ class Peers:
             self._posted(event, found)
         elif path == RECEIVING:
             sender = rules.member_id(found.get("x-server-from", ""))
-            self.answer(call, 200 if self.incoming.is_receiving(sender) else 404)
+            steps = self.incoming.progress_of(sender)
+            self.answer(call, 404 if steps is None else 200, str(steps or ""))
         else:
             self._endpoints.answer(call, verb, target, found, body)
 

@@ -1,13 +1,15 @@
-"""Receives snapshots from other members (peer-wire §3). `snapshots` sends them.
+"""Receives snapshots from other members (peer-wire §3). `transfer` sends them.
 
-The database is written as it arrives and converted to a second backend, on the fly if the sender is
-corum. Only then does Raft get the snapshot, so installing it just swaps files.
+The database is written as it arrives, and then checked or converted to a second backend in slices.
+Only then does Raft get the snapshot, so installing it just swaps files.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from corum.common import progress
+from corum.common.steps import Steps
 from corum.common.values import NS_PER_S, TransportEvent
 from corum.pb.codec.raft import decode_message
 from corum.pb.wire import Malformed
@@ -16,14 +18,15 @@ from corum.peer.local import SnapshotSink
 from corum.peer.rules import OTHER_MEMBER, address_of, member_id
 from corum.raft import Message, MessageType, RaftError
 from corum.server.core.peering import PeerDurations, SnapshotTimes
-from corum.server.core.ports import Jobs
+from corum.server.core.ports import RECOVERY, Jobs
 
 if TYPE_CHECKING:
     from corum.peer.port import Port
 
 ENVELOPE_MAX: Final = 512 * 1024 * 1024
 RECEIVING: Final = "/raft/receiving"
-"""Answers 200 while the caller's snapshot is being received, else 404. Go etcd always says 404."""
+"""Answers 200 while the caller's snapshot is being received, with a number that grows as the work
+gets on; else 404. Go etcd always says 404."""
 AHEAD_BYTES: Final = 2 << 20
 """Reading pauses when more than this is received but not yet written."""
 RECEIVED_MAX: Final = 2
@@ -35,6 +38,8 @@ its connection. etcd waits 5 s.
 The longer timeout tolerates a slow or paused sender, at the cost of occupying one of the
 `RECEIVED_MAX` slots.
 """
+REPORT_NS: Final = 5 * NS_PER_S
+"""The log tells this often how far the check or conversion of a database is."""
 STEP_MAX_NS: Final = NS_PER_S
 """The maximum idle time counted per tick, because a paused loop cannot receive data."""
 
@@ -48,12 +53,8 @@ class DatabaseStore(Protocol):
 
     def discard(self, file: Any) -> None: ...
 
-    def keep(self, file: Any, index: int) -> int:
-        """Store the file durably under `index`, and return the sync time in ns."""
-        ...
-
-    def prepare(self, file: Any, index: int, term: int) -> int:
-        """Convert the database to a second backend, and return any further sync time in ns."""
+    def prepare(self, file: Any, index: int, term: int) -> Steps[int]:
+        """Store the database durably as a second backend, and return the sync time in ns."""
         ...
 
 
@@ -97,9 +98,10 @@ class Incoming:
         else:
             self._receptions[call] = Reception(self, self._databases, call, sender, address)
 
-    def is_receiving(self, member: int) -> bool:
-        """Whether a snapshot from this member is being received."""
-        return any(each.sender == member for each in self._receptions.values())
+    def progress_of(self, member: int) -> int | None:
+        """Return a number that grows while this member's snapshot gets on, or None without one."""
+        steps = [each.steps for each in self._receptions.values() if each.sender == member]
+        return sum(steps) if steps else None
 
     def tick(self, now_ns: int) -> None:
         """Abort stalled receptions."""
@@ -161,11 +163,18 @@ class Reception:
         self._gone = False
         self._idle_ns = 0
         """How long no new data has arrived since all received data was written."""
-        self._began_ns = self._peers.now_ns
+        self._began_ns = self._reported_ns = self._peers.now_ns
         self._saved_ns = self._synced_ns = 0
+        self._preparing: Steps[int] | None = None
+        self._reached: dict[str, object] = {}
+        """The last report of `_preparing`, set by the worker."""
+        self.steps = 0
+        """Slices of work on the complete database, and ticks while it waits to be installed."""
 
     def waited(self, step_ns: int) -> None:
         """Add idle time and abort at the limit. Time spent on local writes does not count."""
+        if self._whole and not self._writing:
+            self.steps += 1  # behind a defragmentation, for example
         if self._writing or self._whole:
             return
         self._idle_ns += step_ns
@@ -259,8 +268,14 @@ class Reception:
 
     def _discard(self) -> None:
         file, self._file = self._file, None
+
+        def discard() -> None:
+            if self._preparing is not None:
+                self._preparing.close()
+            self._databases.discard(file)
+
         if file is not None:
-            self._jobs.start(lambda: self._databases.discard(file), _nothing)
+            self._jobs.start(discard, _nothing)
 
     def _refuse(self, status: int, text: str) -> None:
         message = "failed to save incoming database snapshot"
@@ -279,27 +294,40 @@ class Reception:
         assert snapshot is not None
         self._writing = True
 
-        def write() -> int:
+        def write() -> int | None:
             if self._file is None:
                 self._file = databases.create()
-            self._file.write(*waiting)
-            if not whole:
-                return 0
-            synced_ns = databases.keep(self._file, snapshot.index)
-            return synced_ns + databases.prepare(self._file, snapshot.index, snapshot.term)
+            if waiting:
+                self._file.write(*waiting)
+            if whole and self._preparing is None:
+                self._preparing = databases.prepare(self._file, snapshot.index, snapshot.term)
+            return self._prepare()
 
-        self._jobs.start(write, lambda result: self._written(result, size, whole))
+        self._jobs.start_slice(RECOVERY, write, lambda result: self._written(result, size))
 
-    def _written(self, result: Any, size: int, whole: bool) -> None:
+    def _prepare(self) -> int | None:
+        """Run the next step of `_preparing`, if any. Return its result after the last one."""
+
+        def reached(step: str, done: int, total: int) -> None:
+            self._reached = {"step": step, "done": done, "total": total}
+
+        try:
+            with progress.reported_to(reached):
+                return None if self._preparing is None else next(self._preparing)
+        except StopIteration as end:
+            return end.value
+
+    def _written(self, result: Any, size: int) -> None:
         self._writing = False
         self._idle_ns = 0
         if self._gone:
             self._discard()
         elif isinstance(result, BaseException):
             self._refuse(500, f"failed to save KV snapshot ({result})")
-        elif not whole:
+        elif result is None:
             self._ahead -= size
             self._open_window()
+            self._count_step()
             self._write()
         else:
             self._file = None
@@ -307,6 +335,12 @@ class Reception:
             message = self._message
             assert message is not None
             self._sink.offer(message, self._stepped)
+
+    def _count_step(self) -> None:
+        self.steps += 1
+        if self._reached and self._peers.now_ns >= self._reported_ns + REPORT_NS:
+            self._reported_ns = self._peers.now_ns
+            self._peers.note("preparing database snapshot", self.sender, "info", **self._reached)
 
     def _stepped(self, error: RaftError | None) -> None:
         if self._gone:

@@ -19,8 +19,8 @@ from corum.backend.bbolt import (
     with_trailer,
     write_database,
 )
-from corum.backend.bbolt_read import _branches
-from corum.backend.bbolt_write import _Level
+from corum.backend.bbolt.read import _branches
+from corum.backend.bbolt.write import _Level
 from corum.common.files import write_file
 from support.go_files import golden
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from corum.backend.bbolt import image_of, load, with_trailer
-from corum.backend.bbolt_read import Database
+from corum.backend.bbolt.read import Database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM

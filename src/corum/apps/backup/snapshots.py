@@ -25,7 +25,7 @@ from corum.apps.backup.users import Users, read_users
 from corum.apps.backup.v2_keys import V2Keys
 from corum.backend import schema
 from corum.backend.bbolt import Database
-from corum.backend.bbolt_read import Bucket
+from corum.backend.bbolt.read import Bucket
 from corum.client.errors import ClientError
 from corum.common.values import value
 from corum.membership.lineage import Lineage

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.backend.backend import BackendError
-from corum.backend.bbolt_format import BboltError
+from corum.backend.bbolt import BboltError
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, Invocation
 from corum.common.values import NS_PER_S, value
 from corum.wal import DataDir, WalError

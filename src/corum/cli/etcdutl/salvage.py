@@ -6,11 +6,11 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from corum.backend.saved import is_bbolt
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_s
 from corum.cli.progress import progress_bar
 from corum.common.gotext import quote
-from corum.daemon.received_databases import is_bbolt
 from corum.daemon.salvage import MayBeStale, Salvaged, salvage
 from corum.datadir.rewriting import member_locked
 

@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Final, Literal
 
 from corum.backend import BackendError, schema
+from corum.backend.saved import index_in, is_bbolt
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import value
 from corum.daemon import boot, failures, forcing, notes, repairs, successor_file
-from corum.daemon.received_databases import index_in, is_bbolt, whole_of
+from corum.daemon.received_databases import whole_of
 from corum.daemon.rejoin import stored
 from corum.datadir.force_new_cluster import members_after
 from corum.datadir.stopped import (

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Final
 
 from corum.backend import BackendError, schema
-from corum.backend.bbolt_format import BboltError
-from corum.backend.saved import Saved, open_saved, value_in
+from corum.backend.bbolt import BboltError
+from corum.backend.saved import Saved, index_in, open_saved, value_in
 from corum.common.values import MIB, value
 from corum.daemon import notes
-from corum.daemon.received_databases import index_in, whole_of
+from corum.daemon.received_databases import whole_of
 from corum.daemon.standing import (
     IS_CORRUPT,
     Standing,

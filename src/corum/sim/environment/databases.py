@@ -13,6 +13,7 @@ from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, load
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.backend.thresholds import Thresholds
+from corum.common.steps import Steps
 from corum.mvcc.rebuild import rebuild_index
 from corum.raft import Snapshot
 from corum.sim.environment.disk import Disk
@@ -57,8 +58,7 @@ class Files(Protocol):
 
     def create(self) -> Any: ...
     def discard(self, file: Any) -> None: ...
-    def keep(self, file: Any, index: int) -> None: ...
-    def prepare(self, file: Any, index: int, term: int) -> None: ...
+    def prepare(self, file: Any, index: int, term: int) -> Steps[object]: ...
     def install(self, backend: Any, snapshot: Snapshot) -> None: ...
     def release(self, index: int) -> None: ...
     def take_over(self, backend: Any, snapshot: Snapshot) -> None: ...
@@ -81,15 +81,10 @@ class Databases:
     def discard(self, file: Any) -> None:
         self.files.discard(file)
 
-    def keep(self, file: Any, index: int) -> int:
+    def prepare(self, file: Any, index: int, term: int) -> Steps[int]:
         self._machine.effect("database: before it is kept")
-        self.files.keep(file, index)
+        yield from self.files.prepare(file, index, term)
         self._machine.effect("database: kept")
-        return 0
-
-    def prepare(self, file: Any, index: int, term: int) -> int:
-        self.files.prepare(file, index, term)
-        self._machine.effect("database: prepared")
         return 0
 
     def install(self, backend: Backend, snapshot: Snapshot) -> None:
@@ -123,10 +118,9 @@ class MemoryFiles:
     def discard(self, file: Any) -> None:
         pass
 
-    def keep(self, file: Any, index: int) -> None:
+    def prepare(self, file: Any, index: int, term: int) -> Steps[None]:
+        yield
         self._disk.databases[index] = bytes(file)
-
-    def prepare(self, file: Any, index: int, term: int) -> None:
         self._disk.received[index] = self._load(index, term)
 
     def _load(self, index: int, term: int) -> MemoryDisk:

@@ -13,11 +13,13 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from corum.backend.backend import Backend, BackendError
+from corum.backend.incoming import IncomingDatabase
 from corum.backend.layers import Data, Overlay
 from corum.backend.lmdb_backend import LmdbBackend, _Batch
 from corum.backend.thresholds import Thresholds
+from corum.common.steps import Steps
 from corum.common.values import MIB
-from corum.daemon.received_databases import Arriving, Received, take_over
+from corum.daemon.received_databases import Received, take_over
 from corum.raft import Snapshot
 from corum.sim.environment.disk import Disk
 from corum.wal import DataDir, SnapshotFiles
@@ -51,7 +53,7 @@ class LmdbFiles:
         self._directory = TemporaryDirectory(prefix="corum-sim-")
         self._data = DataDir(Path(self._directory.name), None)
         self._data.create()
-        self._opened: list[Backend | Arriving] = []
+        self._opened: list[Backend | IncomingDatabase] = []
 
     def open(self, thresholds: Thresholds) -> Backend:
         self._close_files()
@@ -60,7 +62,7 @@ class LmdbFiles:
         self._opened.append(backend)
         return backend
 
-    def create(self) -> Arriving:
+    def create(self) -> IncomingDatabase:
         file = self._received.create()
         self._opened.append(file)
         return file
@@ -68,12 +70,9 @@ class LmdbFiles:
     def discard(self, file: Any) -> None:
         self._received.discard(file)
 
-    def keep(self, file: Any, index: int) -> None:
-        self._received.keep(file, index)
-
-    def prepare(self, file: Any, index: int, term: int) -> None:
+    def prepare(self, file: Any, index: int, term: int) -> Steps[int]:
         self._disk.check_space()
-        self._received.prepare(file, index, term)
+        return self._received.prepare(file, index, term)
 
     def install(self, backend: Any, snapshot: Snapshot) -> None:
         self._received.install(backend, snapshot)

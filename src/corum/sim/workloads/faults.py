@@ -28,7 +28,6 @@ RARE: Final = (
     "cut: new segment named",
     "database: before it is kept",
     "database: kept",
-    "database: prepared",
     "database: before it is installed",
     "database: installed",
 )

@@ -10,10 +10,11 @@ from collections.abc import Container, Sequence
 from typing import Final
 
 from corum.backend import schema
-from corum.backend.backend import Backend, View
-from corum.backend.bbolt_format import Row
-from corum.backend.bbolt_write import Image, Source
-from corum.backend.saved import Saved
+from corum.backend.backend import Backend, Saved, View
+from corum.backend.bbolt.format import Row
+from corum.backend.bbolt.write import Image, Source
+from corum.common import progress
+from corum.common.steps import Steps, complete
 from corum.common.values import MIB
 
 _BATCH_ROWS: Final = 50_000
@@ -46,6 +47,21 @@ def load(
     are not copied. The key index is not built; see `corum.mvcc.rebuild`. Commits in batches, so an
     error leaves a partial copy. Raises BboltError, BackendError.
     """
+    steps = loading(
+        database, backend, consistent_index=consistent_index, term=term, leave_out=leave_out
+    )
+    return complete(steps)
+
+
+def loading(
+    database: Saved,
+    backend: Backend,
+    *,
+    consistent_index: int,
+    term: int,
+    leave_out: Container[str] = (),
+) -> Steps[list[str]]:
+    """Like `load`, with a pause after each commit."""
     unknown: list[str] = []
     filling = Filling(backend)
     for bucket in database.buckets():
@@ -58,6 +74,8 @@ def load(
         for rows in bucket.scan():
             if filling.add(name, rows):
                 commit(backend, consistent_index, term)
+                progress.report("copying the database", backend.size, database.size)
+                yield
     commit(backend, consistent_index, term)
     return unknown
 

@@ -6,9 +6,7 @@ a quarter of the work), the second yields the file from front to back. A tempora
 write and a read of the whole store instead. Memory use is one page per level of a tree.
 
 Pages are filled completely. Leaves and branches are written as they fill, and the catalog of
-buckets comes last. Page 0 describes this order, so that a corum member can read the file while it
-arrives (`bbolt_stream`). No freelist is written: etcd never writes one, and bbolt rebuilds it on
-opening.
+buckets comes last. No freelist is written: etcd never writes one, and bbolt rebuilds it on opening.
 """
 
 from __future__ import annotations
@@ -21,7 +19,8 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from corum._transport import crc32c
-from corum.backend.bbolt_format import (
+from corum.backend.bbolt.checksum import MARK_AT, Span, mark_of, with_checksum
+from corum.backend.bbolt.format import (
     BRANCH,
     BRANCH_ELEMENT,
     BUCKET,
@@ -43,7 +42,6 @@ from corum.backend.bbolt_format import (
     fnv1a,
     is_unordered,
 )
-from corum.backend.bbolt_stream import MARK_AT, Span, mark_of, with_checksum
 from corum.common.files import write_file
 from corum.common.steps import Steps, complete
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from struct import error as StructError
 from typing import Final, NamedTuple
 
-from corum.backend.bbolt_format import (
+from corum.backend.bbolt.format import (
     BRANCH,
     BRANCH_ELEMENT,
     BUCKET,

@@ -1,0 +1,68 @@
+"""The checksum that corum adds to the bbolt files that it writes, in places that bbolt ignores.
+
+The unused end of the last page holds a CRC-32C of the file, unless a release before 0.4.0 wrote it.
+A marker in page 0 says that corum wrote the file. bbolt's first commit overwrites the marker, so a
+file that Go's etcd has changed since is not checked. The marker also lists each bucket's pages,
+with which release 0.4.0 parses the file while it arrives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from struct import Struct
+from typing import Final, NamedTuple
+
+from corum._transport import crc32c
+from corum.backend.bbolt.format import CHECKSUM, PAGE_BYTES, BboltError, fnv1a
+
+MARK_AT: Final = 1_024
+"""Offset of the marker in page 0."""
+_MARK: Final = b"corum: buckets in order, 1\n"
+_COUNT: Final = Struct("<I")
+_SPAN: Final = Struct("<HQQ")
+_SUM_MARK: Final = b"corum: crc32"
+_SUM: Final = Struct(f"<{len(_SUM_MARK)}sI")
+
+
+class Span(NamedTuple):
+    """The page range [first, end) that holds one bucket."""
+
+    name: bytes
+    first: int
+    end: int
+
+
+def mark_of(spans: Sequence[Span]) -> bytes:
+    """Encode `spans` as the marker for page 0. Return b"" if it does not fit."""
+    parts = [_COUNT.pack(len(spans))]
+    for span in spans:
+        parts += (_SPAN.pack(len(span.name), span.first, span.end), span.name)
+    body = b"".join(parts)
+    mark = _MARK + body + CHECKSUM.pack(fnv1a(body))
+    return mark if MARK_AT + len(mark) <= PAGE_BYTES else b""
+
+
+def with_checksum(crc: int, page: bytes, used_bytes: int) -> bytes:
+    """Add the checksum to a file's last page, if it fits. `crc` covers all earlier pages."""
+    body = page[: -_SUM.size]
+    return body + _SUM.pack(_SUM_MARK, crc32c(body, crc)) if used_bytes <= len(body) else page
+
+
+class Checksum:
+    """Checks a file from its bytes, in pieces of any size."""
+
+    def __init__(self) -> None:
+        self._head = self._tail = b""
+        self._crc = 0
+        """The checksum of the bytes before `_tail`."""
+
+    def add(self, piece: bytes) -> None:
+        self._head += piece[: PAGE_BYTES - len(self._head)]
+        data = self._tail + piece
+        self._crc, self._tail = crc32c(data[: -_SUM.size], self._crc), data[-_SUM.size :]
+
+    def verify(self) -> None:
+        """Raise BboltError if the whole file has a checksum, and does not match it."""
+        has_checksum = self._head.startswith(_MARK, MARK_AT) and self._tail.startswith(_SUM_MARK)
+        if has_checksum and self._tail != _SUM.pack(_SUM_MARK, self._crc):
+            raise BboltError("the file was damaged on its way")
