@@ -94,6 +94,12 @@ class Thresholds:
     Connected followers get up to `--snapshot-catchup-entries` entries regardless of size, because
     under load they might never catch up from snapshots alone.
     """
+    archive_block_bytes: int = 2 * MIB
+    """Bytes of entries that are written or read back at once, for a member that catches up."""
+    archive_unwritten_bytes_max: int = 256 * MIB
+    """Those entries are dropped if the disk falls this far behind."""
+    archive_bytes_min: int = 1_024 * MIB
+    """They are also dropped once they exceed both this and the database's size."""
 
 
 DEFAULT: Final = Thresholds()
@@ -124,5 +130,6 @@ SMALL: Final = Thresholds(
     response_bytes=60,
     log_bytes_max=5_000,
     catch_up_bytes_max=5_000,
+    archive_block_bytes=500,
 )
 """Thresholds that are small enough to be reached with a dozen keys."""

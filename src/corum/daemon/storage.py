@@ -7,6 +7,8 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryFile
+from typing import BinaryIO, cast
 
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
@@ -94,6 +96,9 @@ def with_files(
 
         database.copy_around_damage(backend, path)
 
+    def open_scratch_file() -> BinaryIO:
+        return cast("BinaryIO", TemporaryFile(dir=data.snap))
+
     return replace(
         config,
         wal_path=str(data.wal),
@@ -101,6 +106,7 @@ def with_files(
         check_log=check_log,
         leave_segment=log.leave_segment,
         copy_around_damage=copy_around_damage,
+        open_scratch_file=open_scratch_file,
         scrub_place=notes.scrub_place(data),
         save_scrub_place=partial(notes.save_scrub_place, data),
         v2_learners=notes.v2_learners(data),

@@ -56,12 +56,11 @@ class SnapshotSource(Protocol):
     """Provides the state for a member that is too far behind."""
 
     def capture(self) -> CapturedState | None:
-        """Return the current state and pause log compaction, or None if that is not possible
-        now."""
+        """Return the current state, or None if that is not possible now."""
         ...
 
     def release(self) -> None:
-        """Allow log compaction again after a transfer has ended."""
+        """Report that the transfer of a captured state has ended."""
         ...
 
 

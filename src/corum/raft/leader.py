@@ -146,10 +146,17 @@ def send_append(raft: Raft, member: int, *, even_empty: bool = True) -> bool:
     log = raft.log
     prev_index = progress.next - 1
     prev_term = log.term(prev_index)
-    if prev_term is None:
-        return _send_snapshot(raft, member, progress)
     entries: Sequence[Entry] = ()
-    if prev_index < log.last_index and progress.takes_entries:
+    if prev_term is None:
+        archived = log.storage.archived(progress.next, raft.config.message_bytes_max)
+        if archived is None:
+            return _send_snapshot(raft, member, progress)
+        if not archived[1]:
+            return False  # the next answer from the follower tries again
+        prev_term = archived[0]
+        if progress.takes_entries:
+            entries = archived[1]
+    elif prev_index < log.last_index and progress.takes_entries:
         entries = log.slice(progress.next, log.last_index + 1, raft.config.message_bytes_max)
     if not entries and not even_empty:
         return False

@@ -7,6 +7,7 @@ has the data, and compacts it after a snapshot.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from mypy_extensions import mypyc_attr
@@ -38,6 +39,13 @@ class SnapshotTemporarilyUnavailable(StorageError):
     """The application is still preparing a snapshot: Raft asks again later."""
 
 
+Archive = Callable[[int, int], tuple[int, list[Entry]] | None]
+"""Takes a compacted index and a limit in bytes, and returns the term before it and its entries.
+
+The list is empty while they are being fetched. None means that they are gone.
+"""
+
+
 class LogStorage(Protocol):
     """The durable part of the log. Raft only reads it, between two calls of the driver."""
 
@@ -57,6 +65,10 @@ class LogStorage(Protocol):
 
         The term just before the first index is known too. Raises Compacted, Unavailable.
         """
+        ...
+
+    def archived(self, index: int, bytes_max: int) -> tuple[int, list[Entry]] | None:
+        """See `Archive`."""
         ...
 
     def first_index(self) -> int: ...
@@ -82,12 +94,13 @@ class MemoryStorage:
 
     __slots__ = (
         *("_before", "_before_term", "_entries", "_hard_state", "_snapshot"),
-        "appended_bytes",
+        *("appended_bytes", "archive"),
     )
 
     def __init__(self) -> None:
         self.appended_bytes = 0
         """Total data size of all entries ever appended."""
+        self.archive: Archive | None = None
         self._before = 0
         self._before_term = 0
         self._entries: list[Entry] = []
@@ -124,6 +137,9 @@ class MemoryStorage:
         stop = hi - self._before - 1
         assert stop <= len(self._entries), f"entries up to {hi} asked, last {self.last_index()}"
         return fitting(self._entries, start, stop, bytes_max)
+
+    def archived(self, index: int, bytes_max: int) -> tuple[int, list[Entry]] | None:
+        return None if self.archive is None else self.archive(index, bytes_max)
 
     def snapshot(self) -> Snapshot:
         return self._snapshot

@@ -9,8 +9,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from functools import partial
+from io import BytesIO
 from pathlib import Path
-from typing import Final, Literal, Protocol, TypeAlias
+from typing import BinaryIO, Final, Literal, Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
@@ -71,6 +72,8 @@ class NodeConfig:
     """Returns the first index of the log's present segment, or 0 while it is leaving this one."""
     copy_around_damage: WriteCopy | None = None
     """Defragments a damaged database, if only compacted revisions are hit. A worker calls it."""
+    open_scratch_file: Callable[[], BinaryIO] = BytesIO
+    """Creates a file that is deleted when it is closed. A worker calls it."""
     scrub_place: ScrubPlace = SCRUB_START
     """Where the first scrub continues."""
     save_scrub_place: Callable[[ScrubPlace], object] = tuple

@@ -1,7 +1,7 @@
 """Work on the whole store.
 
 - History: `compactions` deletes old revisions, `compaction_hashes` keeps their hashes, and
-  `log_snapshots` deletes old log entries.
+  `log_snapshots` deletes old log entries, of which `log_archive` keeps those that a member needs.
 - Copies: `maintenance` hashes and starts downloads, `snapshot_stream` sends one, and
   `snapshot_install` takes a leader's.
 - Space: `space_recovery` watches the quota, `disk_space` the disk, and `defragmentation` shrinks

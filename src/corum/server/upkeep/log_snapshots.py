@@ -3,7 +3,8 @@
 A snapshot is taken every `--snapshot-count` applied entries, or sooner if they are large, because
 they stay in memory until then. Each step is durable before the next: backend commit, `.snap` file,
 log record. Then old segments and entries before the catch-up window are dropped. A follower that
-needs an older entry is sent the whole state. A skipped entry is dropped at once (`SkippedEntries`).
+needs an older entry is sent the whole state, and the entries after that wait for it in the
+`LogArchive`. A skipped entry is dropped at once (`SkippedEntries`).
 """
 
 from __future__ import annotations
@@ -13,9 +14,11 @@ from typing import Final
 from corum import v2store
 from corum.common.values import NS_PER_S
 from corum.raft import Snapshot
+from corum.raft.progress import ProgressState
 from corum.server.core.context import NodeContext
 from corum.server.core.tasks import Task
 from corum.server.drive import Driver
+from corum.server.upkeep.log_archive import LogArchive
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.skipped_entries import SkippedEntries
 
@@ -65,7 +68,12 @@ class Snapshotting:
         self._unrecorded: Snapshot | None = None
         """A saved snapshot whose log record waits for segment rotation to finish."""
         self.being_sent = 0
-        """The number of snapshots being sent. The log is not compacted while this is nonzero."""
+        """The number of snapshots being sent."""
+        self._catching_up: set[int] = set()
+        """The members that were sent a snapshot, until they are within the log in memory."""
+        self._next_look_ns = 0
+        self._archive = LogArchive(context)
+        driver.storage.archive = self._archive.entries
         self._newest = driver.storage.snapshot()
         """The newest snapshot at the last `_step`, made here or sent by a leader."""
         self._next_index, self._next_bytes = self._next_after(self._newest, 0)
@@ -114,6 +122,10 @@ class Snapshotting:
             self._newest = newest
             appended_bytes = self._storage.appended_bytes
             self._next_index, self._next_bytes = self._next_after(newest, appended_bytes)
+        if (self.being_sent or self._archive) and state.now_ns >= self._next_look_ns:
+            self._next_look_ns = state.now_ns + self._config.tick_ns
+            if not self._behind(self._storage.first_index() - 1):
+                self._archive.clear()
         skipped = self._skipped.newest_index
         if 0 < skipped <= newest.index:
             self._compact(skipped)
@@ -162,10 +174,31 @@ class Snapshotting:
         self._compact(self._compaction_index(snapshot.index))
 
     def _compact(self, index: int) -> None:
-        """Drop the entries up to `index` from memory, unless a snapshot is being sent."""
-        if index >= self._storage.first_index() and not self.being_sent:
-            self._storage.compact(index)
-            self._logger("info", "compacted Raft logs", **{"compact-index": index})
+        """Drop the entries up to `index` from memory. Archive them if a member catches up."""
+        storage = self._storage
+        first = storage.first_index()
+        if index < first:
+            return
+        self._catching_up = self._behind(index)
+        skipped = self._skipped.newest_index
+        if first <= skipped <= index or not self._catching_up:
+            self._archive.clear()
+            first = max(first, skipped + 1)
+        if self._catching_up and first <= index:
+            self._archive.add(storage.term(first - 1), storage.entries(first, index + 1))
+        storage.compact(index)
+        self._logger("info", "compacted Raft logs", **{"compact-index": index})
+
+    def _behind(self, index: int) -> set[int]:
+        """Return the members that catch up from a snapshot, and lack the entry at `index`."""
+        followers = self._driver.raft.status().progress
+        self._catching_up = {
+            member
+            for member, progress in followers.items()
+            if progress.state == ProgressState.SNAPSHOT
+            or (member in self._catching_up and self._network.peers.active_since(member))
+        }
+        return {member for member in self._catching_up if followers[member].match < index}
 
     def _compaction_index(self, index: int) -> int:
         """Return the index up to which the log may be compacted after a snapshot at `index`."""
