@@ -134,7 +134,7 @@ def _become_etcd(
     from corum import config as configuration
     from corum.backend import BackendError
     from corum.cli import etcd
-    from corum.daemon import failures, faults, tls
+    from corum.daemon import failures, faults, service_manager, tls
     from corum.daemon.rejoin.waiting import prepare
     from corum.membership.bootstrap import BootstrapError
     from corum.telemetry import logs
@@ -149,9 +149,10 @@ def _become_etcd(
     except (configuration.HelpWanted, configuration.VersionWanted):
         return etcd.main(flags)
     try:
-        promotes = prepare(
-            config, connection, given, restore, repair_only=repair_only, connect=network
-        )
+        with service_manager.start_reported():
+            promotes = prepare(
+                config, connection, given, restore, repair_only=repair_only, connect=network
+            )
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
         logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
         return 1

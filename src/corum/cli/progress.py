@@ -7,6 +7,7 @@ from collections.abc import Generator
 from contextlib import contextmanager
 
 from corum.apps.progress import Progress, no_progress
+from corum.common import progress
 
 
 @contextmanager
@@ -25,6 +26,7 @@ def progress_bar() -> Generator[Progress]:
                 bar.reset(task, description=step, completed=done, total=total)
             bar.update(task, completed=done, total=total)
 
-        yield show
+        with progress.reported_to(show):
+            yield show
         # A step may end before its total, which can be an estimate or zero.
         bar.update(task, completed=1, total=1)

@@ -214,14 +214,20 @@ class LocalCluster:
             member.resume()
 
     def wait_ready(self, *names: str, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Wait until the members (default: all running ones) serve linearizable reads."""
+        """Wait until the members (default: all running ones) serve linearizable reads.
+
+        The time starts again while a member logs progress in checking or upgrading its database.
+        """
         end = time.monotonic() + timeout_s
         for member in self._named(names):
+            reports = 0
             while not member.is_healthy():
                 if not member.is_running:
                     if not names:
                         break
                     raise ClusterError(f"{member.name} {member.state}\n{member.tail()}")
+                if time.monotonic() > end and (found := member.progress_reports()) > reports:
+                    reports, end = found, time.monotonic() + timeout_s
                 if time.monotonic() > end:
                     raise ClusterError(
                         f"{member.name} does not serve after {timeout_s:g} s\n{member.tail()}"

@@ -20,6 +20,7 @@ from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.http_pool import Answer
 from corum.client.options import Options
+from corum.common import progress
 
 LOOPBACK: Final = "127.0.0.1"
 PORTS: Final = range(20_000, 32_000)
@@ -139,6 +140,10 @@ class LocalMember:
     def log(self) -> str:
         """Return the text of `log_path`."""
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
+
+    def progress_reports(self) -> int:
+        """Count the log's reports of long work on the database."""
+        return self.log().count(progress.MESSAGE)
 
     @property
     def pid(self) -> int:

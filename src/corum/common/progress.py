@@ -8,6 +8,7 @@ The listener belongs to the thread, so the functions in between need no paramete
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from contextvars import ContextVar, copy_context
@@ -18,6 +19,9 @@ from corum.common import system
 Listener = Callable[[str, int, int], None]
 """Takes the step's name, the work done, and all its work in the same unit (0 if unknown)."""
 
+MESSAGE: Final = "still working on the database"
+"""The log's message for a report."""
+LOG_S: Final = 5.0
 _IO_POLL_S: Final = 0.5
 _IO_BYTES_MIN: Final = 1 << 16
 """Less than this is not progress, because looking at the counter also reads."""
@@ -28,6 +32,24 @@ def report(step: str, done: int, total: int = 0) -> None:
     """Tell this thread's listeners that a step has advanced. Call it several times a second."""
     for listener in _LISTENERS.get():
         listener(step, done, total)
+
+
+def is_reported() -> bool:
+    """Whether this thread has a listener."""
+    return bool(_LISTENERS.get())
+
+
+def every(interval_s: float, listener: Listener) -> Listener:
+    """Pass on one report in each interval, and none in the first one."""
+    next_s = time.monotonic() + interval_s
+
+    def limited(step: str, done: int, total: int) -> None:
+        nonlocal next_s
+        if time.monotonic() >= next_s:
+            next_s = time.monotonic() + interval_s
+            listener(step, done, total)
+
+    return limited
 
 
 @contextmanager
@@ -53,7 +75,7 @@ def of_io(step: str, total_bytes: int) -> Generator[None]:
                 report(step, min(now - first, total_bytes), total_bytes)
 
     watcher = threading.Thread(target=copy_context().run, args=(watch,), daemon=True)
-    if _LISTENERS.get():
+    if is_reported():
         watcher.start()
     try:
         yield

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from corum.client import are_greenlets
+from corum.common import progress
 from corum.daemon.settings import lone_settings
 from corum.server.core.ports import NodeConfig
 from corum.wal import DataDir
@@ -54,6 +55,8 @@ class Member:
         self._process = 0  # pid of the process that started the member
         self._runtime: Any = None
         self._ready = threading.Event()
+        self._got_on = threading.Event()
+        """Set while the start works on a large database, which extends its timeout."""
         self._error: BaseException | None = None
 
     def start(self) -> Member:
@@ -68,9 +71,11 @@ class Member:
         self._process = os.getpid()
         self._thread = threading.Thread(target=self._run, name="corum-member", daemon=True)
         self._thread.start()
-        if not self._ready.wait(START_TIMEOUT_S):
-            self.stop()
-            raise TimeoutError(f"the member was not ready within {START_TIMEOUT_S:g} s")
+        while not self._ready.wait(START_TIMEOUT_S):
+            if not self._got_on.is_set():
+                self.stop()
+                raise TimeoutError(f"the member was not ready within {START_TIMEOUT_S:g} s")
+            self._got_on.clear()
         if self._error is not None:
             self._thread.join()
             self._thread = None
@@ -81,7 +86,8 @@ class Member:
         from corum.daemon.runtime import Runtime
 
         try:
-            self._runtime = Runtime(self._settings, self._log, self._ready.set, embedded=True)
+            with progress.reported_to(lambda *_: self._got_on.set()):
+                self._runtime = Runtime(self._settings, self._log, self._ready.set, embedded=True)
             self._runtime.run()
         except BaseException as error:
             self._error = error

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -28,6 +27,7 @@ from corum.daemon import (
     forcing,
     other_cluster,
     rivals,
+    service_manager,
     successor_file,
     tls,
 )
@@ -335,25 +335,22 @@ class Daemon:
 
 def notify(state: str) -> None:
     """Send `state` to the service manager (sd_notify), if NOTIFY_SOCKET is set."""
-    path = os.environ.get("NOTIFY_SOCKET")
-    if not path:
+    if not os.environ.get("NOTIFY_SOCKET"):
         return
     _log.info("notifying init daemon")
-    address = "\0" + path[1:] if path.startswith("@") else path
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-        try:
-            sock.connect(address)
-            sock.sendall(state.encode())
-        except OSError as error:
-            _log.warn("failed to notify init daemon", error=str(error))
-            return
+    try:
+        service_manager.send(state)
+    except OSError as error:
+        _log.warn("failed to notify init daemon", error=str(error))
+        return
     _log.info("successfully notified init daemon")
 
 
 def run(config: Config, ready: Callable[[Config], None] | None = None) -> int:
     """Run `etcd` with these settings and return the exit status. For `ready`, see `Daemon`."""
     try:
-        return Daemon(config, ready).run()
+        with service_manager.start_reported():
+            return Daemon(config, ready).run()
     except BootstrapError as error:
         _log.fatal("discovery failed", error=str(error))
         return 1

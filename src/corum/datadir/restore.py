@@ -20,6 +20,7 @@ from corum.backend.backend import Backend
 from corum.backend.bbolt import commit, load
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import open_saved
+from corum.common import progress
 from corum.common.values import MIB, value
 from corum.membership.bootstrap import FirstList, first_entries
 from corum.mvcc.rebuild import needs_index, rebuild_index
@@ -126,6 +127,7 @@ def check_snapshot(snapshot: Path, *, check_hash: bool = True) -> None:
             chunk = file.read(min(left, _CHUNK_BYTES))
             digest.update(chunk)
             left -= len(chunk)
+            progress.report("checking the snapshot", size - left, size)
         expected = file.read()
     if expected != digest.digest():
         raise Refused(f"expected sha256 {_go(expected)}, got {_go(digest.digest())}")

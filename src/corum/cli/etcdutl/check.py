@@ -10,6 +10,7 @@ import sys
 from corum.backend import BackendCorrupt
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_s
+from corum.cli.progress import progress_bar
 from corum.datadir.database import check_files, repair_index
 from corum.datadir.rewriting import member_locked
 from corum.datadir.stopped import has_v2_content, read_log, v2_requests, v2_store_of
@@ -20,7 +21,7 @@ def run_files(invocation: Invocation) -> int:
     """Run `etcdutl check files --data-dir D [--wal-dir W] [--repair-index]`."""
     require(invocation, "data-dir")
     data = data_dir(invocation)
-    with exit_on_errors("open"), member_locked(data, timeout_s(invocation)):
+    with exit_on_errors("open"), member_locked(data, timeout_s(invocation)), progress_bar():
         try:
             check_files(data)
         except BackendCorrupt as error:

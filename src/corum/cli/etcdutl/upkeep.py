@@ -9,6 +9,7 @@ from corum.backend.backend import BackendError
 from corum.backend.bbolt import BboltError
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import Shown, check_format, refused, render, require, timeout_s
+from corum.cli.progress import progress_bar
 from corum.datadir.database import defragment_bbolt, defragment_lmdb, read_hashkv
 from corum.errors import EtcdError
 from corum.telemetry import logs
@@ -54,7 +55,8 @@ def defrag(invocation: Invocation) -> int:
         path = data.backend if is_ours else data.bbolt
         before = path.stat().st_size
         if is_ours:
-            defragment_lmdb(data, timeout_s(invocation))
+            with progress_bar():
+                defragment_lmdb(data, timeout_s(invocation))
         else:
             defragment_bbolt(path, timeout_s(invocation))
         size = path.stat().st_size
