@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
 from collections.abc import Iterator
 from contextlib import closing
@@ -60,6 +61,31 @@ def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
     member.turn(100)
     assert backend.bucket(schema.KEY).entries() == 2_000 + turns
     assert not commits.paused
+
+
+@pytest.mark.parametrize("value_bytes", [100, 200_000])
+def test_a_member_defragments_if_large_values_find_no_adjacent_pages(
+    tmp_path: Path, value_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cpu_ns = itertools.count(step=NS_PER_MS)
+    monkeypatch.setattr("corum.backend.lmdb_backend.thread_time_ns", lambda: next(cpu_ns))
+    thresholds = Thresholds(scattered_bytes_min=1 << 20)
+    with closing(LmdbBackend(tmp_path / "db", thresholds=thresholds, durable=False)) as backend:
+        member = Lone(backend=backend, recovers_space=True)
+        rows = [b"%04d" % number for number in range(1_000)]
+        for changes in (dict.fromkeys(rows, bytes(4_000)), dict.fromkeys(rows[::2])):
+            backend.bucket(schema.AUTH_ROLES).pending.update(changes)
+            member.turn(1_000)
+        for _ in range(3):  # these commits make the pages reusable
+            backend.put(schema.AUTH_ROLES, b"small", b"v")
+            member.turn(1_000)
+        for number in range(30):
+            backend.put(schema.AUTH_ROLES, b"value %d" % number, bytes(value_bytes))
+            member.turn(1_000)
+            if "finished defragmenting" in member.lines:
+                break
+        assert ("finished defragmenting" in member.lines) == (value_bytes > 100)
+        assert (backend.size_reusable < 1 << 20) == (value_bytes > 100)
 
 
 def test_the_copy_is_given_up_if_a_commit_needs_its_space(

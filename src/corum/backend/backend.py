@@ -297,6 +297,13 @@ class Backend(Protocol):
         """Views not yet closed (`etcd_mvcc_db_open_read_transactions`)."""
         ...
 
+    def advises_defragmenting(self) -> bool:
+        """Whether scattered free pages have cost commits as much as a defragmentation would.
+
+        After a True the count begins again. It is False while the disk has no space for a copy.
+        """
+        ...
+
     def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
         """Start rewriting the file. Returns None while a batch is in flight; retry later.
 

@@ -29,6 +29,8 @@ class Thresholds:
     """Bytes that one slice of a defragmentation copies and syncs. The log's syncs wait for it."""
     rewrite_changes_max: int = 250_000
     """Changed keys of one table that may wait for the next slice of a defragmentation."""
+    scattered_bytes_min: int = 512 * MIB
+    """From this many free bytes on, LMDB's search for adjacent pages takes tens of milliseconds."""
     views_max: int = 256
     """Views that may be open at once."""
     view_renewal_ns: int = NS_PER_S // 2

@@ -1,5 +1,7 @@
 """Warns as the database nears its quota, and clears NOSPACE once there is space again.
 
+It also starts a defragmentation when the backend advises one.
+
 Every member raises and ends its own NOSPACE alarm, each time by a proposal in the log. So all
 members stop and resume writes at the same entry, whatever the size of their own database.
 """
@@ -65,6 +67,9 @@ class SpaceRecovery:
         self._warn(percent)
         if percent >= NEARLY_FULL_PERCENT:
             self._defragmentation.reclaim(self._reclaimed)
+        if self._enabled and not self._defragmentation.active and backend.advises_defragmenting():
+            self._logger("info", "defragmenting, because scattered free pages slow commits down")
+            self._defragmentation.start(self._defragmented)
         if percent >= RECOVERED or not self._alarms.no_space:
             self._next_ns = now_ns + PAUSE_NS
         elif self._enabled and now_ns >= self._next_ns and self._may_end():
@@ -75,6 +80,12 @@ class SpaceRecovery:
             self._logger("info", "defragmented the damaged database to stay within the quota")
         else:
             self._logger("warn", "failed to defragment the damaged database", error=str(error))
+
+    def _defragmented(self, error: BaseException | None) -> None:
+        if error is None:
+            self._logger("info", "finished defragmenting")
+        else:
+            self._logger("warn", "failed to defragment", error=str(error))
 
     def _end_alarm(self, now_ns: int) -> None:
         """End this member's alarm. The leader also ends those of removed members."""
