@@ -138,8 +138,8 @@ bench: dev native .build/.go ## corum beside Go's etcd; BENCH="--quick"
 bench-fleets: dev native .build/.go ## the same with fleets of clients
 	@$(BIN)/python benchmarks/fleets.py $(BENCH)
 
-bench-sizes: dev native .build/.go ## time and memory of very large stores
-	@$(BIN)/python benchmarks/large_store.py
+bench-sizes: dev native .build/.go ## long jobs at 1 to 30 GB beside Go's etcd; BENCH="--sizes 1"
+	@$(BIN)/python benchmarks/large_store.py $(BENCH)
 
 bench-pauses: dev native .build/.go ## the slowest put during large requests; BENCH="--keys 200000"
 	@$(BIN)/python benchmarks/pauses.py $(BENCH)

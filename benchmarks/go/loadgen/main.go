@@ -66,6 +66,8 @@ var loads = map[string]loadFunc{
 	"txn":             runTxn,
 	"mixed":           runMixed,
 	"fill":            runFill,
+	"fill-pods":       runFillPods,
+	"beside":          runBeside,
 	"delete":          runDelete,
 	"watch-fanout":    runWatchFanout,
 	"watch-latency":   runWatchLatency,

@@ -1,0 +1,139 @@
+"""The long jobs of `large_store.py`, and the measurement of clients beside them."""
+
+import json
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
+
+import corum
+import measure
+from clusters import Peak, running
+from corum.cluster.process import ClusterError, LocalMember
+from support import servers
+
+LONG_S = 3_600.0
+POLL_S = 0.05
+SCRUB_S = 10.0
+"""A scrub paces itself over hours, so only this much of it is measured."""
+AFTERWARDS_S = 2.0
+"""Clients go on for this long after the jobs, whose changes may still be written to the disk."""
+DELETED = "/registry/events/"
+NEWCOMER = "newcomer"
+
+Figures = dict[str, Any]
+
+
+@dataclass
+class Stage:
+    """A running cluster with a full store. Jobs and clients all go to its leader."""
+
+    cluster: corum.LocalCluster
+    keys: int
+
+    def __post_init__(self) -> None:
+        self.leader = self.cluster.members[self.cluster.leader(LONG_S)]
+
+    def etcdctl(self, *words: str) -> str:
+        options = [f"--endpoints={self.leader.endpoint}", f"--command-timeout={LONG_S:.0f}s"]
+        ran = subprocess.run(
+            [measure.ETCDCTL, *options, *words], capture_output=True, text=True, check=False
+        )
+        if ran.returncode:
+            raise measure.LoadFailed(f"etcdctl {' '.join(words)}: {ran.stderr[-300:]}")
+        return ran.stdout
+
+    def status(self) -> dict[str, Any]:
+        return self.leader.ask("maintenance/status", {}, LONG_S)
+
+    def wait(self, member: LocalMember, is_done: Callable[[], bool]) -> None:
+        end = time.monotonic() + LONG_S
+        while not is_done():
+            if not member.is_running or time.monotonic() > end:
+                raise measure.LoadFailed(f"{member.name} {member.state}\n{member.tail()}")
+            time.sleep(POLL_S)
+
+    def tidy(self) -> None:
+        """Remove the snapshot and the new member that jobs have left, also in an earlier run."""
+        for path in self.cluster.directory.glob("snapshot.db*"):
+            path.unlink()
+        if NEWCOMER in self.cluster.members:
+            self.cluster.kill(NEWCOMER)
+            self.cluster.remove(NEWCOMER)
+        for member in self.leader.ask("cluster/member/list", {}, LONG_S)["members"]:
+            if member.get("isLearner"):
+                self.leader.ask("cluster/member/remove", {"ID": member["ID"]}, LONG_S)
+        servers.remove_folder(self.cluster.directory / NEWCOMER)
+
+
+def compaction(stage: Stage) -> None:
+    """Compact as Kubernetes does, without `--physical`. Both programs log the end."""
+
+    def finished() -> int:
+        return stage.leader.log().count("finished scheduled compaction")
+
+    before = finished()
+    stage.etcdctl("compaction", stage.status()["header"]["revision"])
+    stage.wait(stage.leader, lambda: finished() > before)
+
+
+def catch_up(stage: Stage) -> None:
+    """Add an empty member, and wait until it has applied what the leader had then."""
+    goal = int(stage.status()["raftAppliedIndex"])
+    member = stage.cluster.add(NEWCOMER, learner=True, wait=False)
+
+    def has_caught_up() -> bool:
+        try:
+            return int(member.ask("maintenance/status", {}).get("raftAppliedIndex", 0)) >= goal
+        except ClusterError:
+            return False
+
+    stage.wait(member, has_caught_up)
+
+
+JOBS: dict[str, Callable[[Stage], object]] = {
+    "compaction": compaction,
+    "hash": lambda stage: stage.etcdctl("endpoint", "hashkv"),
+    "snapshot save": lambda stage: stage.etcdctl(
+        "snapshot", "save", str(stage.cluster.directory / "snapshot.db")
+    ),
+    "catch-up": catch_up,
+    "defragmentation": lambda stage: stage.etcdctl("defrag"),
+    "scrub": lambda _: time.sleep(SCRUB_S),  # the member was started with a short interval
+    "deletion": lambda stage: stage.etcdctl("del", "--prefix", DELETED),
+}
+
+
+def measured(stage: Stage, jobs: Sequence[str]) -> Figures:
+    """Run the jobs at once, beside a client that puts, reads pages and renews a lease."""
+
+    def timed(job: str) -> float:
+        began = time.monotonic()
+        JOBS[job](stage)
+        return time.monotonic() - began
+
+    file_bytes = int(stage.status()["dbSize"])
+    peaks = [Peak(member.pid) for member in running(stage.cluster)]
+    words = ["-load", "beside", "-connections", "3", "-keys", str(stage.keys)]
+    command = [measure.LOADGEN, "-endpoint", stage.leader.endpoint, *words]
+    pipe = subprocess.PIPE
+    try:
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as client:
+            assert client.stdout is not None
+            if not client.stdout.readline():
+                raise measure.LoadFailed("the client beside the jobs has not begun")
+            with ThreadPoolExecutor(len(jobs)) as pool:
+                seconds = dict(zip(jobs, pool.map(timed, jobs), strict=True))
+            time.sleep(AFTERWARDS_S)
+            report = json.loads(client.communicate()[0])
+    finally:
+        heap_mib = max(peak.stop() for peak in peaks)
+    return report["extra"] | {
+        "errors": report["errors"],
+        "seconds": seconds,
+        "heap_mib": heap_mib,
+        "file_bytes": file_bytes,
+        "growth": int(stage.status()["dbSize"]) / file_bytes - 1,
+    }
