@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from io import BytesIO
 from pathlib import Path
-from typing import Annotated, Any, Literal, NewType, TypedDict
+from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
 from uuid import UUID
 
 import pydantic
@@ -149,6 +149,15 @@ class Refunded:
     amount: int = 0
 
 
+T = TypeVar("T")
+
+
+@dataclass
+class Batch(Generic[T]):
+    first: T
+    rest: list[T]
+
+
 class Booking(pydantic.BaseModel, strict=True):
     at: datetime
 
@@ -178,6 +187,8 @@ NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)
         (frozenset("ab"), frozenset[str]),
         (Refunded(1, 50), Paid | Refunded),
         (Refunded(1), Paid | Refunded),
+        (Batch(Paid(1), [Refunded(1, 50)]), Batch[Paid | Refunded]),
+        ({timedelta(days=1): 1}, dict[timedelta, int]),
         (Paid(1), Refunded | Paid),
         (Refunded(1, 50), Annotated[Paid | Refunded, "an event"]),
         ([Refunded(1, 50)], list[Paid] | list[Refunded]),

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import signal
 import sys
 from typing import Any
 
@@ -11,6 +12,7 @@ import pytest
 import corum
 from corum import Client
 from corum.client.errors import DeadlineExceeded
+from corum.client.forks import Guard
 from corum.recipes import (
     AsyncDoubleBarrier,
     AsyncElection,
@@ -176,3 +178,15 @@ def test_a_signal_handler_may_release_and_acquire_between_any_two_calls(
         mine.release()
         assert len(places) > 50
         assert keys(client, name) == []
+
+
+def test_a_signal_handler_that_waits_inside_a_critical_section_does_not_hang(
+    client: Client, name: str
+) -> None:
+    watch, guard = client.watch(name), Guard()
+    earlier = signal.signal(signal.SIGUSR1, lambda *_: watch.receive(WAIT_S))
+    try:
+        with pytest.raises(RuntimeError, match="let the handler set a flag"), guard:
+            signal.raise_signal(signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, earlier)

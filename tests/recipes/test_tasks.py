@@ -190,6 +190,11 @@ def test_a_wrong_option_is_named(client: Client, options: dict[str, Any]) -> Non
         Tasks(client, "tasks", **options)
 
 
+def test_an_id_that_is_no_text_is_explained(client: Client) -> None:
+    with pytest.raises(TypeError, match="not int: convert it first"):
+        Tasks(client, "tasks").submit("", 17)
+
+
 def test_results_share_a_lease_that_outlasts_their_ttl(
     client: Client, name: str, session: Session
 ) -> None:

@@ -114,8 +114,8 @@ def _converted(found: Any, kind: Any) -> Any:
         return _closest(found, kind)
     if hasattr(origin, "model_validate_json"):  # a strict model takes dates only from JSON
         return kind.model_validate_json(json.dumps(found))
-    if actual is dict and (dataclasses.is_dataclass(kind) or is_typeddict(kind)):
-        return _record(found, kind)
+    if actual is dict and (dataclasses.is_dataclass(origin) or is_typeddict(origin)):
+        return _record(found, origin, inner)
     if type(origin) is EnumType:
         return kind(found)
     if actual is list and origin is tuple:
@@ -127,7 +127,7 @@ def _converted(found: Any, kind: Any) -> Any:
     elif actual is list and origin in (set, frozenset) and inner:
         return cast("Any", origin)(_converted(item, inner[0]) for item in found)
     elif actual is dict and origin in (dict, Mapping) and inner:  # JSON's keys are always text
-        read = _converted if inner[0] in (Any, object) else _parsed
+        read = _converted if inner[0] in (Any, object, timedelta) else _parsed
         return {read(key, inner[0]): _converted(found[key], inner[1]) for key in found}
     elif actual is origin:
         return found
@@ -179,8 +179,16 @@ def _shown(found: object) -> str:
     return json.dumps(found)[:100]
 
 
-def _record(found: dict[str, Any], kind: Any) -> Any:
-    types = get_type_hints(kind)
+def _substituted(hint: Any, given: dict[Any, Any]) -> Any:
+    """Replace the type variables in a field of a generic class."""
+    if given and get_origin(hint) and (variables := getattr(hint, "__parameters__", ())):
+        return hint[tuple(given.get(one, one) for one in variables)]
+    return given.get(hint, hint) if isinstance(hint, TypeVar) else hint
+
+
+def _record(found: dict[str, Any], kind: Any, arguments: tuple[Any, ...]) -> Any:
+    given = dict(zip(getattr(kind, "__parameters__", ()), arguments, strict=False))
+    types = {name: _substituted(hint, given) for name, hint in get_type_hints(kind).items()}
     fields = {name: _converted(item, types[name]) for name, item in found.items() if name in types}
     if missing := sorted(set(getattr(kind, "__required_keys__", ())) - set(fields)):
         raise ValueError(f"{kind.__name__} needs {', '.join(missing)}")

@@ -16,7 +16,7 @@ from corum.client._sync.tenure import retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.options import seconds
-from corum.client.requests import create_revision, delete, get, mod_revision, put, version
+from corum.client.requests import create_revision, delete, get, mod_revision, put, to_bytes, version
 from corum.common.values import Seconds
 from corum.errors import LEASE_NOT_FOUND
 from corum.recipes._sync.task_claims import Claim
@@ -126,7 +126,7 @@ class Tasks(Generic[C, R]):
         The caller chooses the id, so it is safe to submit again after a lost response. `attempts`
         overrides the workers' setting.
         """
-        keys, index, ident, deadline = self._keys, self._index, task_id.encode(), Deadline(None)
+        keys, index, ident, deadline = self._keys, self._index, to_bytes(task_id), Deadline(None)
         entry = Entry(ident, limit=0 if attempts is None else _attempts(attempts))
         absent = [*keys.unused(ident), version(keys.failed + ident) == 0]
         changes = [put(keys.todo + ident, encoded(content, self._content))]
@@ -143,7 +143,7 @@ class Tasks(Generic[C, R]):
     def wait(self, task_id: str, timeout_s: Seconds | None = None) -> R:
         """Wait for a task to finish and return its result. Raises TaskFailed, TimeoutError."""
         deadline = Deadline(timeout_s, f"the result of task {task_id}")
-        keys, ident, revision = self._keys, task_id.encode(), 0
+        keys, ident, revision = self._keys, to_bytes(task_id), 0
         while True:
             reads = [get(prefix + ident, revision=revision) for prefix in (keys.done, keys.errors)]
             reads.append(get(keys.todo + ident, revision=revision, count_only=True))
@@ -165,7 +165,7 @@ class Tasks(Generic[C, R]):
 
     def forget(self, task_id: str) -> None:
         """Delete a result or a failed task; the id may then be used again."""
-        keys, ident = self._keys, task_id.encode()
+        keys, ident = self._keys, to_bytes(task_id)
         self.client.txn([], [delete(keys.done + ident), *keys.forget_failure(ident)])
 
     def take(self, session: Session, timeout_s: Seconds | None = None) -> Task[C, R]:
@@ -204,7 +204,7 @@ class Tasks(Generic[C, R]):
 
     def retry(self, task_id: str) -> bool:
         """Submit a failed task again, with all attempts. Returns False if there is none."""
-        keys, ident = self._keys, task_id.encode()
+        keys, ident = self._keys, to_bytes(task_id)
         failed, record = self.client.get_many([keys.failed + ident, keys.errors + ident])
         if failed is None:
             return False
@@ -301,7 +301,7 @@ class Task(Generic[C, R]):
         tasks, claim = self._tasks, self._claim
         data = encoded(result, tasks._result)
         if not (claim and claim.fence and tasks._finish(claim, data)):
-            raise NotHeld("another worker has the task")
+            raise NotHeld("this attempt has ended, and another worker may have the task")
 
     def fail(self, error: BaseException | str, *, retry: bool = True) -> None:
         """End this attempt as a failure. Without `retry`, it was the last one.
