@@ -223,6 +223,10 @@ test("membership changes warn about their effect on the quorum", () => {
     /tolerate no failed/,
   );
   assert.match(
+    beforeRemoving({ voters: 5, healthy: 4, isHealthy: true }).join(" "),
+    /tolerate no more failed/,
+  );
+  assert.match(
     beforeRemoving({ voters: 1, healthy: 1, isHealthy: true }).join(" "),
     /only voting member/,
   );

@@ -1,7 +1,7 @@
 // The Members page: lists, adds, promotes and removes members.
 
 import { call } from "./api.mjs";
-import { cluster, isCutOff, leaderOf } from "./cluster.mjs";
+import { cluster, examined, isCutOff, leaderOf } from "./cluster.mjs";
 import { ask, button, card, h, renew, repeat, table, notify } from "./dom.mjs";
 import { hexId } from "./numbers.mjs";
 import { roleOf } from "./overview.mjs";
@@ -55,7 +55,7 @@ const lines = (urls = []) => urls.map((url) => h("code", { class: "url" }, url))
 
 /** Fetch a member's current state, and the numbers of voters and healthy voters. */
 async function currentState(id) {
-  const found = await cluster();
+  const found = await examined();
   const voting = found.filter((member) => !member.isLearner);
   const healthy = voting.filter(isRunning).length;
   const member = found.find((one) => one.ID === id);

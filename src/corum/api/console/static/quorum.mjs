@@ -37,9 +37,10 @@ export function beforeRemoving({ voters, healthy, isLearner, isHealthy, isLeader
       `The cluster would stop: its quorum would be ${majority(left)}, with only ${leftHealthy} running.`,
     );
   } else {
-    const spare = left - majority(left);
+    const spare = leftHealthy - majority(left);
+    const more = leftHealthy < left ? "more " : "";
     found.push(
-      `The cluster will tolerate ${spare || "no"} failed ${spare === 1 ? "member" : "members"}.`,
+      `The cluster will tolerate ${spare || "no"} ${more}failed member${spare === 1 ? "" : "s"}.`,
     );
   }
   return found;
