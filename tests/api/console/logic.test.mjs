@@ -182,6 +182,17 @@ test("readers share a lock until a writer waits", () => {
   assert.deepEqual(contests(line.slice(2), line)[0].holders, [line[2]]);
 });
 
+test("double barriers and Go's read-write locks are named by times", () => {
+  const line = ["index/write", "index/read", "step/waiters"].map((folder, at) => ({
+    name: `${folder}/179833114230294750${at}`,
+    lease: "7",
+    create_revision: String(at + 1),
+  }));
+  const [lock, barrier] = contests(line, line);
+  assert.deepEqual([lock.name, lock.holders, lock.waiters], ["index", [line[0]], [line[1]]]);
+  assert.deepEqual([barrier.name, barrier.kind, barrier.waiters], ["step", "barrier", [line[2]]]);
+});
+
 test("numbers are formatted for reading", () => {
   assert.equal(numbers.bytes("1536"), "1.50 KiB");
   assert.equal(numbers.bytes(undefined), "0 B");

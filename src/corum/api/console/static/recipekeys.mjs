@@ -5,22 +5,23 @@
 import { hexId } from "./numbers.mjs";
 
 const CONTENDER = /^(.*)\/([0-9a-f]{1,16})(?:-\d+)?(?:\.\d+)?$/;
+const TIMED = /\/(?:read|write|waiters)\/\d{19}$/; // double barriers, and Go's read-write locks
 const ADDRESS = /:\d{2,5}$/;
 const QUEUE_KEY = /^(.+?)\/(?:todo\/|until\/\d{16}\/|workers\/[0-9a-f]+\.\d+$|appends$)/;
 
 /** Return the name of the task queue that a key shows to exist, or null. */
 export const queueOf = (name) => QUEUE_KEY.exec(name)?.[1] ?? null;
 
-/** True if the key's name ends with its lease, as the keys of locks and elections do. */
+/** True for the key of a lock or an election, whose name ends with its lease or with a time. */
 export function isContender({ name, lease }) {
-  return lease !== "0" && CONTENDER.exec(name)?.[2] === hexId(lease);
+  return lease !== "0" && (TIMED.test(name) || CONTENDER.exec(name)?.[2] === hexId(lease));
 }
 
-const isNamedByLease = (name) => CONTENDER.exec(name)?.[2].length >= 12;
+const mayContend = (name) => TIMED.test(name) || CONTENDER.exec(name)?.[2].length >= 12;
 
 /** True if the value of a key, read without it, may matter. Go etcd may omit the lease too. */
 export const isOfInterest = ({ name, lease }) =>
-  lease !== "0" || isNamedByLease(name) || ADDRESS.test(name);
+  lease !== "0" || mayContend(name) || ADDRESS.test(name);
 
 const byAge = (a, b) => Number(BigInt(a.create_revision) - BigInt(b.create_revision));
 
@@ -37,7 +38,7 @@ function grouped(records, nameOf) {
 /** Return the locks and elections, which have the same keys, as {name, kind, holders, waiters,
  * blocker}. `others` are all keys that were seen: an older one below a lock's name blocks it. */
 export function contests(records, others) {
-  const folder = (record) => CONTENDER.exec(record.name)[1];
+  const folder = ({ name }) => name.slice(0, name.lastIndexOf("/"));
   const nameOf = (record) => folder(record).replace(/\/(read|write|waiters)$/, "");
   return grouped(records.filter(isContender), nameOf).map(([name, line]) => {
     line.sort(byAge);
@@ -45,7 +46,7 @@ export function contests(records, others) {
     if (line.every(isIn("waiters"))) return { name, kind: "barrier", holders: [], waiters: line };
     const isAhead = (key) =>
       key.name.startsWith(`${name}/`) &&
-      !(isContender(key) || isNamedByLease(key.name)) &&
+      !(isContender(key) || mayContend(key.name)) &&
       byAge(key, line[0]) < 0;
     const isReader = isIn("read");
     const blocker = isReader(line[0]) ? undefined : others.find(isAhead);
