@@ -15,6 +15,7 @@ debian=(
 )
 conda=(
   actionlint
+  kubernetes-client
   kubernetes-helm
   kubernetes-server
   minio-server

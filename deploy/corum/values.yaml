@@ -10,6 +10,10 @@ maxLearners: 1
 # If all volumes are lost after that, the pods wait for a restore instead of starting an empty cluster.
 bootstrap: true
 
+# `helm upgrade` refuses to restart a member while another is missing. Its error names a number that
+# overrides this, for that one upgrade.
+upgradeDegraded: 0
+
 image:
   # Build the image from the Containerfile and push it to your registry.
   repository: localhost/corum
@@ -28,11 +32,30 @@ resources:
     cpu: 250m
     memory: 512Mi
 
+# For all pods. The image runs with any user id. On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 100
+  runAsGroup: 101
+  fsGroup: 101
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# For all containers.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
 # Further flags of etcd, such as --quota-backend-bytes=8589934592.
 extraFlags: []
 
-# Secrets with tls.crt, tls.key and ca.crt. A port with a Secret demands certificates.
+# A port with TLS demands certificates. Decide before the first start.
 tls:
+  certManager: false  # cert-manager issues and renews the certificates of ports without a Secret
+  # Secrets with tls.crt, tls.key and ca.crt.
   clientSecret: ""
   peerSecret: ""
 
@@ -40,6 +63,10 @@ tls:
 auth:
   rootPasswordSecret: ""
   rootPasswordKey: password
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
 
 # "required": one member per node. "preferred": members share nodes if there are too few.
 spread: required
@@ -65,14 +92,15 @@ backup:
   claim: ""  # an existing PersistentVolumeClaim
   envSecret: ""  # a Secret with AWS_ACCESS_KEY_ID and the other AWS_* variables
   keySecret: ""  # a Secret whose entry "key" encrypts the backup
+  mountInMembers: false  # gives `corum recover` in the members' containers the store and its key
   extraFlags: []
   resources:
     requests:
       cpu: 50m
       memory: 192Mi
 
-# If all members have lost their data, they restore it from the store above: see
-# docs/operating/kubernetes.md. Members with data start as usual.
+# Restores without `corum recover`: if all members start with these values and without data, they
+# take it from the store above. See docs/operating/kubernetes.md. Members with data start as usual.
 restore:
   enabled: false
   time: ""  # default: the newest point, otherwise such as 2026-03-01T12:00:00Z

@@ -1,11 +1,22 @@
 """The Helm chart as text: its values and the consistency of its manifests."""
 
+import shutil
+from pathlib import Path
+
 import pytest
 import yaml
 
 from corum.common.versions import CORUM_VERSION
-from support.pods import CHART, SECURE, helm, render
+from support.pods import CHART, SECURE, Manifest, helm, render
 from support.servers import REPOSITORY
+
+ALL_PODS = (*SECURE, "backup.enabled=true,backup.claim=backups", "readReplicas=2,maxLearners=3")
+
+
+def pod_templates(manifests: dict[str, Manifest]) -> dict[str, Manifest]:
+    return {
+        k: m["spec"]["template"] for k, m in manifests.items() if "template" in m.get("spec", ())
+    }
 
 
 def test_the_chart_is_valid_and_names_this_version() -> None:
@@ -41,12 +52,8 @@ def test_scaling_restarts_no_member() -> None:
 
 
 def test_services_select_their_own_pods_which_run_as_the_images_user() -> None:
-    manifests = render(
-        *SECURE, "backup.enabled=true", "backup.claim=backups", "readReplicas=2,maxLearners=3"
-    )
-    pods = {
-        k: m["spec"]["template"] for k, m in manifests.items() if "template" in m.get("spec", ())
-    }
+    manifests = render(*ALL_PODS)
+    pods = pod_templates(manifests)
     for service, owner in (
         ("corum", "StatefulSet/corum"),
         ("corum-peers", "StatefulSet/corum"),
@@ -61,3 +68,48 @@ def test_services_select_their_own_pods_which_run_as_the_images_user() -> None:
     for pod in pods.values():
         user = "USER {runAsUser}:{runAsGroup}\n".format(**pod["spec"]["securityContext"])
         assert user in (REPOSITORY / "Containerfile").read_text()
+
+
+def test_every_pod_takes_resources_and_security_contexts_from_the_values() -> None:
+    limits = (f"{part}resources.limits.memory=4Gi" for part in ("", "backup.", "auth."))
+    ids = (f"podSecurityContext.{name}=null" for name in ("runAsUser", "runAsGroup", "fsGroup"))
+    pods = pod_templates(render(*ALL_PODS, *limits, *ids, "securityContext.privileged=false"))
+    assert len(pods) == 4
+    for pod in pods.values():
+        (container,) = pod["spec"]["containers"]
+        assert container["resources"]["limits"] == {"memory": "4Gi"}
+        assert container["securityContext"]["privileged"] is False
+        expected = {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
+        assert pod["spec"]["securityContext"].keys() == expected
+
+
+def test_values_that_an_earlier_chart_lacked_have_their_defaults(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` ignores this chart's values.yaml."""
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    del values["podSecurityContext"], values["securityContext"], values["upgradeDegraded"]
+    del values["tls"]["certManager"], values["auth"]["resources"], values["restore"]
+    del values["backup"]["mountInMembers"]
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    (chart / "values.yaml").write_text(yaml.safe_dump(values))
+    assert pod_templates(render(*ALL_PODS, chart=chart)) == pod_templates(render(*ALL_PODS))
+
+
+def test_an_extra_flag_takes_the_place_of_its_variable() -> None:
+    """etcd refuses to start with both."""
+    pod = render("extraFlags={--listen-metrics-urls=http://[::]:2381}")["StatefulSet/corum"]
+    names = {one["name"] for one in pod["spec"]["template"]["spec"]["containers"][0]["env"]}
+    assert "ETCD_LISTEN_PEER_URLS" in names
+    assert "ETCD_LISTEN_METRICS_URLS" not in names
+
+
+def test_cert_manager_issues_the_secrets_that_the_values_do_not_name() -> None:
+    for values, issued in (
+        ((), {"corum-client-tls": "corum-client", "corum-peer-tls": "corum-peer"}),
+        (("tls.clientSecret=own",), {"corum-peer-tls": "corum-peer"}),
+    ):
+        manifests = render("tls.certManager=true", *values)
+        specs = [m["spec"] for m in manifests.values() if m["kind"] == "Certificate"]
+        assert {s["secretName"]: s["issuerRef"]["name"] for s in specs if "usages" in s} == issued
+        volumes = manifests["StatefulSet/corum"]["spec"]["template"]["spec"]["volumes"]
+        mounted = {one["secret"]["secretName"] for one in volumes if "secret" in one}
+        assert mounted - {"own"} == issued.keys()

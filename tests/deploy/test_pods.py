@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from support.certificates import Authority
-from support.pods import DOMAIN, SECURE, Node, Pod, render
+from support.pods import DOMAIN, SECURE, Manifest, Node, Pod, render
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(900)]
@@ -32,6 +32,20 @@ def node(tmp_path: Path) -> Iterator[Node]:
     (tmp_path / "root/password").write_text("with space:and $ign")
     with closing(Node(tmp_path)) as running:
         yield running
+
+
+def act_as_cert_manager(folder: Path, manifests: dict[str, Manifest]) -> None:
+    """Write the Secret of each Certificate that an authority's Issuer signs."""
+    for name, one in manifests.items():
+        if name.startswith("Certificate/") and not one["spec"].get("isCA"):
+            spec = one["spec"]
+            issuer = manifests[f"Issuer/{spec['issuerRef']['name']}"]["spec"]["ca"]["secretName"]
+            assert manifests[f"Certificate/{issuer}"]["spec"]["secretName"] == issuer
+            secret = folder / spec["secretName"]
+            secret.mkdir()
+            authority = Authority(secret, issuer)
+            authority.issue("tls", spec["commonName"], *spec["dnsNames"], address="")
+            shutil.copy(authority.file, secret / "ca.crt")
 
 
 def scale_up(node: Node, replicas: int, *values: str) -> None:
@@ -59,7 +73,7 @@ def voters(node: Node) -> dict[str, str]:
 
 
 def enable_auth(node: Node, *values: str) -> None:
-    job = node.start(render(*values), "Job/corum-enable-auth", "job")
+    job = node.start(render(*values), "Job", "job")
     assert job.process.wait(2 * WAIT_S) == 0, job.log.read_text()
     node.delete("job")
 
@@ -175,3 +189,53 @@ def test_all_volumes_are_lost_and_restored_from_a_claim(node: Node) -> None:
         scale_up(node, 3, *values)
         assert etcdctl(node.pods[name], "get key m") == "key\nkept\nlater\nnew\n"
     assert newest_timeline(agent)["timeline"] == 2
+
+
+def recover(node: Node, name: str) -> str:
+    done = node.pods[name].execute("corum", "recover", "--yes")
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_recover_in_a_pod_acts_once_with_a_survivor_and_with_the_backup(node: Node) -> None:
+    names = ("corum-0", "corum-1", "corum-2")
+    values = ("tls.certManager=true", "auth.rootPasswordSecret=root")
+    values += ("backup.enabled=true", "backup.claim=backups")
+    act_as_cert_manager(node.folder, render(*values))
+    scale_up(node, 3, *values)
+    enable_auth(node, *values)
+    agent = node.start(render(*values), "Deployment/corum-backup", "backup")
+    etcdctl(node.pods["corum-1"], "put key kept")
+    values += ("bootstrap=false",)
+
+    def lose_volumes(*lost: str) -> None:
+        for name in lost:
+            node.delete(name)
+        for name in lost:
+            shutil.rmtree(node.folder / f"data-{name}")
+            node.wait(node.start(render(*values), MEMBERS, name), "startup")
+
+    lose_volumes("corum-1", "corum-2")
+    assert "with the data of corum-0" in recover(node, "corum-0")
+    scale_up(node, 3, *values)
+    until(lambda: len(voters(node)) == 3)
+    until(lambda: newest_timeline(agent).get("timeline") == 2, complaint=agent.log.read_text)
+    wait_saved(agent)
+
+    lose_volumes(*names)
+    values += ("backup.mountInMembers=true",)
+    node.delete("corum-2")  # a rolling update begins with this pod, and waits for it
+    node.wait(node.start(render(*values), MEMBERS, "corum-2"), "startup")
+    assert "with the data of backup" in recover(node, "corum-2")
+    scale_up(node, 3, *values)
+    until(lambda: len(voters(node)) == 3)
+
+    recovered = voters(node)
+    for name in names:
+        node.delete(name)
+    scale_up(node, 3, *values)
+    assert voters(node) == recovered
+    lose_volumes(*names)
+    for pod in node.pods.values():
+        until(lambda pod=pod: "corum recover" in pod.log.read_text(), complaint=pod.log.read_text)
+        assert not node.probe(pod, "readiness")

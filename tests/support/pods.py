@@ -26,6 +26,7 @@ from support.waiting import WAIT_S, until
 CHART = REPOSITORY / "deploy" / "corum"
 DOMAIN = "store.svc.cluster.local"
 SECURE = ("tls.clientSecret=client", "tls.peerSecret=peer", "auth.rootPasswordSecret=root")
+ARBITRARY_UID = 1_000_680_000
 Manifest = dict[str, Any]
 
 
@@ -35,11 +36,15 @@ def helm(*words: object, kubeconfig: object = os.devnull) -> subprocess.Complete
         return subprocess.run(argv, capture_output=True, text=True, env={"HOME": home})
 
 
-def render(*values: str) -> dict[str, Manifest]:
-    """Return the manifests of the release `corum` by "Kind/name"."""
-    done = helm("template", "corum", CHART, *(f"--set={value}" for value in values))
+def render(*values: str, chart: Path = CHART) -> dict[str, Manifest]:
+    """Return the manifests of the release `corum` by "Kind/name", and its Job as "Job"."""
+    done = helm("template", "corum", chart, *(f"--set={value}" for value in values))
     assert done.returncode == 0, done.stderr
-    return {f"{m['kind']}/{m['metadata']['name']}": m for m in yaml.safe_load_all(done.stdout) if m}
+    return {
+        "Job" if one["kind"] == "Job" else f"{one['kind']}/{one['metadata']['name']}": one
+        for one in yaml.safe_load_all(done.stdout)
+        if one
+    }
 
 
 @dataclass
@@ -174,6 +179,8 @@ class Node:
         # `ip netns exec` also makes a mount namespace, so only the pod sees these mounts.
         bind = 'for f in hosts nsswitch.conf; do mount --bind "$0/$f" /etc/$f; done; exec "$@"'
         enter = ["ip", "netns", "exec", space, "sh", "-ec", bind, str(self.folder)]
+        # As on OpenShift, the user has no entry in /etc/passwd, and no home.
+        enter += ["unshare", f"--map-user={ARBITRARY_UID}", "--map-group=0", "--keep-caps"]
         return f"192.0.2.{number}", enter
 
     def _write_hosts(self) -> None:

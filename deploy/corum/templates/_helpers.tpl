@@ -11,8 +11,17 @@
 {{ include "corum.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{- define "corum.clientScheme" -}}http{{ if .Values.tls.clientSecret }}s{{ end }}{{- end -}}
-{{- define "corum.peerScheme" -}}http{{ if .Values.tls.peerSecret }}s{{ end }}{{- end -}}
+{{/* The Secret of each port, or nothing for a port without TLS. */}}
+{{- define "corum.clientSecret" -}}
+{{ .Values.tls.clientSecret | default (empty .Values.tls.certManager | ternary "" (print (include "corum.name" .) "-client-tls")) }}
+{{- end -}}
+
+{{- define "corum.peerSecret" -}}
+{{ .Values.tls.peerSecret | default (empty .Values.tls.certManager | ternary "" (print (include "corum.name" .) "-peer-tls")) }}
+{{- end -}}
+
+{{- define "corum.clientScheme" -}}http{{ if include "corum.clientSecret" . }}s{{ end }}{{- end -}}
+{{- define "corum.peerScheme" -}}http{{ if include "corum.peerSecret" . }}s{{ end }}{{- end -}}
 
 {{- define "corum.serviceUrl" -}}
 {{ include "corum.clientScheme" . }}://{{ include "corum.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
@@ -38,32 +47,15 @@ app.kubernetes.io/component: read-replica
 app.kubernetes.io/component: backup
 {{- end -}}
 
-{{/* Not empty if an earlier chart installed the members. A server-side apply cannot change their
-update strategy, so the upgrade only holds the rolling update, and the Job changes the strategy. */}}
-{{- define "corum.hasRollingUpdate" -}}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
-{{- if dig "spec" "updateStrategy" "rollingUpdate" "" $installed }}yes{{ end }}
-{{- end -}}
+{{/* Settings of every pod. Service links could define ETCD_* variables.
 
-{{/* Members with different limits would disagree on which learners exist. So the installed members
-must have the places already: they restart only after new replicas have started. */}}
-{{- define "corum.checkReadReplicas" -}}
-{{- $count := int (.Values.readReplicas | default 0) }}
-{{- if ge $count (int (.Values.maxLearners | default 1)) }}
-{{- fail "maxLearners must be higher than readReplicas, so that a member can rejoin" }}
-{{- end }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
-{{- if and $count $installed }}
-{{- $flag := regexFind "--max-learners=[0-9]+" (toJson $installed.spec.template) }}
-{{- if ge $count (atoi (trimPrefix "--max-learners=" $flag)) }}
-{{- fail "raise maxLearners in an upgrade of its own, and readReplicas when that has finished" }}
-{{- end }}
-{{- end }}
-{{- end -}}
-
-{{/* Settings of every pod. Service links could define ETCD_* variables. */}}
+`helm upgrade --reuse-values` from an earlier chart leaves out the values that it lacked, so the
+templates repeat the defaults of both security contexts and of auth.resources. */}}
 {{- define "corum.pod" -}}
 enableServiceLinks: false
+{{- with .Values.podSecurityContext }}
+securityContext: {{ include "corum.withoutNulls" . }}
+{{- else }}
 securityContext:
   runAsNonRoot: true
   runAsUser: 100
@@ -71,6 +63,7 @@ securityContext:
   fsGroup: 101
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+{{- end }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
 {{- with .Values.priorityClassName }}
@@ -82,29 +75,38 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- end -}}
-
-{{/* Cloud roles bring a token of their own, so these pods need none for Kubernetes. */}}
-{{- define "corum.account" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: false  # cloud roles bring a token of their own
 {{- with .Values.serviceAccountName }}
 serviceAccountName: {{ quote . }}
 {{- end }}
+{{- end -}}
+
+{{/* A map as JSON. Helm leaves a null in the values if it has no default to remove. */}}
+{{- define "corum.withoutNulls" -}}
+{{- $kept := dict }}
+{{- range $key, $value := . }}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $kept $key $value }}{{ end }}
+{{- end }}
+{{- toJson $kept }}
 {{- end -}}
 
 {{- define "corum.container" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
+{{- with .Values.securityContext }}
+securityContext: {{ include "corum.withoutNulls" . }}
+{{- else }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
 {{- end -}}
 
 {{/* Variables with which etcdctl and corum log in as root. */}}
 {{- define "corum.login" -}}
-{{- if .Values.tls.clientSecret }}
+{{- if include "corum.clientSecret" . }}
 - {name: ETCDCTL_CACERT, value: /etc/corum/client/ca.crt}
 - {name: ETCDCTL_CERT, value: /etc/corum/client/tls.crt}
 - {name: ETCDCTL_KEY, value: /etc/corum/client/tls.key}
@@ -119,7 +121,7 @@ securityContext:
 
 {{- define "corum.mounts" -}}
 - {name: tmp, mountPath: /tmp}
-{{- if .Values.tls.clientSecret }}
+{{- if include "corum.clientSecret" . }}
 - {name: client-tls, mountPath: /etc/corum/client, readOnly: true}
 {{- end }}
 {{- range .Values.extraVolumeMounts }}
@@ -129,7 +131,7 @@ securityContext:
 
 {{- define "corum.volumes" -}}
 - {name: tmp, emptyDir: {}}
-{{- with .Values.tls.clientSecret }}
+{{- with include "corum.clientSecret" . }}
 - name: client-tls
   secret: {secretName: {{ quote . }}, defaultMode: 0440}
 {{- end }}
@@ -145,6 +147,14 @@ securityContext:
 {{- fail "set either backup.store or backup.claim" }}
 {{- end }}
 {{- $backup.store | default "/var/backups/corum/store" }}
+{{- end -}}
+
+{{/* For doctor, history, rollback and recover in the container. */}}
+{{- define "corum.storeVariables" -}}
+- {name: CORUM_BACKUP_STORE, value: {{ include "corum.store" . | quote }}}
+{{- if .Values.backup.keySecret }}
+- {name: CORUM_BACKUP_KEY_FILE, value: /etc/corum/backup/key}
+{{- end }}
 {{- end -}}
 
 {{- define "corum.storeMounts" -}}

@@ -18,7 +18,6 @@ spec:
       {{- end }}
     spec:
       {{- include "corum.pod" . | nindent 6 }}
-      {{- include "corum.account" . | nindent 6 }}
       containers:
         - name: backup
           {{- include "corum.container" . | nindent 10 }}
@@ -34,11 +33,7 @@ spec:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
           env:
-            # For doctor, history and rollback in this container.
-            - {name: CORUM_BACKUP_STORE, value: {{ include "corum.store" . | quote }}}
-            {{- if $backup.keySecret }}
-            - {name: CORUM_BACKUP_KEY_FILE, value: /etc/corum/backup/key}
-            {{- end }}
+            {{- include "corum.storeVariables" . | nindent 12 }}
             - {name: ETCDCTL_ENDPOINTS, value: {{ include "corum.serviceUrl" . | quote }}}
             {{- include "corum.login" . | indent 12 }}
           ports:

@@ -1,8 +1,37 @@
+{{- define "corum.enableAuth" -}}
+metadata:
+  labels: {{- include "corum.labels" . | nindent 4 }}
+spec:
+  {{- include "corum.pod" . | nindent 2 }}
+  restartPolicy: OnFailure
+  containers:
+    - name: enable-auth
+      {{- include "corum.container" . | nindent 6 }}
+      command: [sh, -ec]
+      args:
+        - |
+          until etcdctl auth status > /tmp/status; do sleep 2; done
+          if grep -q 'Status: true' /tmp/status; then exit 0; fi
+          etcdctl user delete root 2> /dev/null || true  # it may have another password
+          etcdctl user add root --new-user-password="${ETCDCTL_PASSWORD:?is empty}"
+          etcdctl auth enable
+      env:
+        - {name: ETCDCTL_ENDPOINTS, value: {{ include "corum.serviceUrl" . | quote }}}
+        # On a busy node, etcdctl's defaults of 2 s and 5 s would use up the Job's retries.
+        - {name: ETCDCTL_DIAL_TIMEOUT, value: 30s}
+        - {name: ETCDCTL_COMMAND_TIMEOUT, value: 30s}
+        {{- include "corum.login" . | indent 8 }}
+      resources: {{ .Values.auth.resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toJson }}
+      volumeMounts: {{- include "corum.mounts" . | nindent 8 }}
+  volumes: {{- include "corum.volumes" . | nindent 4 }}
+{{- end }}
 {{- if .Values.auth.rootPasswordSecret }}
+{{- $pod := include "corum.enableAuth" . }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "corum.name" . }}-enable-auth
+  # A Job's template cannot change, so `kubectl apply` needs another name for another template.
+  name: {{ include "corum.name" . | trunc 44 | trimSuffix "-" }}-enable-auth-{{ print (include "corum.name" .) $pod | sha256sum | trunc 6 }}
   labels: {{- include "corum.labels" . | nindent 4 }}
   annotations:
     helm.sh/hook: post-install,post-upgrade
@@ -10,32 +39,5 @@ metadata:
 spec:
   activeDeadlineSeconds: 1800
   ttlSecondsAfterFinished: 3600  # `helm uninstall` leaves hooks behind
-  template:
-    metadata:
-      labels: {{- include "corum.labels" . | nindent 8 }}
-    spec:
-      {{- include "corum.pod" . | nindent 6 }}
-      {{- include "corum.account" . | nindent 6 }}
-      restartPolicy: OnFailure
-      containers:
-        - name: enable-auth
-          {{- include "corum.container" . | nindent 10 }}
-          command: [sh, -ec]
-          args:
-            - |
-              until etcdctl auth status > /tmp/status; do sleep 2; done
-              if grep -q 'Status: true' /tmp/status; then exit 0; fi
-              etcdctl user delete root 2> /dev/null || true  # it may have another password
-              etcdctl user add root --new-user-password="${ETCDCTL_PASSWORD:?is empty}"
-              etcdctl auth enable
-          env:
-            - {name: ETCDCTL_ENDPOINTS, value: {{ include "corum.serviceUrl" . | quote }}}
-            # On a busy node, etcdctl's defaults of 2 s and 5 s would use up the Job's retries.
-            - {name: ETCDCTL_DIAL_TIMEOUT, value: 30s}
-            - {name: ETCDCTL_COMMAND_TIMEOUT, value: 30s}
-            {{- include "corum.login" . | indent 12 }}
-          resources:
-            requests: {cpu: 50m, memory: 64Mi}
-          volumeMounts: {{- include "corum.mounts" . | nindent 12 }}
-      volumes: {{- include "corum.volumes" . | nindent 8 }}
+  template: {{- $pod | nindent 4 }}
 {{- end }}

@@ -1,0 +1,179 @@
+"""A real kube-apiserver on corum, with its controllers and a stand-in for the kubelet."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import shutil
+import ssl
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+from support import servers
+from support.certificates import Authority
+from support.pods import Manifest
+from support.tools import need
+from support.waiting import WAIT_S, beside, until
+
+TOKEN = "token-of-this-test"
+NAMESPACE = "/api/v1/namespaces/store"
+PODS = f"{NAMESPACE}/pods"
+MEMBERS = "/apis/apps/v1/namespaces/store/statefulsets/corum"
+POLL_S = 0.2
+
+
+class ApiServer:
+    def __init__(self, folder: Path, store: servers.Server) -> None:
+        self.store, self.port = store, servers.free_port()
+        authority = Authority(folder, "ca")
+        cert, key = authority.issue("api", "api")
+        self.ca_file = authority.file
+        self._context = ssl.create_default_context(cafile=authority.file)
+        self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        (folder / "tokens").write_text(f"{TOKEN},admin,1,system:masters\n")
+        place = {
+            "server": f"https://127.0.0.1:{self.port}",
+            "certificate-authority": authority.file,
+        }
+        config = {
+            "clusters": [{"name": "test", "cluster": place}],
+            "users": [{"name": "test", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        self.kubeconfig = folder / "kubeconfig"
+        self.kubeconfig.write_text(json.dumps(config))
+        self.argv = [
+            need("kube-apiserver"), f"--etcd-servers={store.client_url}",
+            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
+            f"--secure-port={self.port}", "--endpoint-reconciler-type=none",
+            f"--tls-cert-file={cert}", f"--tls-private-key-file={key}", f"--cert-dir={folder}",
+            f"--service-account-key-file={cert}", f"--service-account-signing-key-file={key}",
+            "--service-account-issuer=https://127.0.0.1", "--service-cluster-ip-range=192.0.2.0/24",
+            f"--token-auth-file={folder}/tokens", "--authorization-mode=RBAC",
+        ]  # fmt: skip
+
+    def call(self, path: str, body: Manifest | None = None, verb: str = "") -> tuple[int, str]:
+        link = http.client.HTTPSConnection(
+            "127.0.0.1", self.port, timeout=WAIT_S, context=self._context
+        )
+        kind = "application/merge-patch+json" if verb == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": kind}
+        verb = verb or ("POST" if body else "GET")
+        with contextlib.closing(link), contextlib.suppress(OSError):
+            link.request(verb, path, body and json.dumps(body), headers)
+            answer = link.getresponse()
+            return answer.status, answer.read().decode()
+        return 0, "no connection"
+
+    def create(self, path: str, body: Manifest) -> None:
+        status, text = self.call(f"{path}?fieldValidation=Strict", body)
+        assert status == 201, text
+
+    def read(self, path: str) -> Manifest:
+        status, text = self.call(path)
+        assert status == 200, text
+        return json.loads(text)
+
+    def create_namespace(self, labels: dict[str, str] | None = None) -> None:
+        self.create("/api/v1/namespaces", {"metadata": {"name": "store", "labels": labels}})
+        self.create(f"{NAMESPACE}/serviceaccounts", {"metadata": {"name": "default"}})
+
+    def members(self) -> dict[str, Manifest]:
+        pods = self.read(f"{PODS}?labelSelector=app.kubernetes.io/component=member")["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods}
+
+
+@contextlib.contextmanager
+def started(argv: list[object], log: Path, **environment: str) -> Iterator[subprocess.Popen[bytes]]:
+    with (
+        log.open("wb") as output,
+        subprocess.Popen([*map(str, argv)], env=environment, stdout=output, stderr=output) as one,
+    ):
+        try:
+            yield one
+        finally:
+            one.kill()
+
+
+@contextlib.contextmanager
+def api_server(folder: Path, program: servers.Program) -> Iterator[ApiServer]:
+    with servers.running(program, folder / "store") as store:
+        api, log = ApiServer(folder, store), folder / "api.log"
+        with started(api.argv, log) as process:
+            until(
+                lambda: process.poll() is not None or api.call("/readyz")[0] == 200,
+                timeout_s=4 * WAIT_S,
+                every_s=POLL_S,
+            )
+            assert process.poll() is None, log.read_text()[-3_000:]
+            yield api
+
+
+def tag(pod: Manifest) -> str:
+    return pod["spec"]["containers"][0]["image"].rpartition(":")[2]
+
+
+class Kubelet:
+    """Reports members as ready and Jobs as done. Only the restart Job of release 0.4.0 is run."""
+
+    def __init__(self, api: ApiServer, folder: Path) -> None:
+        self._api, self._folder = api, folder
+        self.failing: set[str] = set()
+        """The names and image tags of members that are not ready."""
+        self._jobs: dict[str, subprocess.Popen[bytes]] = {}
+
+    def run(self, stop: threading.Event) -> None:
+        with contextlib.ExitStack() as processes:
+            while not stop.wait(POLL_S):
+                for pod in self._api.read(PODS)["items"]:
+                    status, name = self._status(pod, processes), pod["metadata"]["name"]
+                    if not status.items() <= pod["status"].items():
+                        patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
+                        self._api.call(f"{PODS}/{name}/status", patch, "PATCH")
+
+    def _status(self, pod: Manifest, processes: contextlib.ExitStack) -> Manifest:
+        name = pod["metadata"]["name"]
+        if "job-name" not in pod["metadata"]["labels"]:
+            is_ready = self.failing.isdisjoint((name, tag(pod)))
+            ready = {"type": "Ready", "status": str(is_ready), "lastProbeTime": None}
+            ready["lastTransitionTime"] = "2020-01-01T00:00:00Z"  # skips minReadySeconds
+            return {"phase": "Running", "conditions": [ready]}
+        if pod["spec"]["containers"][0]["name"] != "restart":
+            return {"phase": "Succeeded"}
+        if name not in self._jobs:
+            self._jobs[name] = processes.enter_context(self._restart_job(name, pod["spec"]))
+        return {"phase": {None: "Running", 0: "Succeeded"}.get(self._jobs[name].poll(), "Failed")}
+
+    def _restart_job(self, name: str, spec: Manifest) -> contextlib.AbstractContextManager:
+        """Run the Job's command with the permissions of its service account."""
+        account, folder = spec["serviceAccountName"], self._folder / name
+        _, token = self._api.call(f"{NAMESPACE}/serviceaccounts/{account}/token", {"spec": {}})
+        folder.mkdir()
+        (folder / "token").write_text(json.loads(token)["status"]["token"])
+        (folder / "namespace").write_text("store")
+        shutil.copy(self._api.ca_file, folder / "ca.crt")
+        argv = [sys.executable, "-c", *spec["containers"][0]["args"][:-1], folder]
+        place = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
+        return started(argv, folder / "log", **place, KUBERNETES_SERVICE_PORT=str(self._api.port))
+
+
+@contextlib.contextmanager
+def controlled(api: ApiServer, folder: Path) -> Iterator[Kubelet]:
+    """Run Kubernetes' own controllers for the chart's objects, and a `Kubelet`."""
+    controllers = [
+        need("kube-controller-manager"), f"--kubeconfig={api.kubeconfig}", "--secure-port=0",
+        "--controllers=statefulset,job,disruption,resourcequota", "--leader-elect=false",
+    ]  # fmt: skip
+    kubelet, stop = Kubelet(api, folder), threading.Event()
+    with started(controllers, folder / "controllers.log"):
+        running = beside(kubelet.run, stop)
+        try:
+            yield kubelet
+        finally:
+            stop.set()
+            running.result(WAIT_S)
