@@ -80,10 +80,11 @@ test: lint ## lint, the quick tests, a simulator run and the main job; needs no 
 	$(BIN)/python -m corum.sim --seeds 1-4 --members 3 --jobs $(JOBS)
 
 # The quick tests run again here, because compiled modules check types at run time. The transport's
-# also run with as many client threads as a member starts on a large machine.
-test-all: dev native $(GO_PROGRAMS) ## all other tests but the long ones, on the optimised build
-	$(PYTEST) -m "not interpreted"
-	$(PYTEST) -m "not interpreted" tests/transport --client-threads=4
+# run with as many client threads as a member starts on a large machine, and those that `make test`
+# leaves out also with two.
+test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long ones, on the optimised build
+	$(PYTEST) -m "not interpreted" --client-threads=4
+	$(PYTEST) -m "not interpreted and not ($(QUICK))" tests/transport
 
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
@@ -94,6 +95,14 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 # The commits of releases 0.1.0 to 0.4.0 (docs/releases.md).
 RELEASES ?= f8ca777 758bc3a 3ecc3da de1b92e
 BUILT_RELEASES = $(RELEASES:%=.build/releases/%/.venv/.built)
+LAST_RELEASE = $(lastword $(RELEASES))
+
+releases: $(BUILT_RELEASES) ## build the earlier releases into .build/releases
+
+# An sdist or a shallow clone lacks the history, so its tests leave the rolling upgrade out.
+last-release:
+	@if git cat-file -e $(LAST_RELEASE) 2> /dev/null; then \
+	  $(MAKE) --no-print-directory releases RELEASES=$(LAST_RELEASE); fi
 
 compat: dev native $(GO_PROGRAMS) $(BUILT_RELEASES) ## all tests with the long ones, such as etcd's end-to-end tests
 	@$(BIN)/python -m pytest -m "not interpreted" --long
@@ -114,6 +123,7 @@ mutants: dev ## check that the tests catch small random faults in the core; SEED
 	@git cat-file -e $* || { echo "release $* is not in this clone: fetch its history, or pass RELEASES="; exit 1; }
 	@echo "building release $*" && mkdir -p .build/releases/$* && git archive $* | tar -x -C .build/releases/$*
 	@$(MAKE) --no-print-directory -C .build/releases/$* build
+	@touch $@
 
 chaos: dev native .build/.go $(BUILT_RELEASES) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5 COMPARE=all
 	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
@@ -162,6 +172,9 @@ dist: ## the sdist, a portable wheel and the Debian package, in dist/
 	@$(PREPARE) build --group=release
 	@$(BIN)/python tools/release.py $(TARGETS:%=--target=%)
 
+release-check: dev native .build/.go ## all that a release needs beyond .ci/run; can resume; STEPS="names data"
+	@$(BIN)/python tools/release_check.py $(STEPS)
+
 newest: dev ## update the pinned dependencies; then run the tests and commit
 	@$(BIN)/python tools/requirements.py test lint native node rust | \
 	  xargs -d '\n' $(BIN)/python -m pip install -q -U --upgrade-strategy eager
@@ -171,4 +184,4 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client
 .PHONY: bench-script profile mutants
-.PHONY: wheel dist newest
+.PHONY: releases last-release wheel dist release-check newest

@@ -58,6 +58,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
     for item in items:
         if item.get_closest_marker("long") and not config.getoption("--long"):
             item.add_marker(pytest.mark.skip(reason="with --long"))
+        if "long" in item.fixturenames:
+            item.add_marker(pytest.mark.longer)
         # Compiled code ignores a patch, so the test could pass without testing anything.
         if "monkeypatch" in item.fixturenames and not item.get_closest_marker("process"):
             item.add_marker(pytest.mark.interpreted)

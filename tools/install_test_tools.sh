@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Install the foreign programs that the tests run. Needs Debian, root and micromamba.
+# With --release, also those of `make release-check`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,6 +14,7 @@ debian=(
   nginx-light
   strace
 )
+if [ "${1:-}" = --release ]; then debian+=(buildah debootstrap); fi
 conda=(
   actionlint
   kubernetes-client

@@ -12,7 +12,7 @@ from support.servers import Program, Server
 from support.waiting import until
 from support.writers import Writers
 
-pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.slow, pytest.mark.long]
+pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.slow]
 
 
 def three(cluster: Cluster, program: Program, *flags: str) -> list[str]:
@@ -43,6 +43,7 @@ def replace_all(cluster: Cluster, load: Writers, program: Program, *flags: str) 
         settled(cluster, load)
 
 
+@pytest.mark.long
 def test_go_etcd_is_replaced_by_corum(
     cluster: Cluster, our_program: Program, go_program: Program
 ) -> None:
@@ -56,6 +57,7 @@ def test_go_etcd_is_replaced_by_corum(
     load.check(first.endpoint)
 
 
+@pytest.mark.long
 def test_corum_is_replaced_by_the_newest_go_etcd(
     cluster: Cluster, our_program: Program, newest: Program
 ) -> None:
@@ -67,6 +69,7 @@ def test_corum_is_replaced_by_the_newest_go_etcd(
         replace_all(cluster, load, our_program)
 
 
+@pytest.mark.long
 def test_corum_bridges_an_upgrade_from_etcd_3_5_to_3_7(
     cluster: Cluster, our_program: Program, go_program: Program, newest: Program
 ) -> None:

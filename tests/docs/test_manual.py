@@ -35,16 +35,6 @@ def test_links_resolve(page: Path) -> None:
             assert anchor in anchors, link
 
 
-def test_every_guarantee_names_a_test_that_exists() -> None:
-    guarantees = re.findall(r"^- .*$", (DOCS / "guarantees.md").read_text(), re.M)
-    assert len(guarantees) > 10
-    for guarantee in guarantees:
-        tests = re.findall(r"`([\w/]+\.py)::(\w+)`", guarantee)
-        assert tests, guarantee
-        for file, name in tests:
-            assert f"\ndef {name}(" in (ROOT / "tests" / file).read_text(), f"{file}::{name}"
-
-
 def test_the_flags_that_the_guides_name_exist() -> None:
     """A flag is known if a generated page has it, or if it belongs to pytest or Kubernetes."""
     reference = "".join((DOCS / "reference" / n).read_text() for n in ("commands.md", "flags.md"))

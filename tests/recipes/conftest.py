@@ -14,7 +14,8 @@ from support import servers
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "endpoint" in metafunc.fixturenames and metafunc.config.getoption("--long"):
-        metafunc.parametrize("endpoint", ["ours", "go"], indirect=True, scope="session")
+        go = pytest.param("go", marks=pytest.mark.long)
+        metafunc.parametrize("endpoint", ["ours", go], indirect=True, scope="session")
 
 
 @pytest.fixture(scope="session")

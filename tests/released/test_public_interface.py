@@ -16,6 +16,7 @@ from corum.cli import command, corum, etcd
 from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
 from corum.client import results
+from support.releases import RELEASES
 
 MODULES = (
     *("corum.client.errors", "corum.client.options", "corum.client.requests"),
@@ -88,7 +89,7 @@ def complaints(offers: dict[str, Any]) -> Iterator[str]:
                     yield f"{path}{signature}: {given} has another place"
 
 
-@pytest.fixture(params=["f8ca777", "758bc3a", "3ecc3da", "de1b92e"])
+@pytest.fixture(params=RELEASES)
 def offers(request: pytest.FixtureRequest) -> dict[str, Any]:
     return json.loads(Path(__file__).with_name(f"{request.param}-offers.json").read_text())
 

@@ -9,7 +9,7 @@ from corum.backend.lmdb_read import check_database
 from support import servers
 from support.clusters import Cluster
 from support.moving import add, same_hash
-from support.releases import released
+from support.releases import RELEASES, released
 from support.waiting import until
 from support.writers import Writers
 
@@ -22,13 +22,24 @@ def database(member: servers.Server) -> Path:
     return member.data_dir / "member" / "snap" / "db.lmdb"
 
 
-@pytest.mark.long  # it needs the git history and builds of the earlier releases
-@pytest.mark.parametrize("commit", ["de1b92e", "3ecc3da", "758bc3a", "f8ca777"])
-def test_members_upgrade_go_back_and_upgrade_again(
+def test_members_upgrade_from_the_last_release_and_go_back(
+    cluster: Cluster, our_program: servers.Program
+) -> None:
+    upgrade_go_back_and_upgrade_again(cluster, released(RELEASES[-1]), our_program)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", RELEASES[:-1])
+def test_members_upgrade_from_older_releases_and_go_back(
     cluster: Cluster, our_program: servers.Program, commit: str
 ) -> None:
-    """The earlier release writes and defragments without renewing the checksums."""
-    earlier = released(commit)
+    """These releases write and defragment without renewing the checksums."""
+    upgrade_go_back_and_upgrade_again(cluster, released(commit), our_program)
+
+
+def upgrade_go_back_and_upgrade_again(
+    cluster: Cluster, earlier: servers.Program, our_program: servers.Program
+) -> None:
     for name in "abc":
         cluster.add(earlier, name, *FLAGS)
     cluster.start("abc")

@@ -14,13 +14,13 @@ from corum.backend import BackendCorrupt
 from corum.backend.lmdb_read import check_database
 from corum.wal import DataDir
 from support import servers
+from support.releases import RELEASES
 
 HERE = Path(__file__).parent
 ROOT = ("root", "secret")
 CHANGES_AT_EACH_START = frozenset(("ttl", "expiration", "clientURLs"))
 LONG = 1_000
 """Longer texts are kept as their hashes."""
-RELEASES = ("f8ca777", "758bc3a", "3ecc3da", "de1b92e")
 SAMPLES = [
     *(f"{one}-{end}" for one in RELEASES for end in ("killed", "stopped")),
     "format-2-killed",

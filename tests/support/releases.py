@@ -8,6 +8,9 @@ import pytest
 from support.servers import REPOSITORY, Program
 from support.tools import need
 
+RELEASES = ("f8ca777", "758bc3a", "3ecc3da", "de1b92e")
+"""Their commits, oldest first, as in the Makefile."""
+
 
 def _need_commit(commit: str) -> None:
     exists = [need("git"), "cat-file", "-e", commit]

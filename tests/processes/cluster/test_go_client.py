@@ -16,7 +16,7 @@ from support.servers import REPOSITORY, plain_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.compat, pytest.mark.timeout(300)]
 LOADGEN = REPOSITORY / ".build" / "bin" / "loadgen"
-LONG_S, SHORT_S = 60.0, 8.0
+LONG_S, ONE_ROUND_S, SHORT_S = 60.0, 20.0, 8.0
 
 
 def load(cluster: corum.LocalCluster, seconds: float) -> subprocess.Popen[str]:
@@ -84,12 +84,12 @@ def test_the_go_client_survives_rolling_kills(go_load: Path) -> None:
         assert told["ops"] > 20 * LONG_S, told
 
 
-@pytest.mark.long
-def test_partitions_and_pauses_cause_no_stale_reads(go_load: Path) -> None:
+def test_partitions_and_pauses_cause_no_stale_reads(go_load: Path, long: bool) -> None:
     """Members are cut off and frozen in turn, and the client never reads from the past."""
+    seconds = LONG_S if long else ONE_ROUND_S
     with corum.LocalCluster(3) as cluster:
-        client = load(cluster, LONG_S)
-        end = time.monotonic() + LONG_S - 10
+        client = load(cluster, seconds)
+        end = time.monotonic() + seconds - 10
         while time.monotonic() < end:
             for name in cluster.members:
                 cluster.partition([name])
@@ -101,4 +101,4 @@ def test_partitions_and_pauses_cause_no_stale_reads(go_load: Path) -> None:
                 cluster.resume(name)
                 cluster.wait_ready()
         told = report(client)
-        assert told["ops"] > 10 * LONG_S, told
+        assert told["ops"] > 10 * seconds, told
