@@ -1,6 +1,7 @@
 # An image with the Debian package that `make dist` has built:
 #   podman build --tag corum .
-FROM debian:bookworm-slim
+ARG BASE=debian:bookworm-slim
+FROM ${BASE}
 ARG TARGETARCH
 COPY dist/corum_*_${TARGETARCH}.deb /tmp/corum.deb
 # Fixed ids: volumes outlive images, and Kubernetes checks runAsNonRoot by number.
@@ -8,6 +9,8 @@ RUN groupadd --system --gid 101 etcd && useradd --system --uid 100 --gid etcd --
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates /tmp/corum.deb && rm -r /tmp/corum.deb /var/lib/apt/lists/*
 # etcd's own image has its commands in /usr/local/bin.
 RUN ln --symbolic /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/bin/corum /usr/local/bin/
+# OpenShift runs a container with any user id, and the group 0.
+RUN chgrp 0 /var/lib/etcd && chmod 770 /var/lib/etcd
 ENV ETCD_DATA_DIR=/var/lib/etcd/default
 EXPOSE 2379 2380
 VOLUME /var/lib/etcd

@@ -86,6 +86,9 @@ test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long
 	$(PYTEST) -m "not interpreted" --client-threads=4
 	$(PYTEST) -m "not interpreted and not ($(QUICK))" tests/transport
 
+check-macos: ## type-check the Rust extension for macOS, on any system
+	@$(PYTHON) tools/cross.py
+
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
 	tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
@@ -168,9 +171,9 @@ profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn
 wheel: native ## a wheel for systems like this one, in dist/
 	@VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out dist && ls dist
 
-dist: ## the sdist, a portable wheel and the Debian package, in dist/
+dist: ## the sdist, and wheels and Debian packages for x86_64 and aarch64, in dist/
 	@$(PREPARE) build --group=release
-	@$(BIN)/python tools/release.py $(TARGETS:%=--target=%)
+	@$(BIN)/python tools/release.py $(TARGETS:%=--target=%) $(PYTHONS:%=--python=%)
 
 release-check: dev native .build/.go ## all that a release needs beyond .ci/run; can resume; STEPS="names data"
 	@$(BIN)/python tools/release_check.py $(STEPS)
@@ -184,4 +187,4 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client
 .PHONY: bench-script profile mutants
-.PHONY: releases last-release wheel dist release-check newest
+.PHONY: check-macos releases last-release wheel dist release-check newest

@@ -43,14 +43,13 @@ def listed() -> list[str]:
     return [f"{folder}/{name}.py" for folder, names in settings.items() for name in names.split()]
 
 
-def compiler() -> list[str] | None:
+def compiler(headers: Path) -> list[str] | None:
     """Return the C compiler's command, or None if it or Python's headers are missing."""
     command = shlex.split(os.environ.get("CC", "cc"))
-    has_headers = Path(sysconfig.get_path("include"), "Python.h").exists()
-    return command if has_headers and shutil.which(command[0]) else None
+    return command if (headers / "Python.h").exists() and shutil.which(command[0]) else None
 
 
-def build(cc: Sequence[str], out: Path) -> None:
+def build(cc: Sequence[str], headers: Path, out: Path) -> None:
     """Replace the folder `out` with the compiled modules and their manifest."""
     sources = listed()
     with tempfile.TemporaryDirectory() as work, contextlib.chdir(work):
@@ -58,7 +57,7 @@ def build(cc: Sequence[str], out: Path) -> None:
         _copy_sources(sources)
         made = Path("made")
         made.mkdir()
-        _compile(cc, _translate(sources), made)
+        _compile(cc, headers, _translate(sources), made)
         shutil.rmtree(out, ignore_errors=True)
         shutil.copytree(made, out)
         (out / native.MANIFEST).write_text(manifest)  # last, so that a partial copy is never used
@@ -96,8 +95,8 @@ def _translate(sources: Sequence[str]) -> list[Any]:
     return mypycify([*MYPY, *files], multi_file=True, group_name="corum._modules")
 
 
-def _compile(cc: Sequence[str], libraries: Sequence[Any], out: Path) -> None:
-    folders = (sysconfig.get_path("include"), "build/corum", *libraries[0].include_dirs)
+def _compile(cc: Sequence[str], headers: Path, libraries: Sequence[Any], out: Path) -> None:
+    folders = (headers, "build/corum", *libraries[0].include_dirs)
     flags = [*C_FLAGS, *shlex.split(os.environ.get("CFLAGS", "-O2")), *(f"-I{f}" for f in folders)]
     files = [file for library in libraries for file in library.sources]
     commands = [[*cc, *flags, "-c", file, "-o", f"{file}.o"] for file in files]
@@ -114,18 +113,21 @@ def main() -> None:
     parser.add_argument("--force", action="store_true", help="even if no source has changed")
     parser.add_argument("--optional", action="store_true", help="only warn if compiling fails")
     parser.add_argument("--check", action="store_true", help="only exit with 1 if there is work")
+    machine, headers = os.uname().machine, sysconfig.get_path("include")
+    parser.add_argument("--machine", default=machine, help="the one that CC compiles for")
+    parser.add_argument("--headers", type=Path, default=headers, help="of Python on that machine")
     given = parser.parse_args()
-    out = given.out.resolve() / Path(native.FOLDER).name
+    out = given.out.resolve() / Path(native.FOLDER).name.replace(machine, given.machine)
     if given.check:
         sys.exit(not native.is_current(out))
     if native.is_current(out) and not given.force:
         return
     try:
-        cc = compiler()
+        cc = compiler(given.headers)
         if cc is None:
             sys.exit("install a C compiler and Python's headers")
         print(f"Compiling {len(listed())} modules, which takes a few minutes.", flush=True)
-        build(cc, out)
+        build(cc, given.headers.resolve(), out)
     except (Exception, SystemExit) as error:  # mypyc reports its failures by exiting
         if not given.optional:
             raise

@@ -1,9 +1,8 @@
 """Build the files of a release into dist/: an sdist, wheels and Debian packages (`make dist`).
 
 Zig, a package of PyPI, links the wheels, so that they run on systems older than the one that built
-them. `--target` names other targets than this machine with glibc.
-
-The glibc wheel for this machine also gets the compiled modules, for every supported Python.
+them, and on other processors. The default targets are x86_64 and aarch64 with glibc. Their wheels
+also get the compiled modules, for every supported Python.
 """
 
 from __future__ import annotations
@@ -15,12 +14,15 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+import cross
 import debian_package
 from record_commit import record_commit
+from requirements import SETTINGS
+from steps import StepFailed
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 COMPILED: Final = ROOT / "src/corum/_compiled"
@@ -36,8 +38,8 @@ TARGETS: Final = {
 }
 
 
-def missing_tools(targets: Sequence[str]) -> list[str]:
-    """Return one sentence for each thing that a build for `targets` lacks."""
+def missing_tools() -> list[str]:
+    """Return one sentence for each thing that a build lacks."""
     if shutil.which("cargo") is None:
         return ["Rust is missing: install it with rustup."]
     missing = []
@@ -46,12 +48,6 @@ def missing_tools(targets: Sequence[str]) -> list[str]:
         missing.append("Zig is missing: run `make dist`, which installs it into .venv.")
     if shutil.which("dpkg-deb") is None:
         missing.append("dpkg-deb is missing: install your system's package dpkg.")
-    missing += [
-        f"Rust cannot build for {target}: run `rustup target add {target}`, "
-        'or name the targets to build with `make dist TARGETS="..."`.'
-        for target in targets
-        if not _has_target(target)
-    ]
     if shutil.which("micromamba") is None:
         missing += [
             f"Python {version} is missing: install it with venv, or install micromamba to fetch it."
@@ -61,30 +57,25 @@ def missing_tools(targets: Sequence[str]) -> list[str]:
     return missing
 
 
-def _has_target(target: str) -> bool:
-    """Whether Rust's standard library is there for the target; rustup is asked to install it."""
-    if shutil.which("rustup"):
-        add = subprocess.run(["rustup", "target", "add", target], capture_output=True, check=False)
-        if add.returncode == 0:
-            return True
-    where = ["rustc", "--print", "target-libdir", "--target", target]
-    found = subprocess.run(where, capture_output=True, text=True, check=False)
-    return found.returncode == 0 and any(Path(found.stdout.strip()).glob("libstd-*"))
-
-
-def compile_modules(target: str) -> None:
+def compile_modules(target: str, pythons: Sequence[str]) -> None:
     """Leave only those compiled modules in the source tree that belong into this target's wheel."""
     shutil.rmtree(COMPILED, ignore_errors=True)
-    machine = os.uname().machine
-    if target != f"{machine}-unknown-linux-gnu":
-        print("  runs interpreted: this machine has no Python for that target")
+    if not target.endswith("-gnu"):
+        print("  runs interpreted: conda-forge has no Python for that target")
         return
+    machine = target.partition("-")[0]
     glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
-    for version in PYTHONS:
+    for version in pythons:
+        options = []
+        if machine != os.uname().machine:  # mypyc writes the same C for both machines
+            options = [
+                f"--machine={machine}",
+                f"--headers={cross.python_headers(version, machine)}",
+            ]
         with tempfile.TemporaryDirectory() as folder:
             python = _python_with_mypyc(version, Path(folder, "environment"))
-            command = [python, ROOT / "tools/compile_modules.py"]
+            command = [python, ROOT / "tools/compile_modules.py", *options]
             subprocess.run(command, env=os.environ | {"CC": cc}, check=True)
 
 
@@ -108,49 +99,59 @@ def _python_with_mypyc(version: str, folder: Path) -> Path:
     return python
 
 
-def build_wheel(target: str, out: Path) -> Path:
+def build_wheel(target: str, out: Path, environment: Mapping[str, str]) -> Path:
     """Build the wheel of one target, for every Python from 3.11 on, and return its path."""
     folder = out / target
     link = ["--zig", "--target", target, "--compatibility", TARGETS[target]]
-    _maturin(["build", "--quiet", "--release", *link], folder)
+    _maturin(["build", "--quiet", "--release", *link], folder, environment)
     (built,) = folder.glob("*.whl")
     wheel = built.replace(out / built.name)
     folder.rmdir()
     return wheel
 
 
-def build_sdist(out: Path) -> None:
-    _maturin(["sdist"], out)
-
-
-def _maturin(command: Sequence[str], out: Path) -> None:
+def _maturin(command: Sequence[str], out: Path, given: Mapping[str, str]) -> None:
     # maturin looks for Zig in the Python that is first on the PATH.
-    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    environment = {**given, "PATH": f"{Path(sys.executable).parent}:{given['PATH']}"}
     words = [sys.executable, "-m", "maturin", *command, "--out", str(out)]
     subprocess.run(words, cwd=ROOT, env=environment, check=True)
+
+
+def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
+    """Raises StepFailed."""
+    environments = {target: cross.rust_for(target) for target in targets}  # before the long part
+    out.mkdir(parents=True, exist_ok=True)
+    for old in out.glob("corum[-_]*"):  # the Containerfile must find only one version
+        if SETTINGS["project"]["version"] not in old.name:
+            old.unlink()
+    record_commit()
+    print("sdist", flush=True)
+    _maturin(["sdist"], out, os.environ)
+    # This machine comes last, so that the checkout keeps its compiled modules.
+    for target in sorted(targets, key=f"{os.uname().machine}-unknown-linux-gnu".__eq__):
+        print(f"wheel for {target}", flush=True)
+        compile_modules(target, pythons)
+        wheel = build_wheel(target, out, environments[target])
+        if target.endswith("-gnu"):
+            print(f"Debian package for {target}", flush=True)
+            debian_package.build(wheel, out)
 
 
 def main(words: Sequence[str] | None = None) -> int:
     """Build everything; returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--target", action="append", choices=TARGETS, help="default: this machine")
+    parser.add_argument("--target", action="append", choices=TARGETS, help="default: with glibc")
+    parser.add_argument("--python", action="append", choices=PYTHONS, help="compile only for this")
     parser.add_argument("--out", type=Path, default=ROOT / "dist", help="default: dist")
     given = parser.parse_args(words)
-    targets = given.target or [f"{os.uname().machine}-unknown-linux-gnu"]
-    if missing := missing_tools(targets):
-        print("\n".join(missing), file=sys.stderr)
+    try:
+        if missing := missing_tools():
+            raise StepFailed("\n".join(missing))
+        targets = given.target or [target for target in TARGETS if target.endswith("-gnu")]
+        build(targets, given.python or PYTHONS, given.out.resolve())
+    except StepFailed as error:
+        print(error, file=sys.stderr)
         return 1
-    given.out.mkdir(parents=True, exist_ok=True)
-    record_commit()
-    print("sdist", flush=True)
-    build_sdist(given.out)
-    for target in targets:
-        print(f"wheel for {target}", flush=True)
-        compile_modules(target)
-        wheel = build_wheel(target, given.out)
-        if target.endswith("-gnu"):
-            print(f"Debian package for {target}", flush=True)
-            debian_package.build(wheel, given.out)
     print("\n".join(sorted(str(path) for path in given.out.iterdir())))
     return 0
 

@@ -24,6 +24,7 @@ INSTALL_COMMANDS: Final = {
     "dnf": "sudo dnf install gcc python3-devel",
     "zypper": "sudo zypper install gcc python3-devel",
     "pacman": "sudo pacman -S gcc",
+    "xcode-select": "xcode-select --install",
     "apk": "doas apk add build-base python3-dev",
 }
 

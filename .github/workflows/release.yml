@@ -11,11 +11,20 @@ permissions:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - .ci/run
+          - make release-check STEPS="names data upgrades simulator planted-bugs chart interpreted"
+          - make release-check STEPS="processes compat long"
+          - make release-check STEPS="chaos comparison"
+          - make release-check STEPS="packages installs"
     runs-on: ubuntu-24.04
     container:
       image: rust:1-bookworm
       options: --privileged # some tests make network and mount namespaces
-    timeout-minutes: 90
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
         with:
@@ -32,23 +41,62 @@ jobs:
           apt-get install --yes python3-dev python3-venv
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+          tools/install_test_tools.sh --release
+      - run: ${{ matrix.command }}
+      - if: contains(matrix.command, 'packages')
+        uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist/
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: .build/release-check/
+          include-hidden-files: true
 
-  build:
-    needs: test
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
+  arm:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2 # fetches each Python that the modules are compiled for
+      - run: make test
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: make dev wheel
+      # The other tests use Linux's namespaces, /proc or further loopback addresses.
+      - run: >-
+          .venv/bin/python -m pytest -q -m "not process and not compat and not interpreted"
+          tests/auth tests/backend tests/mvcc tests/pb tests/raft tests/sim tests/wal
+      - run: .venv/bin/python -m pytest -q tests/released/test_stored.py tests/cluster/test_local.py
+
+  start:
+    needs: [test, arm, macos]
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: dist/
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" pyproject.toml
-      - run: make dist
       - name: Build the image
         run: |
           docker build --file Containerfile --tag corum .
-          docker save corum | gzip > dist/corum-image.tar.gz
+          docker save corum | gzip > "dist/corum-image-$(uname -m).tar.gz"
       - name: Start the image
         run: |
           docker run --detach --name corum corum
@@ -58,17 +106,17 @@ jobs:
         working-directory: ${{ runner.temp }}
         run: |
           python3 -m venv wheel
-          wheel/bin/pip install "$GITHUB_WORKSPACE"/dist/*.whl
+          wheel/bin/pip install "$GITHUB_WORKSPACE"/dist/*"$(uname -m)".whl
           wheel/bin/etcd &
           wheel/bin/etcdctl --command-timeout=60s put key value
           kill $!
           wait # the next step needs its ports
       - name: Start the Debian package
         run: |
-          sudo apt-get install --yes ./dist/*.deb
+          sudo apt-get install --yes ./dist/*_"$(dpkg --print-architecture)".deb
           sudo systemctl start etcd
           etcdctl --command-timeout=60s put key value
       - uses: actions/upload-artifact@v4
         with:
-          name: corum-${{ github.sha }}
-          path: dist/
+          name: image-${{ matrix.runner }}
+          path: dist/corum-image-*

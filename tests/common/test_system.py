@@ -13,13 +13,17 @@ from unittest.mock import Mock
 import pytest
 
 from corum.common import system
+from corum.daemon import descriptors
 from support.servers import REPOSITORY
 
 LINUX_ONLY = {
-    "os": "fdatasync posix_fallocate posix_fadvise sched_getaffinity pipe2 eventfd O_TMPFILE",
+    "os": "fdatasync posix_fallocate posix_fadvise sched_getaffinity pipe2 eventfd O_TMPFILE "
+    "O_DIRECT O_PATH O_NOATIME waitid memfd_create copy_file_range splice getxattr getrandom",
     "signal": "sigtimedwait sigwaitinfo",
-    "socket": "SOCK_CLOEXEC SOCK_NONBLOCK TCP_USER_TIMEOUT SO_PEERCRED",
-    "fcntl": "F_OFD_SETLK",
+    "socket": "SOCK_CLOEXEC SOCK_NONBLOCK TCP_USER_TIMEOUT SO_PEERCRED TCP_KEEPIDLE TCP_QUICKACK",
+    "fcntl": "F_OFD_SETLK F_SETLEASE F_SETPIPE_SZ",
+    "resource": "prlimit RUSAGE_THREAD",
+    "time": "CLOCK_BOOTTIME pthread_getcpuclockid",
     "select": "epoll",
 }
 WITHOUT_LINUX = f"""
@@ -128,3 +132,29 @@ def test_a_socket_is_found_by_its_two_addresses() -> None:
             ends = client.getsockname(), client.getpeername()
             assert system.tcp_inode(*ends) == os.fstat(client.fileno()).st_ino
         assert system.tcp_inode(*ends) == 0
+
+
+@pytest.mark.parametrize(("hard", "allowed", "expected"), [
+    (2**63 - 1, 61_440, 61_440), (2**63 - 1, 10_240, 10_240), (4_096, 4_096, 4_096), (-1, 100, 256),
+])  # fmt: skip
+def test_the_limit_of_files_rises_as_far_as_macos_allows(
+    hard: int, allowed: int, expected: int, patch_io: pytest.MonkeyPatch
+) -> None:
+    limits = [(256, hard)]
+
+    def set_limit(_: int, wanted: tuple[int, int]) -> None:
+        if not 0 <= wanted[0] <= allowed:
+            raise ValueError("current limit exceeds maximum limit")
+        limits.append(wanted)
+
+    patch_io.setattr("resource.getrlimit", lambda _: limits[-1])
+    patch_io.setattr("resource.setrlimit", set_limit)
+    descriptors.raise_limit()
+    assert limits[-1] == (expected, hard)
+
+
+@pytest.mark.process
+def test_the_simulator_has_workers_where_python_spawns_them() -> None:
+    program = "import multiprocessing, runpy; multiprocessing.set_start_method('spawn'); "
+    program += "runpy.run_module('corum.sim', run_name='__main__', alter_sys=True)"
+    subprocess.run([sys.executable, "-c", program, "--seeds=1-2", "--jobs=2"], check=True)

@@ -1,39 +1,41 @@
-"""A clean Debian, and the package for it."""
+"""The files of a release, and a clean Debian."""
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from corum.common.versions import CORUM_VERSION
 from support.servers import REPOSITORY
-
-NEEDED = ("cargo", "debootstrap", "dpkg-deb")
-
-
-def require_tools() -> None:
-    if os.getuid() != 0 or not all(map(shutil.which, NEEDED)):
-        pytest.skip(f"needs root and {', '.join(NEEDED)}")
+from support.tools import missing, need
 
 
 @pytest.fixture
 def debian(tmp_path: Path) -> Path:
     """The root of a new Debian 12, without Python."""
-    require_tools()
+    if os.getuid() != 0:
+        missing("root")
     root = tmp_path / "debian"
-    subprocess.run(["debootstrap", "--variant=minbase", "bookworm", str(root)], check=True)
+    subprocess.run([need("debootstrap"), "--variant=minbase", "bookworm", root], check=True)
     return root
 
 
 @pytest.fixture(scope="session")
-def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The Debian package as `make dist` builds it."""
-    require_tools()
+def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder that `make dist` writes. CORUM_TEST_DIST names one that is built already."""
+    if built := os.environ.get("CORUM_TEST_DIST"):
+        return Path(built)
     pytest.importorskip("ziglang", reason="`make dist` installs it")
-    dist = tmp_path_factory.mktemp("package") / "dist"
-    target = f"--target={os.uname().machine}-unknown-linux-gnu"
-    command = [sys.executable, "tools/release.py", target, f"--out={dist}"]
+    folder = tmp_path_factory.mktemp("package") / "dist"
+    command = [sys.executable, "tools/release.py", f"--out={folder}"]
     subprocess.run(command, cwd=REPOSITORY, check=True)
-    return next(dist.glob("*.deb"))
+    return folder
+
+
+@pytest.fixture(scope="session")
+def package(dist: Path) -> Path:
+    """The Debian package for this machine."""
+    architecture = subprocess.check_output([need("dpkg"), "--print-architecture"], text=True)
+    return dist / f"corum_{CORUM_VERSION}_{architecture.strip()}.deb"

@@ -1,6 +1,5 @@
-"""The Debian package and the container image, in a clean Debian that `chroot` enters."""
+"""The Debian package, in a clean Debian that `chroot` enters."""
 
-import json
 import os
 import shutil
 import socket
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from support.installations import output
-from support.servers import REPOSITORY, free_port
+from support.servers import free_port
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3_000)]
 READY_TIMEOUT_S = 100.0
@@ -78,51 +77,3 @@ def test_the_debian_package_installs_a_working_service(
     assert not (debian / "usr/lib/corum").exists()
     run_in(debian, "apt-get purge --yes corum")
     assert (debian / "var/lib/etcd/default/member").exists()
-
-
-def test_the_containerfile_builds_a_working_daemon(
-    debian: Path, package: Path, service_manager: socket.socket
-) -> None:
-    """Its steps, carried out in a clean root, leave a daemon that its entry point starts."""
-    architecture = package.stem.rpartition("_")[2]
-    variables: list[str] = []
-    entry: list[str] = []
-    for line in (REPOSITORY / "Containerfile").read_text().splitlines():
-        step, _, rest = line.partition(" ")
-        match step:
-            case "FROM":
-                assert rest == "debian:bookworm-slim"
-            case "COPY":
-                source, target = rest.replace("${TARGETARCH}", architecture).split()
-                (found,) = package.parents[1].glob(source)
-                shutil.copy(found, debian / target.lstrip("/"))
-            case "RUN":
-                run_in(debian, rest)
-            case "ENV":
-                variables.append(rest)
-            case "ENTRYPOINT":
-                entry = json.loads(rest)
-            case "USER":
-                run_in(debian, f'test "$(id -u etcd):$(id -g etcd)" = {rest}')
-            case _:
-                assert step in ("", "#", "ARG", "EXPOSE", "VOLUME"), line
-    assert (debian / "etc/ssl/certs/ca-certificates.crt").exists()
-    for words in (["--version"], ["etcd", "--version"], ["/usr/local/bin/etcdctl", "version"]):
-        assert "version: 3." in output(("chroot", debian, *entry, *words), debian).lower()
-    port = free_port()
-    given = [f"{name}={value}" for name, value in addresses(port).items()]
-    serves(debian, service_manager, port, [*variables, *given, *entry])
-
-
-def test_an_upgrade_restarts_a_running_backup_agent(tmp_path: Path) -> None:
-    """The commands that the script calls are replaced by ones that print their arguments."""
-    helpers = ("deb-systemd-helper", "deb-systemd-invoke")
-    for name in (*helpers, "systemctl", "dpkg-query", "getent", "install", "python3"):
-        (tmp_path / name).write_text(f'#!/bin/sh\necho {name} "$@"\n')
-        (tmp_path / name).chmod(0o755)
-    script = (REPOSITORY / "tools/debian/postinst").read_text()
-    script = script.replace("/run/systemd/system", str(tmp_path)).replace("/usr/bin/", "")
-    words = ["/bin/sh", "-c", script, "postinst", "configure", "0.3.0"]
-    calls = subprocess.check_output(words, env={"PATH": str(tmp_path)}, text=True).splitlines()
-    restart = calls.index("deb-systemd-invoke try-restart corum-backup.service")
-    assert calls.index("systemctl daemon-reload") < restart

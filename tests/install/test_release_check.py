@@ -49,11 +49,13 @@ def test_results_belong_to_one_state_of_the_source(tool: ModuleType, tmp_path: P
     assert tool.source_id(tmp_path) != before
 
 
-def test_the_steps_and_releases_match_the_makefile(tool: ModuleType) -> None:
+def test_the_steps_and_releases_match_the_makefile_and_the_workflow(tool: ModuleType) -> None:
     makefile = (REPOSITORY / "Makefile").read_text()
     commands = " ".join(step.command for step in tool.STEPS.values())
     for target in re.findall(r"\bmake ([\w-]+)", commands):
         assert f"\n{target}:" in makefile
+    workflow = (REPOSITORY / ".github/workflows/release.yml").read_text()
+    assert sorted(" ".join(re.findall(r'STEPS="(.*)"', workflow)).split()) == sorted(tool.STEPS)
     for folder in tool.OWN_STEPS:
         assert f" tests/{folder}" in commands
     assert f"\nRELEASES ?= {' '.join(RELEASES)}\n" in makefile

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tarfile
 import venv
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import pytest
 
 import corum
 from corum import native
+from corum.common.versions import CORUM_VERSION
 from support import installations
 from support.servers import REPOSITORY
 
@@ -85,6 +87,47 @@ def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
     assert "-compiled" in version
     commit = installations.output(("git", "rev-parse", "HEAD"), REPOSITORY)[:8]
     assert f"+{commit}" in version
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3_000)
+@pytest.mark.parametrize("installer", ["uv", "pipx"])
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_installers_of_tools_give_working_commands(
+    installer: str, source: str, dist: Path, tmp_path: Path
+) -> None:
+    """They link only the commands into a folder, away from their environment."""
+    pytest.importorskip(installer, reason="`make dist` installs it")
+    wheel = next(dist.glob(f"corum-{CORUM_VERSION}-*manylinux*_{os.uname().machine}.whl"))
+    wanted = f"git+file://{REPOSITORY}" if source == "git" else str(wheel)
+    commands = tmp_path / "bin"
+    places = {"UV_TOOL_BIN_DIR": commands, "PIPX_BIN_DIR": commands}
+    for name in ("UV_TOOL_DIR", "UV_CACHE_DIR", "PIPX_HOME", "PIPX_MAN_DIR"):
+        places[name] = tmp_path / name
+    options = {"cwd": tmp_path, "env": os.environ | places, "text": True}
+    tool = [sys.executable, "-m", installer, *["tool"] * (installer == "uv")]
+    python = f"--python={Path(sys.executable).resolve()}"
+    subprocess.check_call([*tool, "install", python, wanted], **options)
+    assert {path.name for path in commands.iterdir()} == {"corum", "etcd", "etcdctl", "etcdutl"}
+    run_the_main_job(commands, tmp_path / "main")
+    assert "-compiled" in installations.output((commands / "etcd", "--version"), tmp_path)
+    if installer == "uv":  # as uvx
+        words = [*tool, "run", python, f"--from={wanted}", "corum", "--version"]
+        assert CORUM_VERSION in subprocess.check_output(words, **options)
+
+
+@pytest.mark.process
+@pytest.mark.usefixtures("cargo")
+def test_the_sdist_has_every_file_of_the_checkout(tmp_path: Path) -> None:
+    """Its README tells people to run `make run` and `make test`."""
+    if not (REPOSITORY / ".git").exists():
+        pytest.skip("does not apply: an sdist is built from a git clone")
+    maturin("sdist", f"--out={tmp_path}")
+    with tarfile.open(next(tmp_path.glob("*.tar.gz"))) as sdist:
+        modes = {one.name.partition("/")[2]: one.mode for one in sdist}
+    tracked = installations.output(("git", "ls-files"), REPOSITORY).splitlines()
+    assert {name for name in tracked if (REPOSITORY / name).is_file()} <= modes.keys()
+    assert modes["tools/test_versions.sh"] & 0o100
 
 
 @pytest.mark.process

@@ -78,6 +78,23 @@ def as_owner_of(path: Path) -> Generator[None]:
         os.setegid(group)
 
 
+def give_to_owner(of: Path, *paths: Path) -> None:
+    """Give the files that root has made in `paths` to the owner of `of`, who runs the service."""
+    owner = of.stat()
+    if os.geteuid() != 0 or owner.st_uid == 0:
+        return
+
+    def give(name: str | Path, folder: int | None = None) -> None:
+        if os.lstat(name, dir_fd=folder).st_uid == 0:
+            os.chown(name, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False)
+
+    for path in (one for one in paths if one.exists()):
+        for _, folders, files, fd in os.fwalk(path) if path.is_dir() else ():
+            for name in (*folders, *files):
+                give(name, fd)
+        give(path)
+
+
 def make_directories(path: Path, mode: int = 0o700) -> None:
     """Create a directory and its missing parents, durably."""
     if not path.is_dir():

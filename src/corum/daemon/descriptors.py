@@ -7,6 +7,7 @@ The log, snapshots and peer connections need descriptors too. So, as in etcd, cl
 from __future__ import annotations
 
 import resource
+from contextlib import suppress
 from typing import Final
 
 from corum._transport import Transport
@@ -18,6 +19,7 @@ from corum.telemetry.process_metrics import fd_limit
 RESERVED: Final = 150
 """Descriptors reserved for internal use, as in etcd."""
 CHECK_NS: Final = 5 * NS_PER_S
+_SMALLER_LIMITS: Final = (245_760, 122_880, 61_440, 24_576, 10_240)
 
 
 class TooFew(OSError):
@@ -33,10 +35,12 @@ class TooFew(OSError):
 def raise_limit() -> None:
     """Try to raise the limit of open files to the hard limit, as Go does at a start."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError):  # on macOS, "unlimited" is more than a process may set
+    # macOS starts at 256, and refuses more than kern.maxfilesperproc although it has no hard limit.
+    for wanted in (hard, *_SMALLER_LIMITS):
+        if soft == hard or 0 <= wanted <= soft:
+            return
+        with suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
             return
 
 

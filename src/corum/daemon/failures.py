@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from typing import Final
 
 from corum.backend import BackendCorrupt, BackendError, BackendFull
@@ -96,4 +97,10 @@ def _remedy(error: BaseException) -> str | None:
         return CHECK_DISK
     if not isinstance(error, OSError):
         return None
+    if error.errno == errno.EACCES and error.filename:
+        user = f"{os.geteuid()}:{os.getegid()}"
+        return (
+            f"give the member's user access; for a data directory or volume, run chown -R {user} "
+            "on it as root, or set fsGroup in Kubernetes"
+        )
     return _BY_ERRNO.get(error.errno or getattr(error.__cause__, "errno", 0))

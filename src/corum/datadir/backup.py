@@ -77,7 +77,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
     WalError, BboltError, BackendError, ValueError (damaged).
     """
     who = Identity(_random_id(), _random_id(), _random_id())
-    with new_directory(target):
+    with new_directory(target, source):
         # Read the log first, so that the backend is not older than the snapshot.
         log = read_log(source)
         if source.backend.exists() or not source.bbolt.exists():

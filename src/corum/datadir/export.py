@@ -39,7 +39,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
     """
     if not source.backend.exists():
         raise ValueError(f"{source.backend} does not exist: this is not a corum data directory")
-    with new_directory(target):
+    with new_directory(target, source):
         log = read_log(source)
         with LmdbFile(source.backend) as saved:
             index = consistent_index(saved)

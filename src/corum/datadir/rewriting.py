@@ -10,7 +10,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +19,7 @@ from corum.backend.backend import Backend, Row
 from corum.backend.bbolt import Image, Source, commit, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import Saved, SavedBucket
-from corum.common.files import sync_directory
+from corum.common.files import give_to_owner, sync_directory
 from corum.common.values import value
 from corum.wal import DataDir, DataDirLocked
 
@@ -101,13 +101,18 @@ def applied(backend: Backend) -> tuple[int, int]:
 
 
 @contextmanager
-def new_directory(target: DataDir) -> Generator[None]:
-    """Create a data directory for the block to fill, and remove its files if the block fails."""
+def new_directory(target: DataDir, source: DataDir) -> Generator[None]:
+    """Create a data directory for the block to fill, and remove its files if the block fails.
+
+    The files get the owner of `source`.
+    """
+    made = () if target.path.exists() else (target.path,)
     try:
         target.create()
         if target.wal.exists():
             target.wal.rmdir()  # `Wal.create` creates it atomically
         yield
+        give_to_owner(source.member, target.member, target.wal, *made)
     except BaseException:
         shutil.rmtree(target.member, ignore_errors=True)
         shutil.rmtree(target.wal, ignore_errors=True)
@@ -125,6 +130,7 @@ def rewrite_bbolt(path: Path, saved: Saved, edit: Edit) -> None:
     except BaseException:
         copy.unlink(missing_ok=True)
         raise
+    give_to_owner(path, copy)
     copy.rename(path)
     sync_directory(path.parent)
 
@@ -145,11 +151,16 @@ def bbolt_locked(path: Path, timeout_s: float) -> Generator[None]:
 
 @contextmanager
 def member_locked(data: DataDir, timeout_s: float) -> Generator[None]:
-    """Lock the directory against corum members. Raises OSError, DataDirLocked."""
+    """Lock the directory against corum members. New files get the owner of the others.
+
+    Raises OSError, DataDirLocked.
+    """
     until(timeout_s, data.lock)
     try:
         yield
     finally:
+        with suppress(OSError):  # such as a read-only copy
+            give_to_owner(data.member, data.member, data.wal)
         data.unlock()
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import gc
+import multiprocessing
 import sys
 import time
 import traceback
@@ -81,7 +82,8 @@ def _outcomes(
     if processes == 1:
         yield from starmap(run, jobs)
         return
-    with ProcessPoolExecutor(processes) as pool:
+    # A spawned worker, the default on macOS and from Python 3.14 on, would not find `run`.
+    with ProcessPoolExecutor(processes, multiprocessing.get_context("fork")) as pool:
         yield from pool.map(run, *zip(*jobs, strict=True), chunksize=4)
 
 

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -345,3 +346,19 @@ def test_the_v2_backup_explains_that_it_cannot_keep_ids(our_server: Server, tmp_
         assert ran.returncode == 128
         assert b"always gets new ids" in ran.stderr
     subprocess.run([*words, "--keep-cluster-id=false"], env=environment, check=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="does not apply: only root can change owners")
+def test_root_leaves_files_that_the_service_can_use(filled: Server, run: Run) -> None:
+    def files() -> list[Path]:
+        return [*filled.folder.rglob("*")]
+
+    for path in files():
+        os.chown(path, 100, 101)
+    commands = [("defrag",), ("copy-v2",), ("backup", f"--backup-dir={filled.folder / 'backup'}")]
+    if DataDir(filled.data_dir).backend.exists():
+        commands += [("check", "files"), ("export", f"--output-dir={filled.folder / 'go'}")]
+    for words in commands:
+        done = run(*words, f"--data-dir={filled.data_dir}")
+        assert done.code == 0 or words == ("copy-v2",), done.err  # it refuses some of Go's
+        assert {(path.stat().st_uid, path.stat().st_gid) for path in files()} == {(100, 101)}, words

@@ -17,7 +17,7 @@ from corum.apps.backup.restore import V2_KEYS
 from corum.apps.progress import Progress, no_progress
 from corum.client.errors import ClientError
 from corum.client.options import Options
-from corum.common.files import as_owner_of, make_directories
+from corum.common.files import as_owner_of, give_to_owner, make_directories
 from corum.common.values import MemberId
 from corum.config import Config
 from corum.daemon import successor_file, tls
@@ -85,7 +85,7 @@ class Machine:
     def survey(self) -> Survey:
         files = stored.read(self.data, self._config.name).standing
         if locks := list(self.data.snap.glob("*-lock")):  # reading a database creates one
-            _give_to_owner(self.data.path, *locks)
+            give_to_owner(self.data.path, *locks)
         files = replace(files, successor=successor_file.read(self.data))
         try:
             backups, store_error = self._backups.standings() if self._backups else (), ""
@@ -169,7 +169,7 @@ class Machine:
             text = f"the data of {source.name} cannot be used: {error}"
             raise Refused(f"{text}. Nothing was changed; choose another copy with --from") from None
         shutil.rmtree(scratch.path)
-        _give_to_owner(self.data.path, staging.folder, staging.new.wal, self.data.path / V2_KEYS)
+        give_to_owner(self.data.path, staging.folder, staging.new.wal, self.data.path / V2_KEYS)
         return built
 
     def _begin(self) -> None:
@@ -273,15 +273,3 @@ def _wait(is_done: Callable[[], bool]) -> bool:
     while not (result := is_done()) and time.monotonic() < end_s:
         time.sleep(POLL_S)
     return result
-
-
-def _give_to_owner(of: Path, *paths: Path) -> None:
-    """Let the service use files that root has made."""
-    owner = of.stat()
-    if os.geteuid() != 0 or owner.st_uid == 0:
-        return
-    for path in (one for one in paths if one.exists()):
-        for _, folders, files, fd in os.fwalk(path) if path.is_dir() else ():
-            for name in (*folders, *files):
-                os.chown(name, owner.st_uid, owner.st_gid, dir_fd=fd, follow_symlinks=False)
-        os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)

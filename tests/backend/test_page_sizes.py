@@ -1,0 +1,27 @@
+"""The storage tests with the page sizes of Apple's processors and of some ARM servers."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support.servers import REPOSITORY
+from support.tools import need
+
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
+STORAGE = ("tests/backend", "tests/mvcc", "tests/released/test_stored.py")
+PAGE_SIZE = "import lmdb, sys; print(lmdb.open(sys.argv[1]).stat()['psize'])"
+
+
+@pytest.mark.parametrize(("system_kib", "lmdb_kib"), [(16, 16), (64, 32)])
+def test_storage_works_with_larger_pages(system_kib: int, lmdb_kib: int, tmp_path: Path) -> None:
+    library, source = tmp_path / "page_size.so", Path(__file__).with_name("page_size.c")
+    cc = [need("cc"), "-shared", "-fPIC", f"-DPAGE_BYTES={system_kib * 1_024}"]
+    subprocess.run([*cc, source, "-o", library, "-ldl"], check=True)
+    options = {"env": os.environ | {"LD_PRELOAD": str(library)}, "cwd": REPOSITORY}
+    size = subprocess.check_output([sys.executable, "-c", PAGE_SIZE, tmp_path / "db"], **options)
+    assert int(size) == lmdb_kib * 1_024
+    command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={tmp_path}/tests", *STORAGE]
+    subprocess.run(command, check=True, **options)

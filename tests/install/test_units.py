@@ -1,0 +1,32 @@
+"""The Debian package's units and scripts, as text and with stand-ins for systemd's commands."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from support.servers import REPOSITORY
+
+
+@pytest.mark.parametrize("unit", ["etcd.service", "corum.service"])
+def test_systemd_gives_a_rejoin_or_restore_all_the_time_it_needs(unit: str) -> None:
+    general, _, service = (REPOSITORY / "tools/debian" / unit).read_text().partition("[Service]")
+    assert "\nStartLimitIntervalSec=0\n" in general
+    assert "\nTimeoutStartSec=infinity\n" in service
+    assert "\nRestartSec=" in service, "without a limit, a crash would repeat at full speed"
+
+
+def test_an_upgrade_restarts_the_services_and_waits_only_a_while(tmp_path: Path) -> None:
+    """The commands that the script calls are replaced by ones that print their arguments."""
+    helpers = ("deb-systemd-helper", "deb-systemd-invoke")
+    for name in (*helpers, "systemctl", "dpkg-query", "getent", "install", "python3", "timeout"):
+        (tmp_path / name).write_text(f'#!/bin/sh\necho {name} "$@"\n')
+        (tmp_path / name).chmod(0o755)
+    script = (REPOSITORY / "tools/debian/postinst").read_text()
+    script = script.replace("/run/systemd/system", str(tmp_path)).replace("/usr/bin/", "")
+    words = ["/bin/sh", "-c", script, "postinst", "configure", "0.3.0"]
+    calls = subprocess.check_output(words, env={"PATH": str(tmp_path)}, text=True).splitlines()
+    restart = calls.index("deb-systemd-invoke try-restart corum-backup.service")
+    assert calls.index("systemctl daemon-reload") < restart
+    for unit in ("restart etcd.service", "try-restart corum.service"):
+        assert f"timeout 90 deb-systemd-invoke {unit}" in calls

@@ -1,0 +1,88 @@
+"""Toolchains for other systems, in .build/cross. As a script, it checks the extension for macOS.
+
+Rust's standard library for a target comes from rustup, or else from conda-forge with a Rust of its
+own. Python's headers come from conda-forge.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from steps import BUILD, ROOT, StepFailed, step, succeeds
+
+FOLDER: Final = BUILD / "cross"
+CONDA_RUST: Final = "1.94.0"  # conda-forge has the foreign libraries for some versions only
+MACOS: Final = "aarch64-apple-darwin"
+
+
+def conda(prefix: Path, *words: str) -> Path:
+    """Install packages of conda-forge into `prefix`, unless that is done. Raises StepFailed."""
+    done = prefix / ".installed"
+    if not (done.exists() and done.read_text() == " ".join(words)):
+        if shutil.which("micromamba") is None:
+            raise StepFailed(f"Install micromamba, which fetches {prefix.name}.")
+        shutil.rmtree(prefix, ignore_errors=True)
+        create = ("micromamba", "create", "--yes", "--override-channels", "--channel=conda-forge")
+        step(f"Installing {prefix.name}", *create, "--prefix", prefix, *words)
+        done.write_text(" ".join(words))
+    return prefix
+
+
+def rust_for(target: str) -> dict[str, str]:
+    """Return an environment whose cargo builds for `target`. Raises StepFailed."""
+    if _has_library(target) or succeeds("rustup", "target", "add", target):
+        return dict(os.environ)
+    host = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
+    packages = [
+        f"{name}={CONDA_RUST}" for name in ("rust", f"rust-std-{host}", f"rust-std-{target}")
+    ]
+    try:
+        prefix = conda(FOLDER / f"rust-{target}", "--no-deps", *packages)
+    except StepFailed as error:
+        raise StepFailed(f"{error}\nOr run `rustup target add {target}`.") from None
+    path = f"{prefix / 'bin'}{os.pathsep}{os.environ['PATH']}"
+    # Two versions of Rust would rebuild each other's files.
+    return os.environ | {"PATH": path, "CARGO_TARGET_DIR": str(FOLDER / "target")}
+
+
+def _has_library(target: str) -> bool:
+    where = ["rustc", "--print", "target-libdir", "--target", target]
+    found = subprocess.run(where, capture_output=True, text=True, check=False)
+    return found.returncode == 0 and any(Path(found.stdout.strip()).glob("libstd-*"))
+
+
+def python_headers(version: str, machine: str) -> Path:
+    """Return the headers of a Python for Linux on `machine`. Raises StepFailed."""
+    platform = f"--platform=linux-{'64' if machine == 'x86_64' else machine}"
+    prefix = FOLDER / f"python-{version}-{machine}"
+    conda(prefix, platform, "--no-deps", f"python={version}")
+    return prefix / f"include/python{version}"
+
+
+def check_macos() -> int:
+    """Run `cargo check` for macOS. It links and runs nothing, so it needs no SDK."""
+    env = rust_for(MACOS) | {"CARGO_TARGET_DIR": str(FOLDER / "target")}
+    common = ["--quiet", "--locked", f"--manifest-path={ROOT / 'rust/Cargo.toml'}"]
+    metadata = ["cargo", "metadata", *common, "--format-version=1", f"--filter-platform={MACOS}"]
+    packages = json.loads(subprocess.check_output(metadata, env=env))["packages"]
+    (links,) = (one["links"] for one in packages if one["name"] == "aws-lc-sys")
+    with tempfile.NamedTemporaryFile("w", suffix=".toml") as config:
+        # This table takes the place of the script that compiles aws-lc's C code.
+        config.write(f'[target.{MACOS}.{links}]\nrustc-cfg = ["universal"]\ninclude = "."\n')
+        config.flush()
+        check = ["cargo", "check", *common, f"--target={MACOS}", f"--config={config.name}"]
+        return subprocess.call(check, env=env)
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(check_macos())
+    except StepFailed as failure:
+        sys.exit(str(failure))
