@@ -69,6 +69,9 @@ def compile_modules(target: str, pythons: Sequence[str]) -> None:
     for version in pythons:
         options = []
         if machine != os.uname().machine:  # mypyc writes the same C for both machines
+            if version not in debian_package.PYTHONS:
+                print(f"  runs interpreted on Python {version}, until its dependencies have wheels")
+                continue
             options = [
                 f"--machine={machine}",
                 f"--headers={cross.python_headers(version, machine)}",
