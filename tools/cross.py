@@ -1,7 +1,7 @@
 """Toolchains for other systems, in .build/cross. As a script, it checks the extension for macOS.
 
-Rust's standard library for a target comes from rustup, or else from conda-forge with a Rust of its
-own. Python's headers come from conda-forge.
+A target that the installed Rust lacks comes from conda-forge, with a Rust of its own, or else from
+rustup. Python's headers come from conda-forge.
 """
 
 from __future__ import annotations
@@ -37,16 +37,17 @@ def conda(prefix: Path, *words: str) -> Path:
 
 def rust_for(target: str) -> dict[str, str]:
     """Return an environment whose cargo builds for `target`. Raises StepFailed."""
-    if _has_library(target) or succeeds("rustup", "target", "add", target):
+    if _has_library(target):
         return dict(os.environ)
+    if target.endswith("-musl") or shutil.which("micromamba") is None:
+        if succeeds("rustup", "target", "add", target):
+            return dict(os.environ)
+        raise StepFailed(f"Rust cannot build for {target}: run `rustup target add {target}`.")
     host = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
     packages = [
         f"{name}={CONDA_RUST}" for name in ("rust", f"rust-std-{host}", f"rust-std-{target}")
     ]
-    try:
-        prefix = conda(FOLDER / f"rust-{target}", "--no-deps", *packages)
-    except StepFailed as error:
-        raise StepFailed(f"{error}\nOr run `rustup target add {target}`.") from None
+    prefix = conda(FOLDER / f"rust-{target}", "--no-deps", *packages)
     path = f"{prefix / 'bin'}{os.pathsep}{os.environ['PATH']}"
     # Two versions of Rust would rebuild each other's files.
     return os.environ | {"PATH": path, "CARGO_TARGET_DIR": str(FOLDER / "target")}
@@ -73,9 +74,10 @@ def check_macos() -> int:
     metadata = ["cargo", "metadata", *common, "--format-version=1", f"--filter-platform={MACOS}"]
     packages = json.loads(subprocess.check_output(metadata, env=env))["packages"]
     (links,) = (one["links"] for one in packages if one["name"] == "aws-lc-sys")
+    cfg = MACOS.replace("-", "_")  # selects the bindings
     with tempfile.NamedTemporaryFile("w", suffix=".toml") as config:
         # This table takes the place of the script that compiles aws-lc's C code.
-        config.write(f'[target.{MACOS}.{links}]\nrustc-cfg = ["universal"]\ninclude = "."\n')
+        config.write(f'[target.{MACOS}.{links}]\nrustc-cfg = ["{cfg}"]\ninclude = "."\n')
         config.flush()
         check = ["cargo", "check", *common, f"--target={MACOS}", f"--config={config.name}"]
         return subprocess.call(check, env=env)
