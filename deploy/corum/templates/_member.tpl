@@ -86,7 +86,7 @@ spec:
         httpGet: {path: /livez, port: metrics}
         periodSeconds: 2
         timeoutSeconds: 5
-        failureThreshold: 900
+        failureThreshold: 43200  # a day, as the check after a crash grows with the store
       livenessProbe:
         httpGet: {path: /livez, port: metrics}
         timeoutSeconds: 10
