@@ -68,7 +68,7 @@ def voters(node: Node) -> dict[str, str]:
     for pod in node.pods.values():
         assert etcdctl(pod, "get key") == "key\nkept\n"
     rows = [row.split(", ") for row in etcdctl(node.pods["corum-0"], "member list").splitlines()]
-    assert sorted(row[2] for row in rows) == sorted(node.pods)
+    assert sorted(row[2] for row in rows) == sorted(node.pods.keys() - {"backup"})
     return {row[2]: row[0] for row in rows if row[-1] == "false"}
 
 
