@@ -15,9 +15,10 @@ from corum.backend.thresholds import SMALL
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from corum.mvcc.txn import apply_txn
-from corum.pb import rpc
+from corum.pb import raft_internal, rpc
 from corum.pb.codec.requests import plan_of
 from corum.pb.codec.responses import txn_body
+from corum.raft import Entry
 from corum.server.core import operations as op
 from support.lone_node import Lone, as_applied
 
@@ -188,3 +189,35 @@ def test_a_transaction_reads_a_large_range_in_several_turns(asked: Any, counts: 
     answer = rpc.TxnResponse.FromString(member.transport.replies[CALL])
     assert [len(one.response_range.kvs) for one in answer.responses] == counts
     assert turns >= 10
+
+
+def test_an_alarm_governs_the_next_entry_of_its_batch() -> None:
+    member = filled(apply_slice_keys=1_000)
+    alarm = {"memberID": 1, "alarm": rpc.NOSPACE}
+    batch = [
+        (op.ALARM, rpc.AlarmRequest(action=rpc.AlarmRequest.ACTIVATE, **alarm)),
+        (op.TXN, rpc.TxnRequest(success=[GET, PUT])),
+        LONG[2],
+        (op.ALARM, rpc.AlarmRequest(action=rpc.AlarmRequest.DEACTIVATE, **alarm)),
+        (op.TXN, rpc.TxnRequest(success=[GET, PUT])),
+    ]
+    for call, (operation, request) in enumerate(batch, CALL):
+        submit(member, operation, request, call)
+    member.turn()
+    assert member.transport.failures == {CALL + 1: (errors.NO_SPACE.code, errors.NO_SPACE.text)}
+    assert member.node.stores.kv.keys_total == 1
+
+
+def test_a_waiting_revocation_is_noticed_although_protobuf_rejects_its_entry() -> None:
+    """A Go member may write a user name that is not UTF-8."""
+    member = filled()
+    state = member.node.state
+    header = raft_internal.RequestHeader(ID=1, username="??")
+    requests = [{"delete_range": DELETE}, {"lease_revoke": {"ID": LEASE}, "header": header}]
+    data = [raft_internal.InternalRaftRequest(**one).SerializeToString() for one in requests]
+    entries = [
+        Entry(state.term, state.applied_index + number, data=one.replace(b"??", b"\xff\xff"))
+        for number, one in enumerate(data, 1)
+    ]
+    assert not member.node.committed_entries.add(entries)
+    assert list(state.lease_entries) == [LEASE]

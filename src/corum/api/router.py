@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from corum import _transport
@@ -72,8 +72,17 @@ class HttpPort(Protocol):
 class Router:
     """Dispatches events by their kind."""
 
-    def __init__(self, services: Services, calls: Calls, http: HttpPort, port: PeerPort) -> None:
-        self._services = services
+    def __init__(
+        self,
+        services: Services,
+        calls: Calls,
+        http: HttpPort,
+        port: PeerPort,
+        log_synced: Callable[[int, OSError | None, int], None],
+    ) -> None:
+        self._streams = services.streams
+        self._logger = services.logger
+        self._log_synced = log_synced
         self._calls = calls
         self._http = http
         self._port = port
@@ -124,7 +133,7 @@ class Router:
         call, peers = event[1], self._port.links
         if peers is None or not peers.writable(call):
             self._http.writable(call)
-            self._services.streams.of(call).writable()
+            self._streams.of(call).writable()
 
     def _http_request(self, event: TransportEvent) -> None:
         if event[2] in self._port.listeners:
@@ -145,11 +154,11 @@ class Router:
 
     def _handshake_failed(self, event: TransportEvent) -> None:
         port = "peer" if event[1] in self._port.listeners else "client"
-        handshakes.log_failure(self._services.logger, port, event)
+        handshakes.log_failure(self._logger, port, event)
 
     def _synced(self, event: TransportEvent) -> None:
         _, token, error, took_ns = event
-        self._services.log_synced(token, error, took_ns)
+        self._log_synced(token, error, took_ns)
 
 
 def _ignored(event: TransportEvent) -> None:

@@ -118,7 +118,9 @@ class Host(ABC, Generic[T]):
         self.services = services_of(self.node)
         self.calls = Calls(self.services, metrics, self._make_audit(self.services))
         self.http = self._make_http(self.services, self.calls)
-        router = Router(self.services, self.calls, self.http, self.peer_port)
+        router = Router(
+            self.services, self.calls, self.http, self.peer_port, self.node.driver.synced
+        )
         self.life = LifeCycle(self, self.node, router, self.calls)
         self._next_purge_ns = self.clock_ns() + self.purge_ns
         self.members_changed()

@@ -58,7 +58,6 @@ def services_of(node: Node) -> Services:
         clock=ports,
         logger=ports.logger,
         report_bug=ports.bug,
-        log_synced=node.driver.synced,
     )
 
 

@@ -50,4 +50,3 @@ class Services:
     clock: Clock
     logger: Logger
     report_bug: Callable[[str, Exception], None]
-    log_synced: Callable[[int, OSError | None, int], None]
