@@ -1,5 +1,6 @@
 """What the set-up commands do and refuse before any member runs."""
 
+import errno
 import os
 import shutil
 import socket
@@ -18,7 +19,7 @@ from corum.home import contents, layout, machine, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, remember
 from corum.home.roster import Place
-from support.homes import CORUM, Machines, free_ports, ok, refused
+from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
 from support.servers import Server, ours
 from support.waiting import WAIT_S
@@ -115,6 +116,44 @@ def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:
     assert "is not a member's home" in refused_start(*machines.at("m1"))
     assert "corum recover" in refused_start(*machines.at("m1"), "--restore-from", "s")
     assert not (tmp_path / "m1").exists()
+
+
+def test_recover_takes_only_the_missing_aws_variables_from_a_home(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"), "--backup", tmp_path / "store")
+    home = machines.home("m1")
+    added = {"AWS_REGION": "home", "AWS_ACCESS_KEY_ID": "home", "LD_AUDIT": "home"}
+    for shell in ({}, {"AWS_REGION": "shell"}):
+        home.write("backup.env", layout.lines_of(home.variables("backup.env") | added))
+        patch_io.setattr(os, "environ", dict(shell))
+        run("recover", "--dry-run", *machines.at("m1"))
+        assert os.environ == {"AWS_REGION": "home", "AWS_ACCESS_KEY_ID": "home", **shell}
+
+
+def test_recover_finishes_making_a_voter_of_a_replica(tmp_path: Path) -> None:
+    """An interruption has left a voter's roster beside a replica's settings."""
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"))
+    home = machines.home("m1")
+    settings = home.variables(layout.SETTINGS)
+    home.write(layout.SETTINGS, layout.lines_of(settings | {"ETCD_READ_REPLICA": "true"}))
+    ok("recover", "--yes", "--from", "m1", *machines.at("m1"))
+    assert home.variables(layout.SETTINGS) == settings
+
+
+def test_a_port_that_this_user_may_not_open_is_named(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    def create_server(address: tuple[str, int], family: int) -> socket.socket:
+        if address[1]:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return socket.socket(family)
+
+    patch_io.setattr(socket, "create_server", create_server)
+    printed = refused("init", "--address", "127.0.0.1", "--port", 80, "--home", tmp_path / "home")
+    assert "may not open port 80" in printed
 
 
 def test_an_organisations_authority_must_fit(tmp_path: Path) -> None:

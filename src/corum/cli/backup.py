@@ -21,7 +21,7 @@ from corum.common.files import write_file
 from corum.common.values import NS_PER_S
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable
+    from collections.abc import Generator, Iterable, Mapping
 
     from corum.apps.backup.agent import Agent
     from corum.apps.backup.log import Header, Log
@@ -78,6 +78,13 @@ def _store_or_own(context: click.Context, parameter: click.Parameter, store: str
 store_argument = click.argument("store", required=False, callback=_store_or_own)
 
 
+def use_s3_settings(variables: Mapping[str, str]) -> None:
+    """Set the AWS_* variables that the shell lacks. The service can write a home, so no others."""
+    for name, text in variables.items():
+        if name.startswith("AWS_"):
+            os.environ.setdefault(name, text)
+
+
 @contextmanager
 def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
     """Open a backup store, and convert errors raised in the block to ClickException."""
@@ -88,9 +95,7 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
     own = home_backup()
     if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):
         key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
-        for name in own:
-            if name.startswith("AWS_"):
-                os.environ.setdefault(name, own[name])
+        use_s3_settings(own)
     try:
         key = read_key(key_file) if key_file else None
         log = Log(open_store(store, create=create), key)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option
+from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option, use_s3_settings
 from corum.cli.connection import connection_of, home_backup, login_options, member_home
 from corum.cli.homes import plain_errors
 from corum.cli.progress import progress_bar
@@ -97,12 +97,15 @@ def _reported() -> Generator[None]:
 
 def _backups(options: dict[str, Any], home: Home | None) -> Backups | None:
     from corum.daemon.recovery.backups import Backups
+    from corum.home.recovering import backup_in_roster
 
     own = home_backup() if home else {}
-    if own and not any(name.startswith("AWS_") for name in os.environ):
-        os.environ.update(own)
     if own and not options["key_file"]:
         options["key_file"] = Path(own["CORUM_BACKUP_KEY_FILE"])
+    if home and not own and options["key_file"]:
+        with plain_errors():
+            own = backup_in_roster(home, options["key_file"])
+    use_s3_settings(own)
     store = options["store"] or own.get(STORE_VARIABLE)
     return Backups(store, options["key_file"], options["time_ns"]) if store else None
 

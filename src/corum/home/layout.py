@@ -5,9 +5,13 @@ from __future__ import annotations
 import fcntl
 import os
 import shlex
+import signal
+import sys
 from collections.abc import Generator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from threading import current_thread, main_thread
 from typing import Final
 
 from corum.client.options import FLAGS, Options
@@ -119,6 +123,17 @@ def locked(folder: Path, flags: int = 0) -> Generator[None]:
         yield
     finally:
         os.close(fd)
+
+
+@contextmanager
+def folder_for_keys() -> Generator[Path]:
+    """Yield a private temporary folder, which a lost terminal or SIGTERM does not leave behind."""
+    with ExitStack() as stack:
+        for number in (signal.SIGHUP, signal.SIGTERM):
+            if signal.getsignal(number) is signal.SIG_DFL and current_thread() is main_thread():
+                signal.signal(number, lambda received, _: sys.exit(128 + received))
+                stack.callback(signal.signal, number, signal.SIG_DFL)
+        yield Path(stack.enter_context(TemporaryDirectory(prefix="corum-keys-")))
 
 
 def lines_of(variables: Mapping[str, str]) -> bytes:

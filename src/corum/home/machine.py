@@ -164,6 +164,8 @@ def _require_free(place: Place, ports: range | tuple[int, ...]) -> None:
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 raise Refused(f"port {port} of {host} is in use: stop that program") from None
+            if error.errno == errno.EACCES:
+                raise Refused(f"this user may not open port {port}: give another --port") from None
             reason = "is not an address of this machine"
             raise Refused(f"{host} {reason} ({error.strerror})") from None
 

@@ -6,8 +6,6 @@ import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final, TypeVar
 
 from corum import Client, errors
@@ -55,8 +53,8 @@ def retry(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: fl
 @contextmanager
 def temporary_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
     """Put PEM texts into private files until the block ends."""
-    with TemporaryDirectory(prefix="corum-") as folder:
-        paths = [Path(folder, name) for name in ("ca.crt", "login.crt", "login.key")]
+    with layout.folder_for_keys() as folder:
+        paths = [folder / name for name in ("ca.crt", "login.crt", "login.key")]
         for path, text in zip(paths, (ca, certificate, key), strict=True):
             write_file(path, [text.encode()])
         yield Tls(ca_file=paths[0], cert_file=paths[1], key_file=paths[2])

@@ -7,7 +7,7 @@ import time
 from collections.abc import Generator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from tempfile import NamedTemporaryFile, TemporaryDirectory
+from tempfile import NamedTemporaryFile
 from typing import Final
 
 from corum import config
@@ -17,7 +17,7 @@ from corum.client.options import Tls
 from corum.daemon.recovery.backups import Backups
 from corum.daemon.recovery.machine import Machine
 from corum.home import contents, layout, steps
-from corum.home.layout import Home, Refused, lines_of
+from corum.home.layout import Home, Refused, folder_for_keys, lines_of
 from corum.home.machine import ThisMachine
 from corum.home.roster import KEY, Place
 
@@ -30,6 +30,8 @@ def machine_of(home: Home, backups: Backups | None) -> Generator[Machine]:
     settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
     contents.install(home, roster, time.time())
     own, login = contents.own_machine(home, roster), home.connection()
+    if not own.place.is_replica and settings.pop("ETCD_READ_REPLICA", None):
+        home.write(layout.SETTINGS, lines_of(settings))  # `NewVoter` has made it a voter
     settings["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, own.place)
     with NamedTemporaryFile("w", suffix=".crt") as file:
         # A survivor without a quorum cannot learn the user of a new machine, but it knows root.
@@ -41,6 +43,18 @@ def machine_of(home: Home, backups: Backups | None) -> Generator[Machine]:
             login = login.replace(tls=tls)
         with closing(Machine(config.parse([], settings), login, (), backups)) as machine:
             yield machine
+
+
+def backup_in_roster(home: Home, key_file: Path) -> dict[str, str]:
+    """Return the store's variables for a home that has no agent, such as a replica's.
+
+    Raises Refused, OSError.
+    """
+    if not home.has(layout.SETTINGS):
+        return {}
+    roster = contents.own_roster(home)
+    secrets = steps.backup_secrets(roster, key_file.read_bytes())
+    return {"CORUM_BACKUP_STORE": roster.store, **secrets.backup_variables} if secrets else {}
 
 
 class NewVoter:
@@ -58,8 +72,8 @@ class NewVoter:
     @contextmanager
     def for_survey(self) -> Generator[Home]:
         """Yield a home whose certificates the survivors accept, without changing the real one."""
-        with TemporaryDirectory(prefix="corum-recover-") as folder:
-            trial = Home(Path(folder))
+        with folder_for_keys() as folder:
+            trial = Home(folder)
             steps.rebuild(trial, self._roster, self._key, self._place, time.time())
             yield self._home if self._home.has(layout.SETTINGS) else trial
 
@@ -69,9 +83,6 @@ class NewVoter:
         if not home.has(layout.SETTINGS):
             ThisMachine(home).claim(self._place)
         steps.rebuild(home, self._roster, self._key, self._place, time.time())
-        settings = home.variables(layout.SETTINGS)
-        if settings.pop("ETCD_READ_REPLICA", None):
-            home.write(layout.SETTINGS, lines_of(settings))
 
 
 def new_voter(

@@ -42,6 +42,8 @@ def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
     home.remove(layout.FOUNDING)
     contents.install(home, roster, time.time())
     place = contents.own_machine(home, roster).place
+    if not place.is_replica:  # a replica that `corum recover` has made a voter inherits this
+        os.environ.pop("ETCD_READ_REPLICA", None)
     os.environ.update(settings)
     os.environ["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, place)
     os.environ["ETCD_INITIAL_CLUSTER_STATE"] = "existing"

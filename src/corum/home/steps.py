@@ -152,7 +152,7 @@ def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: fl
         Roster.decode(saved, roster.authority_keys())
     except (ValueError, KeyError, TypeError) as error:
         raise Refused(f"the backup cannot be used to set up a home: {error}") from None
-    secrets = roster.secrets(BACKUP, sealing_key(backup_key.decode(errors="replace").strip()))
+    secrets = backup_secrets(roster, backup_key)
     if secrets is None:
         raise Refused("the authorities in this backup are encrypted with another key")
     _require_same_cluster(home, roster.cluster)
@@ -162,6 +162,11 @@ def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: fl
     roster.machines.insert(0, new_machine(place, contents.make_keys(home), has_voted=True))
     roster.generation += REBUILT_AHEAD
     _complete(home, roster.sign_next(secrets), now_s)
+
+
+def backup_secrets(roster: Roster, backup_key: bytes) -> Secrets | None:
+    """Return the secrets, unless this is not the key of the roster's backup."""
+    return roster.secrets(BACKUP, sealing_key(backup_key.decode(errors="replace").strip()))
 
 
 def _require_same_cluster(home: Home, cluster: str) -> None:

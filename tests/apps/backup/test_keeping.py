@@ -144,17 +144,38 @@ def test_replaced_data_is_reported_until_it_is_restored(
         until(lambda: agent.metrics.newest and not agent.metrics.problem())
 
 
-def test_the_agent_follows_a_cluster_that_a_recovery_has_made(our_server: Server, log: Log) -> None:
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_the_agent_follows_a_cluster_that_a_recovery_has_made(
+    has_moved: bool, our_server: Server, log: Log
+) -> None:
     with agent_thread(log, our_server.endpoint), Client(our_server.endpoint) as client:
         wait_saved(log, client)
     our_server.stop()
     last = log.head()
     timeline = replace(last.timeline, cluster_id="abc")
-    log.append(replace(last, sequence=last.sequence + 1, timeline=timeline))
+    endpoints = ("lost-machine:2379",) if has_moved else last.endpoints
+    log.append(replace(last, sequence=last.sequence + 1, timeline=timeline, endpoints=endpoints))
     with closing(LmdbBackend(DataDir(our_server.data_dir).backend)) as backend:
         backend.put(schema.META, schema.REPLACES, b"abc")
         commit(backend, consistent_index(backend), 2)
-    with agent_thread(log, our_server.start().endpoint):
+    with agent_thread(
+        log, our_server.start().endpoint, accepts_new_cluster=has_moved, takeover_s=0
+    ):
+        until(lambda: log.head().timeline.number == 2)
+    assert not log.head().kept
+
+
+def test_a_gap_replaces_no_data_if_the_last_agent_read_from_a_member_of_this_cluster(
+    our_server: Server, log: Log
+) -> None:
+    with Client(our_server.endpoint, timeout_s=WAIT_S) as client:
+        with agent_thread(log, our_server.endpoint):
+            wait_saved(log, client)
+        client.put("unsaved", "")
+        client.compact(client.put("later", "").header.revision, physical=True)
+    other_name = our_server.endpoint.replace("127.0.0.1", "localhost")
+    assert other_name != our_server.endpoint
+    with agent_thread(log, other_name, accepts_new_cluster=True, takeover_s=0):
         until(lambda: log.head().timeline.number == 2)
     assert not log.head().kept
 

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
+import signal
+import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -10,8 +15,10 @@ import pytest
 from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
+from corum.daemon import notes
+from corum.wal import DataDir
 from support.backups import wait_saved
-from support.homes import Machines, ok, refused
+from support.homes import CORUM, Machines, ok, refused
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.timeout(10 * WAIT_S)]
@@ -20,6 +27,17 @@ pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.timeout(10 * WA
 def cluster_id(machines: Machines, name: str) -> int:
     with machines.client(name) as client:
         return client.status().header.cluster_id
+
+
+def left_by_a_hang_up(words: Sequence[object], folder: Path) -> list[Path]:
+    """Hang up on a command that has put keys into TMPDIR and never gets its answer."""
+    folder.mkdir()
+    command, variables = [CORUM, *map(str, words)], os.environ | {"TMPDIR": str(folder)}
+    with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE) as process:
+        until(lambda: any(folder.glob("*/tls/members-ca.key")))
+        process.send_signal(signal.SIGHUP)
+        process.wait(WAIT_S)
+    return list(folder.iterdir())
 
 
 def test_a_replica_outlives_the_voters_and_the_old_majority_returns_to_it(tmp_path: Path) -> None:
@@ -41,12 +59,14 @@ def test_a_replica_outlives_the_voters_and_the_old_majority_returns_to_it(tmp_pa
             app.put("/app/key", "value")
         old_id = cluster_id(machines, "m1")
         assert "has a quorum" in refused("recover", "--yes", *machines.at("m1"))
-        machines.kill("m1", "r1")
+        until(lambda: any(tmp_path.glob("store/log/*/*")))
+        machines.kill("m1")
 
         assert "--key-file" in refused("recover", "--yes", *machines.at("r1"))
-        ok("recover", "--yes", *machines.at("r1"), "--key-file", tmp_path / "m1/backup.key")
-        machines.start("r1")
+        key = ("--key-file", tmp_path / "m1/backup.key")
+        assert re.search(r"backup +saved", ok("recover", "--yes", *machines.at("r1"), *key))
         machines.settle("r1")
+        assert not notes.REPLICA.read(DataDir(tmp_path / "r1/data"))
         machines.start("m1")
         until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))
         machines.settle("m1")
@@ -79,6 +99,7 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         )
         assert "with the data of m1" in ok(*words, "--dry-run")
         assert not (tmp_path / "m3").exists()
+        assert left_by_a_hang_up(words, tmp_path / "temporary") == []
         ok(*words, "--yes")
         machines.start("m3")
         until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))

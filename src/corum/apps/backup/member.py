@@ -87,6 +87,11 @@ class Member:
             tuple(map(int, re.findall(r"\d+", after.version))) < (3, 5, 16),
         )
 
+    def client_urls(self) -> list[str]:
+        """Return the client URLs of all members of the cluster."""
+        listed = self.session.call(methods.MEMBER_LIST, rpc.MemberListRequest())
+        return [url for one in listed.members for url in one.clientURLs]
+
     def is_compacted(self, revision: int) -> bool:
         request = rpc.RangeRequest(key=b"\0", revision=revision, serializable=True, count_only=True)
         try:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import secrets
 import time
+from contextlib import suppress
 from dataclasses import replace
 from threading import Event
 from typing import Final
@@ -19,7 +20,7 @@ from corum.apps.backup.log import Header, Log, Snapshot, Timeline
 from corum.apps.backup.member import Member
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import Copy, downloaded, save_snapshot
-from corum.common.addresses import parse
+from corum.common.addresses import BadAddress, parse
 
 _PAUSE_MAX_S: Final = 60.0
 
@@ -31,7 +32,7 @@ class Timelines:
         self, log: Log, endpoints: tuple[str, ...], settings: Settings, stopped: Event
     ) -> None:
         self._log = log
-        self._endpoints = tuple("{1}:{2}".format(*parse(endpoint)) for endpoint in endpoints)
+        self._endpoints = tuple(map(_address, endpoints))
         self._settings = settings
         self._stopped = stopped
         self._agent = secrets.token_hex(8)
@@ -65,7 +66,7 @@ class Timelines:
         self._pause_s = min(2 * self._pause_s or self._settings.retry_s, _PAUSE_MAX_S)
         self._delete_unnamed(last)
         with downloaded(member, position.revision) as copy:
-            is_loss = last is not None and self._is_loss(last, timeline, copy)
+            is_loss = last is not None and self._is_loss(member, last, timeline, copy)
             self._unnamed = snapshot = save_snapshot(
                 self._log, member, copy, sequence, skips_v2=self._settings.skips_v2
             )
@@ -130,20 +131,23 @@ class Timelines:
                 return True
         return False
 
-    def _is_loss(self, last: Header, timeline: Timeline, copy: Copy) -> bool:
+    def _is_loss(self, member: Member, last: Header, timeline: Timeline, copy: Copy) -> bool:
         """Whether the cluster's data was replaced by anything but a restore or a recovery.
 
         Raises BackupError if that is another cluster, and nobody has allowed it.
         """
-        if timeline.follows_gap or self._is_restored(last, timeline, copy):
-            return self.has_moved(last)  # elsewhere, it may be a copy for tests
         is_other = timeline.cluster_id != last.timeline.cluster_id
+        if is_other and int(last.timeline.cluster_id, 16) in copy.replaces:
+            return False  # a recovery takes the old cluster's place, at any address
+        if timeline.follows_gap or self._is_restored(last, timeline, copy):
+            # Elsewhere it may be a copy for tests, unless this is another member's agent.
+            return self.has_moved(last) and not _has_member_at(member, last.endpoints)
         if is_other and not self._settings.accepts_new_cluster:
             raise _other_cluster(last, timeline)
         return True
 
     def _is_restored(self, last: Header, timeline: Timeline, copy: Copy) -> bool:
-        """Whether the cluster has just been restored from this store, or recovered.
+        """Whether the cluster has just been restored from this store.
 
         A database names its origin for good, so an old copy of a restored cluster does too.
         """
@@ -151,9 +155,19 @@ class Timelines:
         if timeline.cluster_id == last.timeline.cluster_id:
             begun = [at for at, span in enumerate(spans) if not span.last.timeline.follows_gap]
             spans = [*points.replaced(spans), *spans[max(begun, default=0) :]]
-        elif int(last.timeline.cluster_id, 16) in copy.replaces:
-            return True
         return any(span.last.timeline.id == copy.origin for span in spans)
+
+
+def _address(endpoint: str) -> str:
+    return "{1}:{2}".format(*parse(endpoint))
+
+
+def _has_member_at(member: Member, addresses: tuple[str, ...]) -> bool:
+    for url in member.client_urls():
+        with suppress(BadAddress):
+            if _address(url) in addresses:
+                return True
+    return False
 
 
 def _other_cluster(last: Header, timeline: Timeline) -> BackupError:
