@@ -85,7 +85,7 @@ class Rewrite:
         self._write_copy = write_copy
         self._expected_bytes = source.size_in_use
         self._changes = _Changes()
-        self._places = dict.fromkeys(_ORDER, b"")
+        self._places: dict[str, bytes] = dict.fromkeys(_ORDER, b"")
         """The first key of each database that is not copied yet."""
         self._is_caught_up = False
         self._copied_rows = 0

@@ -86,7 +86,7 @@ class Member:
         from corum.daemon.runtime import Runtime
 
         try:
-            with progress.reported_to(lambda *_: self._got_on.set()):
+            with progress.reported_to(lambda _step, _done, _total: self._got_on.set()):
                 self._runtime = Runtime(self._settings, self._log, self._ready.set, embedded=True)
             self._runtime.run()
         except BaseException as error:

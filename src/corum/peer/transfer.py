@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from corum.backend import schema
 from corum.backend.backend import Row, View
@@ -170,14 +170,14 @@ class Transfer:
 
     # ---- on the loop
 
-    def _produced(self, result: Any) -> None:
+    def _produced(self, result: object) -> None:
         self._moved_ns = self._peers.now_ns
         if isinstance(result, BaseException) and self.state in _WORKING:
             self.give_up(repr(result))
         if self.state is State.ABORTING or result == (b"", False):
             self.handle(Event.PAUSED)
             return
-        data, is_last = result
+        data, is_last = cast("tuple[bytes, bool]", result)
         self._view.renew(self._expired)
         if self.state is State.PREPARING:
             data = data[self._fed :]

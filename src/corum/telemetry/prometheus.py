@@ -25,12 +25,12 @@ class Counter:
     TYPE: ClassVar[str] = "counter"
 
     def __init__(self) -> None:
-        self.value: float = 0
+        self.value: float = 0.0
         self.source: Callable[[], float] | None = None
         """Called at exposition instead of reading `value`, for values that are counted elsewhere.
         """
 
-    def add(self, amount: float = 1) -> None:
+    def add(self, amount: float = 1.0) -> None:
         """Add `amount`, which must not be negative for a counter."""
         self.value += amount
 

@@ -18,6 +18,7 @@ from corum._transport import Transport
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, websocket
 from corum.api.http.bodies import check_json
+from corum.common.steps import Steps
 from corum.common.values import KIB, MIB
 from corum.common.versions import Emulated
 from corum.pb.methods import Method
@@ -139,7 +140,8 @@ class Socket:
         for message in messages:
             sockets.calls.stream_message(self._call, message)
 
-    def prepare(self, parts: Iterable[bytes]) -> int:
+    def prepare(self, parts: Iterable[bytes]) -> Steps[int]:
+        yield
         return 0  # websockets carry no reads
 
     def answer(self, message: bytes) -> None:
