@@ -16,6 +16,7 @@ from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from corum.mvcc.txn import apply_txn
 from corum.pb import raft_internal, rpc
+from corum.pb.codec.key_values import key_of
 from corum.pb.codec.requests import plan_of
 from corum.pb.codec.responses import txn_body
 from corum.raft import Entry
@@ -221,3 +222,15 @@ def test_a_waiting_revocation_is_noticed_although_protobuf_rejects_its_entry() -
     ]
     assert not member.node.committed_entries.add(entries)
     assert list(state.lease_entries) == [LEASE]
+
+
+def test_a_transaction_may_have_more_large_deletions_than_overlays_are_free() -> None:
+    member = filled(apply_slice_keys=1_000)
+    deletions = [
+        {"request_delete_range": {"key": KEYS[at], "range_end": KEYS[at + 3]}}
+        for at in range(0, 27, 3)
+    ]
+    submit(member, op.TXN, rpc.TxnRequest(success=deletions[:3]))
+    submit(member, op.TXN, rpc.TxnRequest(success=deletions[3:]), CALL + 1)
+    member.turn()
+    assert [key_of(kv) for kv in member.node.stores.kv.range(b"k", b"l").kvs] == KEYS[27:]

@@ -209,8 +209,8 @@ class Backend(Protocol):
     ) -> list[Row]: ...
 
     @property
-    def takes_overlay(self) -> bool:
-        """Whether `overlay` may be called. The number of uncommitted overlays is limited."""
+    def free_overlays(self) -> int:
+        """How often `overlay` may be called. Only commits raise the number."""
         ...
 
     def overlay(self, overlay: Overlay) -> None:

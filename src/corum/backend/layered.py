@@ -68,11 +68,11 @@ class LayeredBackend(ABC):
         return self.buckets[bucket].range(start, end, limit)
 
     @property
-    def takes_overlay(self) -> bool:
-        return len(self._sealed_overlays) + len(self._overlays) < OVERLAYS_MAX
+    def free_overlays(self) -> int:
+        return OVERLAYS_MAX - len(self._sealed_overlays) - len(self._overlays)
 
     def overlay(self, overlay: Overlay) -> None:
-        assert self.takes_overlay, "too many uncommitted overlays"
+        assert self.free_overlays > 0, "too many uncommitted overlays"
         self._overlays.append(overlay)
         self.flush_own()  # commit the overlay to all its buckets atomically
         for name in overlay.buckets:

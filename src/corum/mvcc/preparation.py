@@ -23,8 +23,6 @@ from corum.mvcc.txn import holds, holds_for
 from corum.pb.codec.requests import EVERYTHING, Compare, Delete, Plan, Put, Range
 from corum.pb.codec.results import RangeResult, TxnResult
 
-OVERLAYS_MAX: Final = 4
-"""Limit on the overlays of one transaction."""
 _CHECKS_PER_KEY: Final = 16  # comparing this many ranges takes as long as deleting a key
 
 Operation: TypeAlias = Range | Put | Delete
@@ -184,7 +182,7 @@ class Preparation:
 
     def _delete_range(self, request: Delete, span: Span) -> Steps[None]:
         store = self._store
-        may_overlay = store.backend.takes_overlay and self._overlays < OVERLAYS_MAX
+        may_overlay = self._overlays < store.backend.free_overlays
         deletion = Deletion(store.reads, store.buckets, self._sub, may_overlay=may_overlay)
         yield from deletion.find_range(
             request.key,

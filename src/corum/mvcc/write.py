@@ -160,7 +160,7 @@ class Write:
         self.delete(deletion)
 
     def _new_deletion(self) -> Deletion:
-        may_overlay = self._backend.takes_overlay
+        may_overlay = self._backend.free_overlays > 0
         return Deletion(self.reads, self._buckets, self.size, may_overlay=may_overlay)
 
     def delete(self, deletion: Deletion) -> None:

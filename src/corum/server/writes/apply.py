@@ -259,7 +259,8 @@ class Applier:
     def _revoke_in_steps(self, lease: LeaseId) -> Steps[Result]:
         store = self.store
         keys = yield from sorted_keys(self.lessor.attached(lease), store.thresholds.chunk_keys)
-        deletion = Deletion(store.reads, store.buckets, 0, may_overlay=self.backend.takes_overlay)
+        may_overlay = self.backend.free_overlays > 0
+        deletion = Deletion(store.reads, store.buckets, 0, may_overlay=may_overlay)
         yield from deletion.find_keys(keys)
         write = self._begin_prepared([deletion])
         write.delete(deletion)
