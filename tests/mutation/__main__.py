@@ -20,12 +20,14 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from mutation.mutants import LiveCode, Mutant, mutants_of
+from mutation.live import LiveCode
+from mutation.mutants import Mutant, mutants_of
 from mutation.trials import Bench, Row, Test
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -35,6 +37,8 @@ IN_PROCESS = "not (process or compat or acceptance or long)"
 """A mutant exists only in this process, so tests that start daemons cannot see it."""
 EQUIVALENT = Path(__file__).with_name("equivalent.txt")
 CAUGHT_MIN = 0.9
+SEEDS_AHEAD = 2
+"""A survey also serves this many following seeds, for a fresh sample after new tests."""
 
 _work: Callable[[Any], Any]
 """What the forked workers do. It holds pytest's items, which cannot be pickled."""
@@ -67,41 +71,51 @@ class Check:
         for file in self._files:
             parts = file.relative_to(self._options.package.parent).with_suffix("").parts
             importlib.import_module(".".join(parts).removesuffix(".__init__"))
-        bench = Bench(session.items, LiveCode(self._files))
+        code = LiveCode(self._files)
+        bench = Bench(session.items, code)
         session.config.pluginmanager.register(bench)
-        sample = self._sample()
+        sample, *following = self._samples()
+        probed = list({*sample}.union(*following))
+        code.prepare_probes(probed)
         gc.freeze()  # or each child's first collection would copy most of the memory
-        self._report(sample, self._try(bench, sample, self._survey(bench, sample)))
+        self._report(sample, self._try(bench, sample, self._survey(bench, sample, probed)))
         return True
 
-    def _sample(self) -> list[Mutant]:
+    def _samples(self) -> list[list[Mutant]]:
         options = self._options
         labels = {file: file.relative_to(options.package).as_posix() for file in self._files}
         every = [one for file in self._files for one in mutants_of(file, labels[file])]
         every = [one for one in every if any(part in one.name for part in options.only)]
         print(f"{len(every)} mutants are possible", flush=True)
-        return sorted(every, key=lambda one: one.rank(options.seed))[: options.count]
+        return [
+            sorted(every, key=partial(Mutant.rank, seed=seed))[: options.count]
+            for seed in range(options.seed, options.seed + SEEDS_AHEAD + 1)
+        ]
 
-    def _survey(self, bench: Bench, sample: list[Mutant]) -> dict[Mutant, list[Test]]:
-        """Return the passing tests that reach each mutant."""
-        files = sorted(bench.files)
+    def _survey(
+        self, bench: Bench, sample: list[Mutant], probed: list[Mutant]
+    ) -> dict[str, list[Test]]:
+        """Return, by a mutant's name, the passing tests in which it makes a difference."""
+        files, names = sorted(bench.files), {mutant.name for mutant in sample}
         keys = [_digest(self._source, bench.files[file], file.read_bytes()) for file in files]
-        reached: dict[Mutant, list[Test]] = defaultdict(list)
-        results = self._kept("surveys", keys, lambda at: bench.survey(files[at]))
-        for place, (file, rows) in enumerate(zip(files, results, strict=True), 1):
-            passed = [row for row in rows if row["passed"]]
+        results = self._kept(
+            "surveys",
+            keys,
+            lambda at: {"probed": [one.name for one in probed], "rows": bench.survey(files[at])},
+            is_enough=lambda survey: names <= set(survey["probed"]),
+        )
+        reached: dict[str, list[Test]] = defaultdict(list)
+        for place, (file, survey) in enumerate(zip(files, results, strict=True), 1):
+            passed = [row for row in survey["rows"] if row["passed"]]
             counts = f"{len(passed)} of {len(bench.files[file])} tests pass"
-            seconds = sum(row["seconds"] for row in rows)
-            print(f"survey {place}/{len(files)} {file.name}: {counts}, {seconds:.1f} s", flush=True)
+            cpu_s = sum(row["cpu_s"] for row in survey["rows"])
+            print(f"survey {place}/{len(files)} {file.name}: {counts}, {cpu_s:.1f} s", flush=True)
             for row in passed:
-                for mutant in sample:
-                    if mutant.line in row["lines"].get(str(mutant.file), ()):
-                        reached[mutant].append(Test(row["test"], row["seconds"]))
+                for name in row["mutants"]:
+                    reached[name].append(Test(row["test"], row["cpu_s"], row["wall_s"]))
         return reached
 
-    def _try(
-        self, bench: Bench, sample: list[Mutant], reached: dict[Mutant, list[Test]]
-    ) -> list[Row]:
+    def _try(self, bench: Bench, sample: list[Mutant], reached: dict[str, list[Test]]) -> list[Row]:
         budget_s = self._options.seconds
 
         def trial(at: int) -> Row:
@@ -109,28 +123,34 @@ class Check:
             caught = self._options.state / "caught" / _digest(self._source, mutant.name)
             if caught.exists():
                 row = json.loads(caught.read_text())
-                if any(test.name == row["caught_by"] for test in reached[mutant]):
+                if any(test.name == row["caught_by"] for test in reached[mutant.name]):
                     return row
-            row = bench.trial(mutant, reached[mutant], budget_s)
+            row = bench.trial(mutant, reached[mutant.name], budget_s)
             if row["caught_by"]:
                 _save(caught, row)
             return row
 
-        keys = [_digest(self._source, one.name, reached[one], budget_s) for one in sample]
+        keys = [_digest(self._source, one.name, reached[one.name], budget_s) for one in sample]
         rows: list[Row] = []
         for mutant, row in zip(sample, self._kept("trials", keys, trial), strict=True):
-            rows.append(row | {"reached": len(reached[mutant])})
+            rows.append(row | {"reached": len(reached[mutant.name])})
             outcome = f"caught by {row['caught_by']}" if row["caught_by"] else "SURVIVED"
             print(f"mutant {len(rows)}/{len(sample)} {mutant.name}\n    {outcome}", flush=True)
         return rows
 
-    def _kept(self, kind: str, keys: list[str], work: Callable[[int], Any]) -> Iterator[Any]:
+    def _kept(
+        self,
+        kind: str,
+        keys: list[str],
+        work: Callable[[int], Any],
+        is_enough: Callable[[Any], bool] = bool,
+    ) -> Iterator[Any]:
         """Yield `work(place)` for each key, from the workers or from an earlier run."""
         global _work
 
         def kept(place: int) -> Any:
             path = self._options.state / kind / keys[place]
-            if not path.exists():
+            if not path.exists() or not is_enough(json.loads(path.read_text())):
                 _save(path, work(place))
             return json.loads(path.read_text())
 
@@ -147,7 +167,7 @@ class Check:
         survivors = [pair for pair in zip(sample, rows, strict=True) if not pair[1]["caught_by"]]
         missed = [pair for pair in survivors if pair[0].name not in equivalent]
         for mutant, row in missed:
-            tried = f"{row['passed']} of the {row['reached']} tests that reach it passed"
+            tried = f"{row['passed']} of the {row['reached']} tests that it affects passed"
             print(f"\n{mutant.file}:{mutant.line}: {tried}\n{mutant.name}")
         caught = len(sample) - len(survivors)
         self.share = caught / (caught + len(missed) or 1)
@@ -169,7 +189,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1, help="selects the sample")
     parser.add_argument("--count", type=int, default=200, help="the size of the sample")
     parser.add_argument("--only", nargs="+", default=[""], help="parts of mutants' names")
-    parser.add_argument("--seconds", type=float, default=15, help="time for each mutant's tests")
+    parser.add_argument("--seconds", type=float, default=10, help="CPU time for each mutant")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="mutants at a time")
     parser.add_argument("--state", type=Path, default=ROOT / ".build/mutation", help="for results")
     parser.add_argument("--package", type=Path, default=ROOT / "src/corum", help="to be mutated")

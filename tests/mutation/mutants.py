@@ -1,4 +1,4 @@
-"""Lists the possible mutants of a source file, and swaps changed code into the running process.
+"""Lists the possible mutants of a source file.
 
 Only the bodies of functions are mutated. Assertions are left alone, since they have no effect while
 the code is right. So are module constants, most of which tune speed.
@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import ast
 import copy
-import gc
 import hashlib
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from types import CodeType, FunctionType
 
 SWAPS: dict[type[ast.AST], type[ast.AST]] = {
     ast.Lt: ast.LtE,
@@ -29,8 +27,7 @@ SWAPS |= {new: old for old, new in SWAPS.items()}
 OPPOSITES = {"min": "max", "max": "min", "any": "all", "all": "any"}
 NOT_RUN = ("annotation", "returns", "decorator_list", "args")
 """Fields of a function or an annotated assignment that are not part of the running code."""
-HITS = "__lines_run__"
-"""The global name of the set in which an instrumented module records its lines."""
+ORDERS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)
 
 
 @dataclass(frozen=True)
@@ -49,18 +46,20 @@ class Mutant:
 
 
 @dataclass(frozen=True)
-class _Change:
+class Change:
     function: str
     statement: ast.stmt
     old: ast.AST
     new: ast.AST
+    differs: str = "always"
+    """When `new` acts differently from `old`: "equal" operands, or a key of `live.CONDITIONS`."""
 
 
 def mutants_of(file: Path, label: str) -> list[Mutant]:
     """Return all mutants of a file, whose names begin with `label`."""
     found: list[Mutant] = []
     seen: Counter[str] = Counter()
-    for number, change in enumerate(_changes(ast.parse(file.read_text()))):
+    for number, change in enumerate(changes(ast.parse(file.read_text()))):
         new = "(removed)" if isinstance(change.new, ast.If) else _text(change.new)
         name = f"{label} {change.function}: {_text(change.old)} => {new}"
         if isinstance(change.old, ast.Constant | ast.Name):
@@ -74,7 +73,7 @@ def mutants_of(file: Path, label: str) -> list[Mutant]:
 def mutated(mutant: Mutant) -> ast.Module:
     """Return the mutant's file with its change. Every line keeps its number."""
     tree = ast.parse(mutant.file.read_text())
-    change = list(_changes(tree))[mutant.number]
+    change = list(changes(tree))[mutant.number]
     return ast.fix_missing_locations(_Replace(change).visit(tree))
 
 
@@ -82,27 +81,32 @@ def _text(node: ast.AST) -> str:
     return ast.unparse(node).partition("\n")[0][:100]
 
 
-def _changes(node: ast.AST, scope: str = "") -> Iterator[_Change]:
+def changes(node: ast.AST, scope: str = "") -> Iterator[Change]:
+    """Yield a module's possible changes, in the order of `Mutant.number`."""
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.ClassDef):
-            yield from _changes(child, f"{scope}{child.name}.")
+            yield from changes(child, f"{scope}{child.name}.")
         elif isinstance(child, ast.FunctionDef):
             for statement in child.body:
                 yield from _changes_in(statement, statement, scope + child.name)
 
 
-def _changes_in(node: ast.AST, statement: ast.stmt, function: str) -> Iterator[_Change]:
+def _changes_in(node: ast.AST, statement: ast.stmt, function: str) -> Iterator[Change]:
     if isinstance(node, ast.Assert):
         return
     if isinstance(node, ast.stmt):
         statement = node
     if isinstance(node, ast.If | ast.IfExp):
-        yield _Change(function, statement, node.test, ast.Constant(False))
+        yield Change(function, statement, node.test, ast.Constant(False), "true")
     if isinstance(node, ast.BoolOp):  # one of the conditions is forgotten
+        is_and = isinstance(node.op, ast.And)
         for operand in node.values:
-            yield _Change(function, statement, operand, ast.Constant(isinstance(node.op, ast.And)))
+            is_result = operand is node.values[-1]
+            differs = f"not {is_and}" if is_result else "false" if is_and else "true"
+            yield Change(function, statement, operand, ast.Constant(is_and), differs)
+    is_order = isinstance(node, ast.Compare) and len(node.ops) == 1 and type(node.ops[0]) in ORDERS
     for new in _variants(node):
-        yield _Change(function, statement, node, new)
+        yield Change(function, statement, node, new, "equal" if is_order else "always")
     skipped = NOT_RUN if isinstance(node, ast.FunctionDef | ast.AnnAssign) else ()
     for field, value in ast.iter_fields(node):
         for child in value if isinstance(value, list) else [value]:
@@ -140,64 +144,10 @@ def _has_only_effects(node: ast.AST) -> bool:
 
 
 class _Replace(ast.NodeTransformer):
-    def __init__(self, change: _Change) -> None:
+    def __init__(self, change: Change) -> None:
         self._change = change
 
     def visit(self, node: ast.AST) -> ast.AST:
         if node is self._change.old:
             return ast.copy_location(self._change.new, node)
         return self.generic_visit(node)
-
-
-class _Record(ast.NodeTransformer):
-    """Puts `HITS.add(line)` before each statement of each function."""
-
-    def visit(self, node: ast.AST) -> ast.AST | list[ast.AST]:
-        self.generic_visit(node)
-        is_docstring = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
-        if not isinstance(node, ast.stmt) or is_docstring or node.col_offset == 0:
-            return node
-        (call,) = ast.parse(f"{HITS}.add({node.lineno})").body
-        for part in ast.walk(call):
-            ast.copy_location(part, node)
-        return [call, node]
-
-
-class LiveCode:
-    """The loaded functions of some files. Swapping their code takes milliseconds, and no import."""
-
-    def __init__(self, files: list[Path]) -> None:
-        self._functions: dict[Path, list[FunctionType]] = defaultdict(list)
-        wanted = {str(file): file for file in files}
-        for thing in gc.get_objects():
-            if type(thing) is FunctionType and thing.__code__.co_filename in wanted:
-                self._functions[wanted[thing.__code__.co_filename]].append(thing)
-
-    def plant(self, mutant: Mutant) -> None:
-        self._swap(mutant.file, mutated(mutant))
-
-    def instrument(self) -> dict[str, set[int]]:
-        """Return, for each file, a set to which its statements add their line when they run."""
-        hits: dict[str, set[int]] = {}
-        for file, functions in self._functions.items():
-            functions[0].__globals__[HITS] = hits[str(file)] = set()
-            self._swap(file, _Record().visit(ast.parse(file.read_text())))
-        return hits
-
-    def _swap(self, file: Path, tree: ast.Module) -> None:
-        module = compile(tree, file, "exec", dont_inherit=True)
-        codes = {_key(code): code for code in _codes(module)}
-        for function in self._functions[file]:
-            if "<" not in function.__code__.co_qualname:  # an inner one is part of the outer code
-                function.__code__ = codes[_key(function.__code__)]
-
-
-def _codes(code: CodeType) -> Iterator[CodeType]:
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            yield inner
-            yield from _codes(inner)
-
-
-def _key(code: CodeType) -> tuple[str, int]:
-    return code.co_qualname, code.co_firstlineno

@@ -41,6 +41,11 @@ def test_full():
     counter = Counter()
     counter.count = 3
     assert counter.is_full or counter.count
+
+def test_far_from_the_limit():
+    counter = Counter()
+    counter.count = 9
+    assert counter.is_full
 """
 
 
@@ -64,8 +69,9 @@ def test_only_a_test_that_fails_because_of_a_mutant_catches_it(tmp_path: Path) -
 
     first = check()
     assert "number - number\n    caught by test_toy.py::test_double" in first.stdout, first
-    assert "core.py:5: 1 of the 1 tests that reach it passed" in first.stdout
-    assert "core.py:13: 0 of the 0 tests that reach it passed" in first.stdout
+    assert "1 of the 1 tests that it affects passed\ncore.py Counter.is_full: self" in first.stdout
+    assert "2 of the 2 tests that it affects passed\ncore.py Counter.is_full: 3" in first.stdout
+    assert "core.py:13: 0 of the 0 tests that it affects passed" in first.stdout
     assert (first.returncode, "1 of 4 mutants caught" in first.stdout) == (1, True)
     suite.write_text(SUITE.replace(" or counter.count", ""))
     assert "3 of 4 mutants caught" in check().stdout

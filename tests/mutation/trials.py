@@ -1,7 +1,8 @@
 """Runs collected tests in forked copies of this process, so a trial pays for no import.
 
-A survey records which statements each test reaches. A trial runs only the tests that reach the
-mutant, likely and cheap ones first, and stops at the first failure.
+A survey records in which tests each mutant would make a difference. A trial runs only those, likely
+and cheap ones first, and stops at the first failure. Budgets are CPU time, so that a busy machine
+gives the same result.
 """
 
 from __future__ import annotations
@@ -14,22 +15,25 @@ import resource
 import signal
 import tempfile
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from mutation.mutants import LiveCode, Mutant
+from mutation.live import LiveCode
+from mutation.mutants import Mutant
 
 MEMORY_BYTES_MAX = 2 << 30
 """Ends a mutant that allocates in an endless loop."""
-SURVEY_HANG_S = 300
-HANG_S, HANG_FACTOR = 10, 5
-"""A test hangs if it takes this long, plus this many times its duration in the survey."""
+SURVEY_CPU_S, SURVEY_WALL_S = 20, 60
+"""Stand for the times of a test that is not surveyed yet."""
+HANG_CPU_S, HANG_WALL_S, HANG_FACTOR = 2, 15, 4
+"""A test hangs if it takes this long, plus this many times what it took in the survey."""
 NEAR_FACTOR = 10
 """A test whose path names the mutated module goes before others that are this much quicker."""
 
@@ -39,7 +43,8 @@ Row = dict[str, Any]
 @dataclass(frozen=True)
 class Test:
     name: str
-    seconds: float
+    cpu_s: float
+    wall_s: float
 
 
 class Bench:
@@ -51,20 +56,19 @@ class Bench:
         self._has_passed = False
         self.files: dict[Path, list[Test]] = defaultdict(list)
         for item in items:
-            self.files[item.path].append(Test(item.nodeid, SURVEY_HANG_S / HANG_FACTOR))
+            self.files[item.path].append(Test(item.nodeid, SURVEY_CPU_S, SURVEY_WALL_S))
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._has_passed &= not report.failed
 
     def survey(self, file: Path) -> list[Row]:
-        """Run a test file on unchanged code. Return each test's result, duration and statements."""
+        """Run a test file on unchanged code. Return each test's result, times and mutants."""
 
         def rows() -> Iterator[Row]:
-            hits = self._code.instrument()
+            probes = self._code.probe()
             for row in self._run(self.files[file]):
-                yield row | {"lines": {source: list(lines) for source, lines in hits.items()}}
-                for lines in hits.values():
-                    lines.clear()
+                yield row | {"mutants": sorted(probes.differing)}
+                probes.differing.clear()
 
         return _in_child(rows)
 
@@ -74,13 +78,9 @@ class Bench:
         A test that fails is run twice more, so that a busy machine catches nothing. It must pass
         without the mutant, and fail again with it.
         """
-        near = (mutant.file.stem, mutant.file.parent.name)
-        left = sorted(
-            tests, key=lambda t: t.seconds / NEAR_FACTOR ** sum(n in t.name for n in near)
-        )
-        end_s, passed = time.monotonic() + budget_s, 0
-        while left and time.monotonic() < end_s:
-            rows = _in_child(lambda left=left: self._until_failure(mutant, left, end_s))
+        left, passed = _in_order(tests, mutant), 0
+        while left and budget_s > 0:
+            rows = _in_child(partial(self._until_failure, mutant, left, budget_s))
             count = sum(row.get("passed", False) for row in rows)
             passed += count
             if count == len(left) or rows[-1:] == [{"out_of_time": True}]:
@@ -88,6 +88,7 @@ class Bench:
             suspect, left = left[count], left[count + 1 :]
             if self._passes(suspect, None) and not self._passes(suspect, mutant):
                 return {"caught_by": suspect.name, "passed": passed}
+            budget_s -= sum(row["cpu_s"] for row in rows) + suspect.cpu_s
         return {"caught_by": "", "passed": passed}
 
     def _passes(self, test: Test, mutant: Mutant | None) -> bool:
@@ -95,7 +96,7 @@ class Bench:
         return any(row["passed"] for row in rows)
 
     def _until_failure(
-        self, mutant: Mutant | None, tests: list[Test], end_s: float
+        self, mutant: Mutant | None, tests: list[Test], budget_s: float
     ) -> Iterator[Row]:
         try:
             if mutant is not None:
@@ -107,20 +108,33 @@ class Bench:
             yield row
             if not row["passed"]:
                 return
-            if time.monotonic() > end_s:
+            if time.process_time() > budget_s:
                 yield {"out_of_time": True}
                 return
 
     def _run(self, tests: list[Test]) -> Iterator[Row]:
         items = [self._items[test.name] for test in tests]
         for test, item, following in zip(tests, items, [*items[1:], None], strict=True):
-            faulthandler.dump_traceback_later(
-                HANG_S + HANG_FACTOR * test.seconds, file=2, exit=True
-            )
-            self._has_passed, began_s = True, time.monotonic()
+            wall_s = HANG_WALL_S + HANG_FACTOR * test.wall_s
+            faulthandler.dump_traceback_later(wall_s, file=2, exit=True)
+            signal.setitimer(signal.ITIMER_PROF, HANG_CPU_S + HANG_FACTOR * test.cpu_s)
+            self._has_passed, cpu_s, wall_s = True, time.process_time(), time.monotonic()
             item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
-            seconds = time.monotonic() - began_s
-            yield {"test": test.name, "passed": self._has_passed, "seconds": seconds}
+            times = {"cpu_s": time.process_time() - cpu_s, "wall_s": time.monotonic() - wall_s}
+            yield {"test": test.name, "passed": self._has_passed, **times}
+
+
+def _in_order(tests: list[Test], mutant: Mutant) -> list[Test]:
+    """Sort by cost. A test counts as dearer after similar ones, and as cheaper near the mutant."""
+    near = (mutant.file.stem, mutant.file.parent.name)
+    similar: Counter[str] = Counter()
+    costs: dict[Test, float] = {}
+    for test in sorted(tests, key=lambda test: test.cpu_s):
+        function = test.name.partition("[")[0]
+        similar[function] += 1
+        nearness = sum(part in test.name for part in near)
+        costs[test] = test.cpu_s * similar[function] / NEAR_FACTOR**nearness
+    return sorted(tests, key=costs.__getitem__)
 
 
 def _in_child(work: Callable[[], Iterator[Row]]) -> list[Row]:
@@ -148,7 +162,7 @@ def _in_child(work: Callable[[], Iterator[Row]]) -> list[Row]:
 
 
 def _isolate(folder: str) -> None:
-    os.setsid()
+    os.setpgid(0, 0)  # a session of its own would lose the priority that this run was given
     os.environ["PYTEST_DEBUG_TEMPROOT"] = tempfile.tempdir = folder
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     nowhere = os.open(os.devnull, os.O_RDWR)
