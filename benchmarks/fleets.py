@@ -2,6 +2,7 @@
 
     python benchmarks/fleets.py                      all shapes; rewrites docs/benchmarks.md
     python benchmarks/fleets.py --only resume        one shape; only prints
+    python benchmarks/fleets.py --only ceiling       rewrites the table of the ceilings
     python benchmarks/fleets.py --earlier DIR        also the release whose commands are in DIR
     python benchmarks/fleets.py --report             only write the page from the saved figures
 
@@ -25,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 import production_loads
 import sections
-from loads import NEWEST, OURS, Scene
+from loads import EARLIER, NEWEST, OURS, Scene
 from measure import LOADGEN, TICKS_PER_S, Figures, LoadFailed
 from plots import number
 from run import FAILURES, machine
@@ -34,7 +35,6 @@ from support.production import Production
 
 FLEET = LOADGEN.with_name("fleet")
 BUILD = servers.REPOSITORY / ".build"
-EARLIER = "earlier"
 SAMPLE_S = 0.25
 TIMEOUT_S = 200
 SHAPES = {
@@ -251,14 +251,15 @@ def main() -> int:
     kept = json.loads(options.data.read_text())["results"] if is_kept else {}
     failures = 0 if options.report else run(options, kept)
     data = json.loads(options.data.read_text())
-    where = "measured on {date}: {cpu}, {memory} memory.".format(**data["machine"])
+    where = "measured on {date}: {cpu}, {memory} memory, Python {python}.".format(**data["machine"])
     for name, runs, table in (
         ("ceilings", f"Medians of {CEILING_ROUNDS} runs in turns", ceiling_table),
         ("fleets", "One run of each", fleet_table),
     ):
         lines = [f"{runs}, {where}", "", *table(data["results"])]
         print("\n".join(lines))
-        if options.report or not (options.only or options.quick):
+        is_whole = not options.only or (options.only, name) == ("ceiling", "ceilings")
+        if options.report or (is_whole and not options.quick):
             sections.write(options.out, name, lines)
     return int(failures > 0)
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import plots
 import sections
-from loads import MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES
+from loads import EARLIER, MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES, UNOPTIMISED
 
 UNITS = {
     "rate": "/s",
@@ -32,11 +32,11 @@ Rounds = dict[str, list[dict[str, float]]]  # program -> figures of each round
 Medians = dict[str, dict[str, dict[str, float]]]  # load -> program -> figure
 
 
-def ratios(by_program: Rounds, figure: str, against: str) -> list[float]:
+def ratios(by_program: Rounds, figure: str, against: str, of: str = OURS) -> list[float]:
     """Ours over theirs, round by round; of the medians where the rounds cannot be paired."""
     mine, theirs = (
         [run[figure] for run in by_program.get(program, ()) if run.get(figure)]
-        for program in (OURS, against)
+        for program in (of, against)
     )
     if not mine or not theirs:
         return []
@@ -63,17 +63,22 @@ def shown(value: float | None, figure: str) -> str:
     return "" if value is None else plots.number(value) + UNITS.get(figure, "")
 
 
-def ratio(by_program: Rounds, figure: str) -> str:
-    paired = ratios(by_program, figure, NEWEST) or ratios(by_program, figure, OLD)
+def ratio(by_program: Rounds, figure: str, of: str = OURS) -> str:
+    paired = ratios(by_program, figure, NEWEST, of) or ratios(by_program, figure, OLD, of)
     return f"{statistics.median(paired):.2f}" if paired else ""
+
+
+def ratio_and_cpu(by_program: Rounds, figure: str, of: str = OURS) -> str:
+    return ", ".join(filter(None, (ratio(by_program, one, of) for one in (figure, "cpu_us"))))
 
 
 def table(results: dict[str, Rounds]) -> list[str]:
     """Return a row for each load that corum has figures for. One port shares the row of two."""
     found = medians(results)
     lines = [
-        "| load | etcd | corum | ratio | CPU | p99 | peak memory | with one port: ratio, CPU |",
-        "|---|---|---|---|---|---|---|---|",
+        "| load | etcd | corum | ratio | CPU | p99 | peak memory | with one port: ratio, CPU "
+        "| last release: ratio, CPU |",
+        "|---|---|---|---|---|---|---|---|---|",
     ]
     left_out = {scene.name for scene in MINUTES} | {name + ONE_PORT for name in found}
     for name, load in LOADS.items():
@@ -83,16 +88,16 @@ def table(results: dict[str, Rounds]) -> list[str]:
         ours, theirs = by_program[OURS], by_program.get(NEWEST) or by_program.get(OLD, {})
         cells = [shown(figures.get(load.main), load.main) for figures in (theirs, ours)]
         cells += [ratio(results[name], one) for one in (load.main, "cpu_us", "p99_us", "peak_mib")]
-        shared = (ratio(results.get(name + ONE_PORT, {}), one) for one in (load.main, "cpu_us"))
-        cells.append(", ".join(filter(None, shared)))
+        cells.append(ratio_and_cpu(results.get(name + ONE_PORT, {}), load.main))
+        cells.append(ratio_and_cpu(results[name], load.main, EARLIER))
         lines.append(f"| {load.title} | {' | '.join(cells)} |")
     return lines
 
 
 def remarks(results: dict[str, Rounds]) -> list[str]:
-    """Return paragraphs on the runs that failed, and on those of a minute that did not."""
+    """Return paragraphs on an unoptimised Python, the runs of a minute, and failed runs."""
     failed = [
-        f"`{name}` on {OURS if program == OURS else 'etcd'}, {count} of {len(runs)}"
+        f"`{name}` on {'etcd' if program in (NEWEST, OLD) else program}, {count} of {len(runs)}"
         for name, by_program in results.items()
         for program, runs in by_program.items()
         if (count := sum("failed" in run for run in runs))
@@ -102,7 +107,16 @@ def remarks(results: dict[str, Rounds]) -> list[str]:
         for scene, minute in zip(PRODUCTION, MINUTES, strict=True)
         if any("rate" in run for run in results.get(minute.name, {}).get(OURS, ()))
     ]
-    texts = {"Ran on corum for a minute without a failed call": passed, "Failed runs": failed}
+    unoptimised = [
+        f"`{name}` {cpu}"
+        for name, by_program in results.items()
+        if (cpu := ratio(by_program, "cpu_us", UNOPTIMISED))
+    ]
+    texts = {
+        "CPU on a Python built without `--enable-optimizations`, such as pyenv's": unoptimised,
+        "Ran on corum for a minute without a failed call": passed,
+        "Failed runs": failed,
+    }
     return [f"\n{text}: {', '.join(names)}." for text, names in texts.items() if names]
 
 

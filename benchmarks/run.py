@@ -4,6 +4,7 @@
     python benchmarks/run.py --quick              one short round, for a first look
     python benchmarks/run.py --only 'put-*'       other scenes; '*' takes over an hour
     python benchmarks/run.py --minutes            each production load for a minute, on corum
+    python benchmarks/run.py --earlier DIR        also the release whose commands are in DIR
     python benchmarks/run.py --report             only write the page from the figures
 
 A run prints its table and saves its figures as JSON after each scene. A full run of the default
@@ -19,6 +20,7 @@ import subprocess
 import sys
 import sysconfig
 import time
+from collections.abc import Container
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
@@ -28,7 +30,7 @@ import measure as single
 import production_loads
 import report
 from corum.cluster.process import ClusterError
-from loads import DEFAULT, MINUTES, NEWEST, OLD, OURS, SCENES, Load, Scene
+from loads import DEFAULT, MINUTES, NEWEST, OLD, OTHER_BUILDS, OURS, PRODUCTION, SCENES, Load, Scene
 from measure import LOADGEN, Figures, LoadFailed
 from support import servers
 
@@ -80,7 +82,7 @@ def print_progress(done: int, of: int, program: str, load: Load, figures: Figure
         shown = "  ".join(
             f"{name} {value:,.1f}" for name, value in figures.items() if name != "seconds"
         )
-    print(f"[{done:3}/{of}] {load.name:20} {program:10} {shown}", flush=True)
+    print(f"[{done:3}/{of}] {load.name:20} {program:11} {shown}", flush=True)
 
 
 def chosen(only: list[str], quick: bool) -> list[Scene]:
@@ -88,10 +90,20 @@ def chosen(only: list[str], quick: bool) -> list[Scene]:
     return [scene for scene in named if not (quick and scene.slow)]
 
 
-def takes_part(program: servers.Program, scene: Scene, all_: list[servers.Program]) -> bool:
+def sides(options: argparse.Namespace) -> dict[str, servers.Program]:
+    """Return the programs that take turns, by the name under which their figures are saved."""
+    found = {program.name: program for program in programs(options.programs.split(","))}
+    for name in OTHER_BUILDS:
+        if folder := getattr(options, name):
+            found[name] = servers.Program(OURS, (str(folder.absolute() / "etcd"),))
+    return found
+
+
+def takes_part(side: str, scene: Scene, all_: Container[str]) -> bool:
     """Each scene compares corum with the newest Go etcd that can run it."""
-    has_newest = not scene.older and any(one.name == NEWEST for one in all_)
-    return program.name in (OURS, NEWEST if has_newest else OLD)
+    if side in OTHER_BUILDS:
+        return scene in PRODUCTION
+    return side in (OURS, NEWEST if NEWEST in all_ and not scene.older else OLD)
 
 
 def play(
@@ -120,26 +132,26 @@ def play(
 def run(options: argparse.Namespace, results: Results) -> int:
     """Fill `results`, and return how many loads failed on corum."""
     scenes = chosen(options.only, options.quick)
-    contestants = programs(options.programs.split(","))
-    contestants = [p for p in contestants if any(takes_part(p, s, contestants) for s in scenes)]
+    known = sides(options)
+    contestants = [side for side in known if any(takes_part(side, s, known) for s in scenes)]
     rounds = 1 if options.quick else options.rounds
     for scene in scenes:
         for load in scene.loads:
-            results[load.name] = {program.name: [] for program in contestants}
+            results[load.name] = {side: [] for side in contestants}
     total = len(scenes) * len(contestants) * rounds
     done = failures = 0
     for number in range(rounds):
         order = contestants[number % len(contestants) :] + contestants[: number % len(contestants)]
         for scene in scenes:
-            for program in order:
+            for side in order:
                 done += 1
-                if number >= scene.rounds_max or not takes_part(program, scene, contestants):
+                if number >= scene.rounds_max or not takes_part(side, scene, known):
                     continue
-                for load, figures in play(scene, program, options.folder, options.quick):
-                    print_progress(done, total, program.name, load, figures)
+                for load, figures in play(scene, known[side], options.folder, options.quick):
+                    print_progress(done, total, side, load, figures)
                     is_failed = isinstance(figures, str)
-                    results[load.name][program.name].append({"failed": 1} if is_failed else figures)
-                    failures += is_failed and program.name == OURS
+                    results[load.name][side].append({"failed": 1} if is_failed else figures)
+                    failures += is_failed and side == OURS
                 save(options, results)
     return failures
 
@@ -167,6 +179,8 @@ def main() -> int:
     parser.add_argument("--add", action="store_true", help="keep the figures of other loads")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--programs", default="go-3.5.1,go-newest,corum")
+    for name, what in OTHER_BUILDS.items():
+        parser.add_argument(f"--{name}", type=Path, metavar="DIR", help=f"the commands of {what}")
     parser.add_argument("--report", action="store_true", help="measure nothing, write the page")
     parser.add_argument("--list", action="store_true", help="name the scenes and stop")
     build = servers.REPOSITORY / ".build"
