@@ -110,6 +110,16 @@ def test_the_check_finds_a_call_that_mypyc_would_repeat():
     assert SPELLED_OUT["calls_in_slices"]("a[: len(b)]\nleft[os.write(fd, left) :]") == [2]
 
 
+def test_no_compiled_module_keeps_a_named_slice_in_a_variable():
+    find = SPELLED_OUT["loose_slices"]
+    assert find("from corum.mvcc import MOD\na[MOD], MOD.stop\nfields = {1: MOD}", {"MOD"}) == [3]
+    texts = {
+        name: (REPOSITORY / "src" / f"{name.replace('.', '/')}.py").read_text() for name in COMPILED
+    }
+    slices = SPELLED_OUT["named_slices"]("".join(texts.values()))
+    assert [name for name, text in texts.items() if find(text, slices)] == []
+
+
 @pytest.mark.parametrize("switch", ["", "0", "false", "No", "1", "yes"])
 def test_only_a_truthy_variable_selects_the_interpreted_form(switch: str) -> None:
     program = "from corum import native as n; n.is_current = bool; print(n.is_used())"

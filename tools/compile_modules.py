@@ -24,7 +24,13 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
 
-from mypyc_source import calls_in_slices, named_slices, with_dataclasses, with_literal_slices
+from mypyc_source import (
+    calls_in_slices,
+    loose_slices,
+    named_slices,
+    with_dataclasses,
+    with_literal_slices,
+)
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 PACKAGE: Final = ROOT / "src/corum"
@@ -84,6 +90,8 @@ def _copy_sources(sources: Sequence[str]) -> None:
     for source, text in texts.items():
         if lines := calls_in_slices(text):
             sys.exit(f"{source}:{lines[0]}: move the call out of the slice, or it may run twice")
+        if lines := loose_slices(text, slices):
+            sys.exit(f"{source}:{lines[0]}: index with the named slice, or pass on its bounds")
         Path("corum", source).write_text(with_dataclasses(with_literal_slices(text, slices)))
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Final
 
 DATACLASS: Final = "@dataclasses.dataclass(unsafe_hash=True)"
@@ -26,6 +26,19 @@ def calls_in_slices(text: str) -> list[int]:
 def named_slices(text: str) -> dict[str, str]:
     """Return the constants that are slices, such as {"MOD": "0:8"}."""
     return {name: f"{start}:{stop}" for name, start, stop in SLICE.findall(text)}
+
+
+def loose_slices(text: str, slices: Container[str]) -> list[int]:
+    """Return the lines that pass a named slice on, where `with_literal_slices` cannot follow."""
+    if not named_slices(text) and "from corum.mvcc" not in text:
+        return []  # only that package has named slices; the v2 store has a CREATE of its own
+    return [
+        child.lineno
+        for node in ast.walk(ast.parse(text))
+        if not isinstance(node, ast.Subscript | ast.Attribute)
+        for child in ast.iter_child_nodes(node)
+        if isinstance(child, ast.Name) and isinstance(child.ctx, ast.Load) and child.id in slices
+    ]
 
 
 def with_literal_slices(text: str, slices: Mapping[str, str]) -> str:

@@ -34,7 +34,11 @@ BUDGET_KEY_BYTES: Final = 4_096
 """Reading this many bytes counts as looking at one key."""
 _STEP_MIN: Final = 16  # some keys may turn out to be deleted
 _UNLIMITED: Final = 1 << 60
-_FIELDS: Final = {BY_VERSION: VERSION, BY_CREATE: CREATE, BY_MOD: MOD}
+_FIELDS: Final[dict[int, tuple[int, int]]] = {
+    BY_VERSION: (VERSION.start, VERSION.stop),
+    BY_CREATE: (CREATE.start, CREATE.stop),
+    BY_MOD: (MOD.start, MOD.stop),
+}
 _SORT_KEY: Final = itemgetter(0)
 
 
@@ -210,10 +214,10 @@ class Cursor:
             self.passed += len(rows)
             return [_by_value(kv, options.keys_only) for kv in kvs]
         self.passed += len(rows)
-        field = _FIELDS.get(options.sort_target)  # None: by key, also for an unknown target
+        start, stop = _FIELDS.get(options.sort_target, (0, 0))  # an unknown target sorts by key
         return [
             (
-                key if field is None else record[field],
+                record[start:stop] if stop else key,
                 record[STORED] if self.finds_stored else _header_only(key, record),
             )
             for key, record in kept
@@ -252,16 +256,16 @@ def _some(kvs: list[bytes], size_bytes: int) -> list[bytes]:
 
 
 def _filtered(rows: list[Row], options: RangeOptions) -> list[Row]:
-    for field, low, high in (
+    for (start, stop), low, high in (
         (_FIELDS[BY_MOD], options.min_mod_revision, options.max_mod_revision),
         (_FIELDS[BY_CREATE], options.min_create_revision, options.max_create_revision),
     ):
         if high:
             bound = MAIN.pack(max(high, 0))
-            rows = [row for row in rows if row[1][field] <= bound]
+            rows = [row for row in rows if row[1][start:stop] <= bound]
         if low > 0:
             bound = MAIN.pack(low)
-            rows = [row for row in rows if row[1][field] >= bound]
+            rows = [row for row in rows if row[1][start:stop] >= bound]
     return rows
 
 
