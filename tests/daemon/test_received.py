@@ -1,7 +1,9 @@
 """A database from another member is imported as a backend."""
 
 import errno
+import gc
 import os
+from contextlib import closing
 from pathlib import Path
 from stat import S_IMODE
 
@@ -11,6 +13,7 @@ from corum.backend import schema
 from corum.backend.backend import BadCopy
 from corum.backend.bbolt import BboltError, commit, image_of
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.common import system
 from corum.common.steps import complete
 from corum.common.values import ClusterId, LeaseId, MemberId
 from corum.daemon.boot import join, restart
@@ -89,6 +92,26 @@ def test_files_of_corum_and_go_are_imported_alike(tmp_path: Path, image: bytes) 
     assert ways[0] == ways[1] == ways[2]
     assert dict(ways[0][schema.META])[schema.CONSISTENT_INDEX] == schema.u64(INDEX)
     assert ways[0][schema.KEY]
+
+
+@pytest.mark.skipif(not system.is_linux, reason="reads /proc")
+def test_the_replaced_file_is_freed_by_the_worker_and_not_on_the_loop(
+    tmp_path: Path, image: bytes
+) -> None:
+    def is_old_file_open() -> bool:
+        return any(one.resolve() == deleted for one in Path("/proc/self/fd").iterdir())
+
+    data = data_dir(tmp_path)
+    keeper, deleted = Received(data), Path(f"{data.backend} (deleted)")
+    file = keeper.create()
+    file.write(image)
+    complete(keeper.prepare(file, INDEX, TERM))
+    with closing(LmdbBackend(data.backend)) as backend:
+        keeper.install(backend, Snapshot(INDEX, TERM, ConfState((1,)), b""))
+        gc.collect()
+        assert is_old_file_open()
+        keeper.release(INDEX)
+        assert not is_old_file_open()
 
 
 def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:

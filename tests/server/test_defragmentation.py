@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
 from collections import deque
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pytest
 from corum.backend import BackendFull, schema
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.thresholds import Thresholds
+from corum.common import system
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from support.lone_node import Lone
@@ -61,6 +63,25 @@ def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
     member.turn(100)
     assert backend.bucket(schema.KEY).entries() == 2_000 + turns
     assert not commits.paused
+
+
+@pytest.mark.skipif(not system.is_linux, reason="reads /proc")
+def test_a_worker_frees_the_old_file_also_if_a_view_outlasts_the_copy(member: Lone) -> None:
+    def is_old_file_open() -> bool:
+        return any(one.resolve() == deleted for one in Path("/proc/self/fd").iterdir())
+
+    answers: list[BaseException | None] = []
+    deleted, view = Path(f"{member.backend.path} (deleted)"), member.backend.view()
+    member.node.maintenance.defragmentation.start(answers.append)
+    while not answers:
+        one_turn(member)
+    member.turn(100)
+    assert len(view.bucket(schema.KEY).range()) == 2_000
+    view.close()
+    gc.collect()
+    assert is_old_file_open()
+    member.turn(100)
+    assert not is_old_file_open()
 
 
 @pytest.mark.parametrize("value_bytes", [100, 200_000])

@@ -469,6 +469,7 @@ def test_torn_log_is_repaired_with_a_copy(directory: Path) -> None:
         reopen(directory)
     assert repair(directory) == path.with_name(FIRST + ".broken")
     assert path.with_name(FIRST + ".broken").read_bytes() == original
+    assert path.with_name(FIRST + ".broken").stat().st_mode & 0o777 == 0o600
     assert path.stat().st_size == caught.value.offset
     wal = reopen(directory)
     assert wal.replay is not None

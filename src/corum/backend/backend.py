@@ -131,6 +131,12 @@ class DefragmentJob(Protocol):
         """Copy all that is left."""
         ...
 
+    @property
+    def is_old_file_read(self) -> bool:
+        """Whether views are open on the replaced file. After an early `free`, the last of them
+        frees the whole file at once, in the thread that closes it."""
+        ...
+
     def free(self, *, in_part: bool = False) -> bool:
         """Free the unused file's disk blocks, or a slice of them. Return whether all are free."""
         ...
@@ -314,7 +320,7 @@ class Backend(Protocol):
     def defragmented(self, job: DefragmentJob) -> None:
         """Replace the old file with the rewritten one, or give up if `run` failed.
 
-        Open views keep the old file, which is freed when the last of them closes.
+        Open views go on reading the old file.
         """
         ...
 

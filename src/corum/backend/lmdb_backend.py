@@ -15,6 +15,7 @@ from pathlib import Path
 from threading import Lock
 from time import perf_counter_ns, thread_time_ns
 from typing import TYPE_CHECKING, Final, TypeVar
+from weakref import WeakSet
 
 import lmdb
 
@@ -144,6 +145,8 @@ class LmdbBackend(LayeredBackend):
         self.buckets = {}
         self._jobs: set[Lock] = set()
         """A lock for each job that reads the file. It is held until the job has run."""
+        self._unfreed: WeakSet[Rewrite] = WeakSet()
+        """Finished rewrites that may still hold their old file."""
         self._map_bytes = map_bytes
         self._durable = durable
         remove_database(self.path.with_name(self.path.name + ".tmp"))  # an interrupted rewrite
@@ -273,12 +276,13 @@ class LmdbBackend(LayeredBackend):
         assert job is self._defragmenting, "not the rewrite in progress"
         assert isinstance(job, Rewrite)
         self._defragmenting = None
+        self._unfreed.add(job)
         if not job.is_complete:
             job.abandon()
             return
         assert job.new is not None
         assert self._in_flight is None, "a batch is being written to the old file"
-        job.is_old_unused, job.readers = not self._views.open, list(self._jobs)
+        job.retire_old(list(self._views.open), list(self._jobs))
         self._replace(job.path)
         job.new.checksums.path = self.path
         self._use(job.new)
@@ -310,6 +314,8 @@ class LmdbBackend(LayeredBackend):
         if isinstance(self._defragmenting, Rewrite):
             self._defragmenting.close()
             self._defragmenting = None
+        for job in self._unfreed:
+            job.close()
         if not self._durable:
             self.file.sync()
         self._committed.release(self)

@@ -30,6 +30,7 @@ from corum.backend.lmdb_map import check_mappable
 from corum.backend.lmdb_view import Committed
 from corum.backend.lmdb_writer import Writer, remove_database
 from corum.backend.thresholds import Thresholds
+from corum.backend.views import LayeredView
 from corum.common import progress, system
 from corum.common.values import MIB
 
@@ -95,8 +96,9 @@ class Rewrite:
         self.path: Final = old.path.with_name(old.path.name + ".tmp")
         self.new: Writer | None = None
         self.is_complete = False
-        self.is_old_unused = False
-        self.readers: list[Lock] = []
+        self._is_old_retired = False
+        self._views: list[LayeredView] = []
+        self._readers: list[Lock] = []
         """The short jobs on the old file. One that outlasts `free` would free it all at once."""
 
     def note(self, written: Mapping[str, list[bytes]]) -> None:
@@ -186,19 +188,29 @@ class Rewrite:
         new.sync()
         self.is_complete = True
 
+    def retire_old(self, views: list[LayeredView], readers: list[Lock]) -> None:
+        """Record that the old file is replaced, and who still reads it."""
+        self._is_old_retired, self._views, self._readers = True, views, readers
+
+    @property
+    def is_old_file_read(self) -> bool:
+        return any(view.is_open for view in self._views)
+
     def abandon(self) -> None:
         """Delete the new file. Like the old one, it keeps its blocks until `free`."""
         self._close_old_fd()
         with suppress(OSError):
             if self.new is not None:
-                self._old, self.new, self.is_old_unused = self.new, None, True
+                self._old, self.new, self._is_old_retired = self.new, None, True
                 self._old_fd = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
         with suppress(OSError):
             remove_database(self.path)
 
     def close(self) -> None:
         """Give up at once, because the backend closes. No slice may be running."""
-        self.abandon()
+        if not self._is_old_retired:
+            self.abandon()
+        self._readers = []
         self._close_old()
         self._close_old_fd()
 
@@ -217,9 +229,9 @@ class Rewrite:
 
     def _close_old(self) -> int:
         """Close the replaced file. Return its size, or 0 if anybody may still read it."""
-        if not self.is_old_unused or not all(
-            reader.acquire(timeout=_JOB_WAIT_S) for reader in self.readers
-        ):
+        if not self._is_old_retired or self.is_old_file_read:
+            return 0
+        if not all(reader.acquire(timeout=_JOB_WAIT_S) for reader in self._readers):
             return 0
         self._old.close()
         with suppress(OSError):

@@ -83,7 +83,7 @@ class _DefragmentJob:
     """Has nothing to copy, but takes a few slices, between which other work can happen."""
 
     def __init__(self) -> None:
-        self.is_complete = False
+        self.is_complete = self.is_old_file_read = False
         self._slices = _DEFRAGMENT_SLICES
 
     def next_slice(self) -> Callable[[], BackendError | None] | None:

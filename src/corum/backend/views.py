@@ -25,6 +25,10 @@ class LayeredView:
         self._idle_since_ns: int | None = None
         views.open.add(self)
 
+    @property
+    def is_open(self) -> bool:
+        return self in self._views.open
+
     def bucket(self, name: str) -> Reader:
         return self._buckets[name]
 

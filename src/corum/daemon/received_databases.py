@@ -13,7 +13,7 @@ import fcntl
 import filecmp
 import os
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -42,6 +42,8 @@ class Received:
 
     def __init__(self, data: DataDir) -> None:
         self._data = data
+        self._replaced: list[int] = []
+        """Descriptors that keep replaced files until `release`: freeing gigabytes takes seconds."""
         for left in data.snap.glob(f"{BACKEND_NAME}.received*"):
             left.unlink()  # unfinished files of release 0.4.0 and earlier
 
@@ -56,10 +58,14 @@ class Received:
 
     def install(self, backend: Backend, snapshot: Snapshot) -> None:
         """Replace the active backend with the one prepared for this snapshot."""
+        with suppress(OSError):
+            self._replaced.append(os.open(self._data.backend, os.O_RDONLY | os.O_CLOEXEC))
         backend.adopt(whole_of(self._data.backend, snapshot.index))
 
     def release(self, index: int) -> None:
-        """Delete received databases up to the installed index."""
+        """Free the replaced database, and delete received ones up to the installed index."""
+        with suppress(IndexError):
+            os.close(self._replaced.pop(0))
         SnapshotFiles(self._data.snap).release_databases(index + 1)
         self.forget(index)
 

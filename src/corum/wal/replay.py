@@ -307,8 +307,8 @@ def repair(directory: Path, *, syncs: bool = True) -> Path | None:
         if not fault.torn:
             raise WalCorrupt(last.path, fault.offset, fault.reason)
         broken = last.path.with_name(last.path.name + ".broken")
+        broken.touch(0o600)
         shutil.copyfile(last.path, broken)
-        os.chmod(broken, 0o600)
         os.ftruncate(fd, fault.offset)
         system.sync(fd)
         return broken

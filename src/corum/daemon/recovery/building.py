@@ -91,6 +91,7 @@ def apply_log(found: Stored, scratch: DataDir, config: Config) -> Path:
         with LmdbFile(database) as saved:
             saved.copy_to(scratch.backend)
     elif database is not None:
+        scratch.bbolt.touch(0o600)
         shutil.copyfile(database, scratch.bbolt)
     start = None
     if (snapshot := log.snapshot) is not None:

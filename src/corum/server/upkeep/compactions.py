@@ -173,7 +173,8 @@ class Compactions:
             self.next_ns = began_ns + self._tick_ns
             return
         assert isinstance(found, Deletions)
-        if self._backend.damage is not None:
+        if (damage := self._backend.damage) is not None:
+            self._suspend(compaction, damage)
             return
         self._delete(compaction, found)
         pause_ms = self._pause_ns * found.effort // self._rows // NS_PER_MS

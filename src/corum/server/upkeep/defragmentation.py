@@ -22,7 +22,8 @@ class Defragmentation:
     """Runs the slices of a `DefragmentJob`. Commits wait only for the last one.
 
     A running compaction is finished and committed first. After the rewrite, the new file replaces
-    the old one, and a worker frees the old file.
+    the old one, and a worker frees the old file once no view reads it. That takes seconds for a
+    large file, so it must not be left to the loop, which closes the views.
 
     A damaged backend suspends its compaction. The rewrite then leaves the compacted revisions out,
     and with them any damage that has hit only those. That takes a single slice.
@@ -41,6 +42,8 @@ class Defragmentation:
         self._is_started = False
         self._caught_up: DefragmentJob | None = None
         """The job, while its last slice waits for the end of a commit."""
+        self._still_read: list[DefragmentJob] = []
+        """Finished jobs whose old file has open views. Each tick looks at them."""
         self._began_ns = 0
         self.task = Task(self._poll)
 
@@ -55,6 +58,9 @@ class Defragmentation:
         self.task.wake()
 
     def _poll(self, now_ns: int) -> None:
+        for job in [job for job in self._still_read if not job.is_old_file_read]:
+            self._still_read.remove(job)
+            self._free(job, lambda: None)
         if self.active:
             self.step()
             self.task.is_ready, self.task.due_ns = True, now_ns + DEFRAGMENT_POLL_NS
@@ -112,11 +118,19 @@ class Defragmentation:
         self._is_started = self._commits.paused = False
         waiting, self._waiting = self._waiting, []
 
-        def freed(is_done: object) -> None:
-            if is_done is False:
-                self._jobs.start_slice(UPKEEP, lambda: job.free(in_part=True), freed)
-                return
+        def answer() -> None:
             for done in waiting:
                 done(result if isinstance(result, BaseException) else None)
 
-        freed(False)
+        if job.is_old_file_read:
+            self._still_read.append(job)
+            answer()
+        else:
+            self._free(job, answer)
+
+    def _free(self, job: DefragmentJob, then: Callable[[], None]) -> None:
+        self._jobs.start_slice(
+            UPKEEP,
+            lambda: job.free(in_part=True),
+            lambda is_done: self._free(job, then) if is_done is False else then(),
+        )
