@@ -1,4 +1,4 @@
-# Tests a tag, builds its files, and starts each of them. This workflow has not run on GitHub yet.
+# Tests a tag, builds its files, and starts each of them. This workflow has not run on GitHub.
 name: release
 
 on:
