@@ -154,14 +154,11 @@ bench-fleets: dev native .build/.go ## the same with fleets of clients
 bench-sizes: dev native .build/.go ## long jobs at 1 to 30 GB beside Go's etcd; BENCH="--sizes 1"
 	@$(BIN)/python benchmarks/large_store.py $(BENCH)
 
-bench-pauses: dev native .build/.go ## the slowest put during large requests; BENCH="--keys 200000"
-	@$(BIN)/python benchmarks/pauses.py $(BENCH)
-
 bench-client: dev native ## corum's Python clients beside etcd3 and aetcd; BENCH="--quick"
 	@$(BIN)/python benchmarks/clients.py $(BENCH)
 
-bench-script: dev native .build/.go ## SCRIPT=overload, slow_disk, replicas or usage_and_top; BENCH="--help"
-	@$(BIN)/python benchmarks/$(or $(SCRIPT),overload).py $(BENCH)
+bench-script: dev native .build/.go ## SCRIPT=replicas, latency or task_queues; BENCH="--help"
+	@$(BIN)/python benchmarks/$(or $(SCRIPT),replicas).py $(BENCH)
 
 profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn'"
 	@CORUM_INTERPRETED=1 $(BIN)/python benchmarks/profile_put.py $(PROFILE)
@@ -185,6 +182,6 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 	@git diff --stat tools/constraints.txt
 
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
-.PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client
+.PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-client
 .PHONY: bench-script profile mutants
 .PHONY: check-macos releases last-release wheel dist release-check newest

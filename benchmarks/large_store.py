@@ -10,7 +10,6 @@ size on the disk, or 3.3 times with pairs of jobs. The cache is warm if the memo
 """
 
 import argparse
-import asyncio
 import json
 import shutil
 import subprocess
@@ -32,13 +31,11 @@ from long_jobs import LONG_S, Stage
 from run import machine, programs
 from support import servers
 
-MIB = 1 << 20
 FLAGS = ("--quota-backend-bytes=137438953472",)
 FILLING = ("--unsafe-no-fsync", "--snapshot-count=200", "--snapshot-catchup-entries=100")
 """Flags for the time of the filling only. A short log keeps its large entries out of the memory."""
 FOLDER = servers.REPOSITORY / ".build" / "bench-data"
 PAGE = servers.REPOSITORY / "docs" / "benchmarks.md"
-AT_ONCE = 500
 REVISION_BYTES = 4_900
 """The space in the file for a value of loadgen's `fill-pods`, which has 3,750 bytes on average."""
 
@@ -54,23 +51,6 @@ def generate(endpoint: str, words: str) -> None:
     """Run the load generator."""
     command = [str(measure.LOADGEN), "-endpoint", endpoint, *words.split()]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=LONG_S)
-
-
-def fill(endpoint: str, words: str) -> None:
-    """Write keys, 100 in a transaction unless `words` say otherwise."""
-    generate(endpoint, f"-load fill -clients 20 {words}")
-
-
-def grant(endpoint: str, number: int) -> None:
-    """Create this many leases."""
-
-    async def run() -> None:
-        async with corum.AsyncClient(endpoint, timeout_s=LONG_S) as client:
-            for done in range(0, number, AT_ONCE):
-                leases = (client.lease(3_600) for _ in range(min(AT_ONCE, number - done)))
-                await asyncio.gather(*leases)
-
-    asyncio.run(run())
 
 
 class Run:
