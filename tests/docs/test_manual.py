@@ -45,6 +45,17 @@ def test_the_flags_that_the_guides_name_exist() -> None:
             assert named <= known, page
 
 
+def test_the_files_and_functions_that_the_architecture_names_exist() -> None:
+    """A method must be in one of the files that its line names."""
+    source = ROOT / "src/corum"
+    for line in (DOCS / "ARCHITECTURE.md").read_text().splitlines():
+        paths = [source / name for name in re.findall(r"`(\w+/[\w/]*\.py)`", line)]
+        code = "".join(path.read_text() for path in paths)
+        for name, method in re.findall(r"`([A-Z]\w+)\.(\w+)`", line):
+            pattern = rf"^class {name}\b(?:(?!^class ).)*def {method}\("
+            assert re.search(pattern, code, re.M | re.S), f"{name}.{method}"
+
+
 def test_the_pages_that_the_source_names_exist() -> None:
     for folder in ("src", "tests", "tools", "benchmarks", "deploy", "rust/src"):
         for path in (ROOT / folder).rglob("*"):

@@ -2,7 +2,7 @@
 
 Why LMDB: readers never wait for the writer, and opening does not read the rows. Cached data lives
 in the kernel's page cache instead of the heap. LMDB only writes the file; `lmdb_checksums` reads
-it. Both release the GIL while they wait, and this module needs no lock.
+it. Both release the GIL while they wait, and the loop never waits for a lock.
 """
 
 from __future__ import annotations

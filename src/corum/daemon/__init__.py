@@ -5,10 +5,11 @@ shares them. `runtime` is the real host. `process` adds signals, the service man
 and `embed` starts a member inside another program. The rest, by subject:
 
 - settings: `settings`, `tls`, `descriptors`
-- network and threads: `sockets`, `listeners`, `peer_port`, `jobs`, `host_names`, `blocking_http`
+- network: `sockets`, `listeners`, `peer_port`, `host_names`, `blocking_http`
+- threads and systemd: `jobs`, `scheduler`, `service_manager`
 - files: `storage` (opens them), `boot`, `log_files`, `memory_log`, `received_databases`
 - the first start: `initial_members`, `joining`, `discovery`, `discovery_v3`, `dns_srv`
-- later starts: `start_checks`, `other_cluster`, `forcing`, `successor_file`, `notes`
+- later starts: `start_checks`, `other_cluster`, `rivals`, `forcing`, `successor_file`, `notes`
 - failures and damage: `failures`, `faults`, `repairs`, `salvage`
 - `corum member run` and `corum recover`: `rejoin`, `recovery`, `standing`
 """
