@@ -50,6 +50,12 @@ def test_wide_constructors_are_found(tidy: ModuleType) -> None:
     assert found(record + "    def step(self): ...")
 
 
+def test_reaching_through_a_neighbour_is_found(tidy: ModuleType) -> None:
+    source = "self.task.wake()\nself._commits.task.wake()\nself._raft.term\nself._raft.raft.term"
+    found = tidy.reaching("src/corum/server/a.py", source)
+    assert [one.split(":")[1] for one in found] == ["2", "4"]
+
+
 @pytest.mark.parametrize("line", ["import time", "from os import path", "import socket as s"])
 def test_impure_imports_are_found_in_cores_only(tidy: ModuleType, line: str) -> None:
     """The same import is allowed in modules that do I/O."""

@@ -60,6 +60,7 @@ _SUFFIXES: Final = frozenset(
     (".py", ".pyi", ".rs", ".md", ".toml", ".proto", ".sh", ".go", ".mjs", ".css", ".html")
 )
 _TODO: Final = re.compile(r"\b(?:TODO|FIXME|XXX)\b(?!\(#\d+\))")
+_REACHING: Final = re.compile(r"raft\.raft\b|(?<!self)\.task\.\w+")
 _MACHINE_PATH: Final = re.compile(r"(?<![\w.$~}/-])/(?:root|home|work|Users)/[\w.-]+")
 
 
@@ -117,6 +118,15 @@ def untyped(name: str, source: str) -> Iterator[str]:
             yield f"{name}:{getattr(node, 'lineno', 0)}: name the type instead of Any"
 
 
+def reaching(name: str, source: str) -> Iterator[str]:
+    """Parts of a member that reach through a neighbour to Raft's core, or to its task."""
+    if not name.startswith(MEMBER):
+        return
+    for number, line in enumerate(source.splitlines(), 1):
+        if found := _REACHING.search(line):
+            yield f"{name}:{number}: ask the neighbour instead of reaching for {found[0]}"
+
+
 def impure_imports(name: str, source: str) -> Iterator[str]:
     """Imports of clocks, randomness, threads or I/O in a module that must be pure."""
     inside = name.removeprefix("src/corum/")
@@ -165,6 +175,7 @@ def findings(root: Path = ROOT) -> Iterator[str]:
             yield from impure_imports(name, source)
             yield from wide_constructors(name, source)
             yield from untyped(name, source)
+            yield from reaching(name, source)
             if not name.startswith("tests/"):
                 yield from long_functions(name, source)
 

@@ -46,18 +46,18 @@ def test_systemd_is_asked_for_more_time(
         with service_manager.start_reported(), service_manager.start_reported():
             progress.report("checking the database", 1, 4)
         listener.setblocking(False)
-        told = listener.recv(4_096)
-        assert told == b"EXTEND_TIMEOUT_USEC=600000000\nSTATUS=checking the database: 25 %"
+        notice = listener.recv(4_096)
+        assert notice == b"EXTEND_TIMEOUT_USEC=600000000\nSTATUS=checking the database: 25 %"
         with pytest.raises(BlockingIOError):
             listener.recv(4_096)
 
 
 @pytest.mark.skipif(not system.read_proc("self/io"), reason="needs Linux's I/O counters")
 def test_a_call_that_cannot_report_is_judged_by_its_reads(database: Path) -> None:
-    told = threading.Event()
-    with progress.reported_to(lambda *_: told.set()), progress.of_io("reading", 1):
+    notice = threading.Event()
+    with progress.reported_to(lambda *_: notice.set()), progress.of_io("reading", 1):
         database.read_bytes()
-        assert told.wait(60)
+        assert notice.wait(60)
 
 
 def test_an_embedded_member_may_start_slowly_while_it_gets_on(

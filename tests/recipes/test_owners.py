@@ -60,9 +60,9 @@ def test_a_timeout_names_the_key_at_the_front(
         client.lock(name).acquire(0)
     client.put(f"{name}/17", "secret")
     client.put(f"{name}/18", lease=client.lease(60))
-    with pytest.raises(TimeoutError, match=f"{name}/17, which has no lease") as told:
+    with pytest.raises(TimeoutError, match=f"{name}/17, which has no lease") as raised:
         client.lock(name).acquire(0)
-    assert "secret" not in str(told.value)
+    assert "secret" not in str(raised.value)
 
 
 @pytest.mark.parametrize("has_session", [False, True])

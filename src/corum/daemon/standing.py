@@ -124,7 +124,7 @@ def ask(
 
 def of_node(node: Node, *, returns: bool) -> Standing:
     """Describe a running member."""
-    log, members, config = node.raft.raft.log, node.members, node.context.config
+    log, members, config = node.raft.log, node.members, node.context.config
     first = max(node.state.backend_position[0] + 1, log.first_index())
     last = min(log.last_index, first + DECODED_MAX)
     decoded = log.slice(first, last + 1) if first <= last else []

@@ -37,7 +37,7 @@ class FirstContact:
     @property
     def is_needed(self) -> bool:
         """Whether the log has no entry from a leader yet."""
-        return self._raft.raft.log.last_term() <= FIRST_TERM
+        return self._raft.log.last_term() <= FIRST_TERM
 
     def receive(self, messages: list[Message]) -> None:
         """Deliver or hold each message."""

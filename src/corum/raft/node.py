@@ -121,12 +121,16 @@ _ROLES = Roles(
 class RawNode:
     """One member of a Raft group. Not thread-safe; nothing in here blocks."""
 
-    __slots__ = ("_hard_state", "_soft_state", "raft")
+    __slots__ = ("_hard_state", "_soft_state", "id", "log", "raft")
 
     def __init__(self, config: Config, storage: LogStorage) -> None:
         """Start as a follower with the state in `storage`. Raises ValueError for an invalid
         config."""
         self.raft = Raft(config, storage, _ROLES)
+        """For tests and the simulator. A member uses only this class."""
+        self.id = self.raft.id
+        self.log = self.raft.log
+        """Only for reading."""
         self._soft_state = self.raft.soft_state()
         self._hard_state = self.raft.hard_state()
 
@@ -257,6 +261,41 @@ class RawNode:
             configuration=raft.configuration,
             progress={member: progress[member].copy() for member in sorted(progress)},
         )
+
+    def soft_state(self) -> SoftState:
+        return self.raft.soft_state()
+
+    @property
+    def term(self) -> int:
+        return self.raft.term
+
+    @property
+    def peers(self) -> tuple[int, ...]:
+        """The other voters and learners."""
+        return self.raft.peers
+
+    @property
+    def voters(self) -> frozenset[int]:
+        return self.raft.configuration.voters
+
+    @property
+    def progress(self) -> dict[int, Progress]:
+        """What the leader knows of each member. Only for reading; `status` returns a copy."""
+        return self.raft.progress
+
+    @property
+    def election_elapsed(self) -> int:
+        """On a follower, the ticks since it last heard from the leader."""
+        return self.raft.election_elapsed
+
+    @property
+    def uncommitted_bytes(self) -> int:
+        return self.raft.uncommitted_bytes
+
+    @property
+    def has_unsaved_snapshot(self) -> bool:
+        """Whether a leader's snapshot is accepted, and the log's write for it has not ended."""
+        return self.log.unstable.snapshot is not None
 
     @property
     def leader(self) -> int:

@@ -117,7 +117,7 @@ class Driver:
         self._leadership = leadership
         self._read_confirmed = read_confirmed
         self._send = ports.send
-        self._local = raft.raft.id
+        self._local = raft.id
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
         """Writes in flight, oldest first, as (token, STORAGE_APPENDs that the write persists)."""
         self._waiting: list[Message] = []
@@ -140,7 +140,7 @@ class Driver:
         self._is_commit_due = False
         self._conf_state = state.conf_state
         """The members as of the last `pump`."""
-        self._was_alone = not raft.raft.peers
+        self._was_alone = not raft.peers
         """Whether the member was the only one in its cluster at the last write."""
         self._sync_ns = 0
         """Duration of the last write."""
@@ -207,13 +207,13 @@ class Driver:
         if self._state.conf_state is not self._conf_state:
             self._conf_state = self._state.conf_state
             self._is_commit_due = self._unsaved is not None
-        if self._is_commit_due and (raft.raft.peers or not self._was_alone):
+        if self._is_commit_due and (raft.peers or not self._was_alone):
             self._note_commit()
 
     def _propose_during_write(self, proposals: Proposals) -> None:
         """Submit proposals during a log write, so that this disk does not delay other members."""
-        raft = self.raft.raft
-        if not self.raft.is_leader:
+        raft = self.raft
+        if not raft.is_leader:
             # Under steady load the log is never idle, so forward one batch per sync, as etcd does.
             self._propose(proposals, with_own=self._has_synced)
         elif (
@@ -239,7 +239,7 @@ class Driver:
             forwarded = [waits for waits in forwarded if not _changes_members(waits)]
         if own or forwarded:
             self._submit(proposals, own, forwarded)
-            if self.raft.is_leader and self.raft.raft.peers:
+            if self.raft.is_leader and self.raft.peers:
                 self.race.proposed(self._state.now_ns)
 
     @property
@@ -248,8 +248,8 @@ class Driver:
 
         Until it has, Raft silently replaces a membership change with an empty entry, as in Go etcd.
         """
-        state, raft = self._state, self.raft.raft
-        if self.raft.is_leader:
+        state, raft = self._state, self.raft
+        if raft.is_leader:
             return state.applied_term != raft.term
         if state.leader != raft.leader or state.now_ns < state.leader_since_ns + SETTLE_NS:
             return True
@@ -361,7 +361,7 @@ class Driver:
             if self._in_flight:
                 self._waiting.append(message)
             else:
-                alone = len(message.entries) <= LONE_ENTRIES_MAX and not self.raft.raft.peers
+                alone = len(message.entries) <= LONE_ENTRIES_MAX and not self.raft.peers
                 here = alone and self._streak >= LONE_STREAK and self._log.prompt
                 if message.entries:
                     self._streak = self._streak + 1 if alone else 0
@@ -385,7 +385,7 @@ class Driver:
         """
         if self._in_flight or not self._log.idle or self._vote_unsaved or self._silent:
             return
-        if not self.raft.raft.peers:
+        if not self.raft.peers:
             self._write([], here=True)
             return
         state, self._unsaved, self._is_commit_due = self._unsaved, None, False
@@ -404,7 +404,7 @@ class Driver:
         entries = [entry for message in group for entry in message.entries]
         sync = bool(group) or self._vote_unsaved
         state, self._unsaved, self._is_commit_due = self._unsaved, None, False
-        self._was_alone = not self.raft.raft.peers
+        self._was_alone = not self.raft.peers
         if state is not None:
             self._promised = (state.term, state.vote)
         self._token += 1

@@ -157,8 +157,8 @@ def test_go_computes_the_same_hash_for_our_copy(go_tools: Path, tmp_path: Path) 
     sources = [source(name, rows) for name, rows in read_all(theirs).items()]
     write_file(ours, with_trailer(Image(sources).chunks()))
     status = [str(go_tools / "etcdutl"), "snapshot", "status"]
-    told = [
+    lines = [
         subprocess.run([*status, str(path)], capture_output=True, text=True, check=True).stdout
         for path in (ours, theirs)
     ]
-    assert [text.split(", ")[:3] for text in told] == [["1d07b90", "464", "2481"]] * 2
+    assert [text.split(", ")[:3] for text in lines] == [["1d07b90", "464", "2481"]] * 2

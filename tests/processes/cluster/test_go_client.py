@@ -62,10 +62,10 @@ def test_the_go_client_survives_rolling_restarts(go_load: Path, long: bool) -> N
     with corum.LocalCluster(3, relayed=False) as cluster:
         client = load(cluster, seconds)
         count = rolled(cluster, cluster.restart, seconds - 3)
-        told = report(client)
+        figures = report(client)
         assert count >= 3
-        assert told["ops"] > 20 * seconds, told
-        assert told["extra"]["events"] > 5 * seconds, told
+        assert figures["ops"] > 20 * seconds, figures
+        assert figures["extra"]["events"] > 5 * seconds, figures
 
 
 @pytest.mark.long
@@ -79,9 +79,9 @@ def test_the_go_client_survives_rolling_kills(go_load: Path) -> None:
 
         client = load(cluster, LONG_S)
         count = rolled(cluster, killed, LONG_S - 5)
-        told = report(client)
+        figures = report(client)
         assert count >= 3
-        assert told["ops"] > 20 * LONG_S, told
+        assert figures["ops"] > 20 * LONG_S, figures
 
 
 def test_partitions_and_pauses_cause_no_stale_reads(go_load: Path, long: bool) -> None:
@@ -100,5 +100,5 @@ def test_partitions_and_pauses_cause_no_stale_reads(go_load: Path, long: bool) -
                 time.sleep(2)
                 cluster.resume(name)
                 cluster.wait_ready()
-        told = report(client)
-        assert told["ops"] > 10 * seconds, told
+        figures = report(client)
+        assert figures["ops"] > 10 * seconds, figures

@@ -121,7 +121,7 @@ class DiskHealth:
         self._observe(self.backend, step_ns)
         if not self.wal.is_stalled:
             self._tried.clear()
-        if not self._raft.is_leader or len(self._raft.raft.configuration.voters) < VOTERS_MIN:
+        if not self._raft.is_leader or len(self._raft.voters) < VOTERS_MIN:
             self._blocked_ns = 0
             self._last_indexes.clear()
             self._unfit_until_ns.clear()
@@ -159,7 +159,7 @@ class DiskHealth:
         self._metrics.stalled.labels(timer.disk, timer.path).set(int(timer.is_stalled))
 
     def _observe_followers(self, now_ns: int, step_ns: int) -> None:
-        raft, indexes = self._raft.raft, self._last_indexes
+        raft, indexes = self._raft, self._last_indexes
         indexes.append((self._running_ns, raft.log.last_index))
         then_ns = self._running_ns - self._config.election_ns // 2
         while len(indexes) > 1 and indexes[1][0] <= then_ns:
@@ -184,8 +184,8 @@ class DiskHealth:
 
         A follower whose log hangs still answers heartbeats, so Raft's quorum check passes.
         """
-        raft, limit = self._raft.raft, self._config.election_ticks
-        voters, fit = raft.configuration.voters, self._fit(now_ns)
+        raft, limit = self._raft, self._config.election_ticks
+        voters, fit = raft.voters, self._fit(now_ns)
         silent = sum(raft.progress[member].silent_ticks > limit for member in voters)
         if now_ns < self._next_slow_ns or not silent or 2 * (len(fit) + silent) <= len(voters):
             return
@@ -204,10 +204,10 @@ class DiskHealth:
 
     def _fit(self, now_ns: int) -> set[int]:
         """Return the other voters that acknowledge entries promptly."""
-        raft = self._raft.raft
+        raft = self._raft
         return {
             member
-            for member in raft.configuration.voters
+            for member in raft.voters
             if member != raft.id
             and raft.progress[member].recent_active
             and now_ns > self._unfit_until_ns.get(member, 0)
@@ -216,7 +216,7 @@ class DiskHealth:
     def _hand_over(self, reason: str, now_ns: int) -> bool:
         """Start a handover; False if no follower is fit to lead."""
         timer = self.wal
-        voters, fit = self._raft.raft.configuration.voters, self._fit(now_ns)
+        voters, fit = self._raft.voters, self._fit(now_ns)
         # Without a majority of prompt voters the election may fail, so wait longer. Do not wait
         # forever: the others may reach members that this one cannot.
         if 2 * len(fit) <= len(voters) and timer.pending_ns < 2 * self._config.election_ns:

@@ -67,7 +67,7 @@ class Leadership:
         leader. It sends them to other members, as a lagging read replica does.
         """
         state = self._state
-        known = self._raft.raft.soft_state()
+        known = self._raft.soft_state()
         if state.is_silent:
             known = SoftState(0, Role.FOLLOWER)
         if (known.leader, known.role) != (state.leader, state.role):
@@ -76,7 +76,7 @@ class Leadership:
 
     def roles_changed(self, changes: list[RoleChange]) -> None:
         """Log each role change."""
-        me = f"{self._raft.raft.id:x}"
+        me = f"{self._raft.id:x}"
         for change in changes:
             self._headers.set_term(change.term)
             text = f"{me} became {ROLES[change.role]} at term {change.term}"

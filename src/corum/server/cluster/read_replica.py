@@ -51,7 +51,7 @@ class ReadReplica:
             self._return()
             return
         # A follower forgets a silent leader when it campaigns, which a learner never does.
-        if state.leader and context.raft.raft.election_elapsed > context.config.election_ticks:
+        if state.leader and context.raft.election_elapsed > context.config.election_ticks:
             context.raft.forget_leader()
         if self._is_probing:
             if now_ns - self._began_ns > LAG_NS + context.config.election_ns:

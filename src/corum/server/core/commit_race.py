@@ -19,7 +19,7 @@ class CommitRace:
     """Compares the followers' commit time with the local sync time, one entry at a time."""
 
     def __init__(self, raft: RawNode) -> None:
-        self._raft = raft.raft
+        self._raft = raft
         self._term = 0
         self._index = 0
         """The entry being timed; 0: none."""

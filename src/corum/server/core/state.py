@@ -88,23 +88,23 @@ class NodeState:
     @property
     def committed(self) -> int:
         """Index of the last committed entry."""
-        return self._raft.raft.log.committed
+        return self._raft.log.committed
 
     @property
     def apply_gap(self) -> int:
         """How many entries could be applied and are not. As in etcd, a slow log adds none."""
-        log = self._raft.raft.log
+        log = self._raft.log
         return min(log.committed, log.unstable.offset - 1) - self.applied_index
 
     @property
     def term(self) -> int:
         """Raft's current term."""
-        return self._raft.raft.term
+        return self._raft.term
 
     @property
     def votes_alone(self) -> bool:
         """Whether no other member votes."""
-        return all(voter == self._raft.raft.id for voter in self.conf_state.voters)
+        return all(voter == self._raft.id for voter in self.conf_state.voters)
 
     @property
     def is_silent(self) -> bool:

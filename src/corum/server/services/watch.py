@@ -50,7 +50,7 @@ class WatchService:
 
     def _unblocked(self, call: int) -> None:
         self._hub.unblocked(call)
-        self._changes.task.wake()
+        self._changes.wake()
 
     def half_closed(self, call: int) -> bool:
         """Return True: as in etcd, watches go on after the client has closed its half."""
@@ -68,7 +68,7 @@ class WatchService:
         kind = request.WhichOneof("request_union")
         hub = self._hub
         self._changes.notify_watchers()
-        self._changes.task.wake()
+        self._changes.wake()
         if kind == "create_request":
             output = self._create(call.id, request.create_request, call.meta)
         elif kind == "cancel_request":

@@ -83,7 +83,7 @@ class Compactions:
         if self._store.compaction is not None:
             self.step(now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
-            self._commits.task.is_ready = True  # deletions count towards the batch's limit
+            self._commits.check_size()
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""

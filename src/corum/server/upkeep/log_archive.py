@@ -12,7 +12,7 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, BinaryIO, Final
+from typing import BinaryIO, Final, TypeVar, cast
 
 from corum._transport import crc32c
 from corum.pb.codec.raft import decode_message, encode_message
@@ -20,6 +20,8 @@ from corum.raft import Entry, Message, MessageType
 from corum.raft.storage import fitting
 from corum.server.core.context import NodeContext
 from corum.server.core.ports import RECOVERY
+
+T = TypeVar("T")
 
 LOADED_MAX: Final = 8
 """Blocks that stay in memory after they were read back."""
@@ -114,7 +116,7 @@ class LogArchive:
         elif self._wanted:
             self._start(partial(self._read, self._wanted[0]), self._was_read)
 
-    def _start(self, run: Callable[[], object], then: Callable[[Any], None]) -> None:
+    def _start(self, run: Callable[[], T], then: Callable[[T], None]) -> None:
         blocks = self._blocks
 
         def done(result: object) -> None:
@@ -124,7 +126,7 @@ class LogArchive:
             elif isinstance(result, BaseException):
                 self._give_up(str(result))
             else:
-                then(result)
+                then(cast("T", result))
             self._work()
 
         self._is_busy = True

@@ -191,7 +191,7 @@ class Snapshotting:
 
     def _behind(self, index: int) -> set[int]:
         """Return the members that catch up from a snapshot, and lack the entry at `index`."""
-        followers = self._driver.raft.status().progress
+        followers = self._raft.status().progress
         self._catching_up = {
             member
             for member, progress in followers.items()

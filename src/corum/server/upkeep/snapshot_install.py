@@ -71,7 +71,7 @@ class Installation:
             error = refused
         # No commits to the backend from now until `install`. If Raft ignores the snapshot, commits
         # continue at once.
-        self.installing = self._context.raft.raft.log.unstable.snapshot is not None
+        self.installing = self._context.raft.has_unsaved_snapshot
         self._commits.paused = self.installing
         done(error)
 

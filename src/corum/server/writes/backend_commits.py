@@ -92,6 +92,10 @@ class Commits:
             if is_quiet or is_large:
                 self._next_ns = min(self._next_ns, now_ns)
 
+    def check_size(self) -> None:
+        """See in the next turn whether a commit is due, after writes that no entry has made."""
+        self.task.is_ready = True
+
     def _step(self, now_ns: int) -> None:
         if self.due(now_ns):
             self.run(*self._state.backend_position, now_ns)

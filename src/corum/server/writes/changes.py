@@ -54,6 +54,10 @@ class Changes:
         elif self.unsent:
             self.task.due_ns = self.notify_at_ns
 
+    def wake(self) -> None:
+        """Look for watchers that have to catch up, in this turn or at once after it."""
+        self.task.wake()
+
     def tick(self, now_ns: int) -> None:
         """Send the progress notifications that are due."""
         self._out.messages += self._watch.tick(now_ns)
