@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -32,3 +33,10 @@ def start(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Po
         if "/" not in name and isinstance(error, FileNotFoundError | PermissionError):
             raise CannotStart(f"exec: {quote(name)}: executable file not found in $PATH") from None
         raise CannotStart(f"fork/exec {name}: {(error.strerror or '').lower()}") from None
+
+
+def failure(status: int) -> str:
+    """Return Go's words for a `returncode` other than 0."""
+    if status > 0:
+        return f"exit status {status}"
+    return f"signal: {signal.strsignal(-status)}".lower()

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from corum.cli import stdio
 from corum.cli.access import access, authority
 from corum.cli.backup import backup
 from corum.cli.cluster import cluster
@@ -114,6 +115,7 @@ _finish(program, "corum")
 
 def main() -> int:
     """Run the command line of this process and return the exit status."""
+    stdio.open_missing()
     program(prog_name="corum")
     return 0
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 
 from corum import config
+from corum.cli import stdio
 from corum.common.system import rename_process
 from corum.config import Config, ConfigError
 from corum.telemetry import logs
@@ -27,6 +28,7 @@ def main(
     `ready(settings)` is called once the member serves clients.
     """
     gc.disable()  # imports create little garbage; the member's loop enables collection again
+    stdio.open_missing()
     words = list(sys.argv[1:] if argv is None else argv)
     if not __debug__:
         print("etcd does not run without its assertions: leave out -O", file=sys.stderr)

@@ -395,6 +395,34 @@ def test_a_command_gets_no_input_but_the_scripts_other_descriptors(
     assert ran.stdout == "third\nleft: input\n"
 
 
+@pytest.mark.parametrize(("words", "status"), [("lock killed", 255), ("watch --rev={} killed", 1)])
+def test_a_killed_command_is_reported_as_by_go(
+    start: Callable[..., Running], client: Client, words: str, status: int
+) -> None:
+    revision = client.put("killed", "x").header.revision
+    run = start(*words.format(revision).split(), "--", "sh", "-c", "kill -9 $$")
+    assert run.process.wait(WAIT_S) == status
+    assert "signal: killed" in run.err
+
+
+@pytest.mark.parametrize(
+    ("words", "printed"),
+    [
+        ("lock closed -- sh -c 'echo out && echo err >&2' <&- >&- 2>&-", "0\n"),
+        ("version >/dev/full", "Error: the output is incomplete: No space left on device\n1\n"),
+    ],
+)
+def test_closed_and_full_outputs_give_no_traceback(
+    server: servers.Server, words: str, printed: str
+) -> None:
+    etcdctl = [*OURS, f"--endpoints={server.endpoint}"]
+    ran = subprocess.run(
+        ["sh", "-c", f'"$@" {words}; echo $? >&2', "-", *etcdctl], capture_output=True, text=True,
+        timeout=60, env=servers.plain_environment(),
+    )  # fmt: skip
+    assert ran.stderr == printed
+
+
 @pytest.mark.parametrize("timeout", ["0", "1.5s"])
 @pytest.mark.parametrize("words", [("lock", "busy", "echo", "ran"), ("elect", "busy", "ran")])
 def test_a_contender_with_a_timeout_gives_up_and_leaves_no_key(

@@ -8,10 +8,12 @@ Reading order: `commands` (the table of everything), `context` (global flags, co
 
 from __future__ import annotations
 
+import errno
 import gc
 import os
 import sys
 
+from corum.cli import stdio
 from corum.common.hints import TYPE_CHECKING
 from corum.pb import skip_well_known_types
 
@@ -29,11 +31,15 @@ def main() -> NoReturn:
     """
     gc.set_threshold(GARBAGE_MAX)
     skip_well_known_types()
+    stdio.open_missing()
     try:
         status = command_line()
     except BaseException as error:
         # Avoid interpreter shutdown, which would stop the client's threads inside the transport.
-        sys.excepthook(type(error), error, error.__traceback__)
+        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+            sys.stderr.write(f"Error: the output is incomplete: {error.strerror}\n")
+        else:
+            sys.excepthook(type(error), error, error.__traceback__)
         status = 1
     try:
         sys.stdout.flush()  # the output of an interrupted command

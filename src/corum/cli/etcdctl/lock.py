@@ -30,6 +30,7 @@ INTERRUPTED = "context canceled"
 EXPIRED = "session expired"
 POLL_S = 0.05
 EXIT_TIMEOUT = 124  # as of timeout(1), so that a script can tell it from its command's failure
+EXIT_SIGNALLED = 255  # a signal has ended the command
 LOCK_USAGE = "lock takes a lock name argument and an optional command to execute"
 ELECT_USAGE = "elect takes one election name argument and an optional proposal argument"
 
@@ -133,10 +134,8 @@ def _execute(own: Ownership, command: Sequence[str]) -> int:
         status = _run(own, command, environment)
     except children.CannotStart as error:
         raise ExitError(EXIT_ERROR, str(error)) from None
-    if status < 0:
-        raise ExitError(EXIT_ERROR, f"signal: {signal.strsignal(-status)}".lower())
     if status:
-        raise ExitError(status, f"exit status {status}")
+        raise ExitError(status if status > 0 else EXIT_SIGNALLED, children.failure(status))
     return 0
 
 

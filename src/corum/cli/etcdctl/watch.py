@@ -143,7 +143,7 @@ def _execute(command: Sequence[str], event: kvpb.Event, revision: int) -> None:
     }
     try:
         status = children.start(command, environment).wait()
-        problem = f"exit status {status}" if status > 0 else f"signal: {-status}" if status else ""
+        problem = children.failure(status) if status else ""
     except children.CannotStart as error:
         problem = str(error)
     if problem:

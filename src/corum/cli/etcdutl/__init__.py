@@ -11,7 +11,8 @@ import sys
 
 def main() -> int:
     """Run the process's command line and return the exit status."""
-    from corum.cli import command
+    from corum.cli import command, stdio
     from corum.cli.etcdutl.commands import PROGRAM
 
+    stdio.open_missing()
     return command.run(PROGRAM, sys.argv[1:])

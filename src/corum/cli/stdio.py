@@ -1,0 +1,18 @@
+"""Gives a command its three standard streams, as Go's runtime does."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+
+def open_missing() -> None:
+    """Open the null device for each stream that the caller has closed, as with `2>&-`.
+
+    Otherwise a socket or a data file would get that descriptor, and with it any stray output.
+    """
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            descriptor = os.open(os.devnull, os.O_RDWR)
+            os.set_inheritable(descriptor, True)
+            setattr(sys, name, os.fdopen(descriptor, mode, errors="backslashreplace"))
