@@ -36,6 +36,7 @@ from corum.pb.codec.key_values import key_of
 SLICE_BYTES: Final = 4 * MIB
 _PAGE_BYTES: Final = 4_096
 _HISTORY_ROW_BYTES: Final = 128  # with its share of a half-empty page
+_NEIGHBOUR_ROWS: Final = 400  # more than three pages of `_PAGE_BYTES` hold
 
 
 class Compacted(Protocol):
@@ -124,7 +125,6 @@ class Compaction:
         end = stored_key(self.revision + 1, 0)
         self._sweep = Sweep(self.revision, end, self._store.reads.thresholds)
         self._hash: _Hash | None = None
-        self._held = Deletions(0, 0)
         self._dead_from: bytes | None = b""
         self._history_from = b""
 
@@ -153,13 +153,11 @@ class Compaction:
         # A large value has pages of its own, which are not rewritten.
         leaf_bytes = sum([min(len(kv), _PAGE_BYTES // 2) for _, kv in rows]) + 32 * len(rows)
         rewritten = min(leaf_bytes, len(gone) * _PAGE_BYTES)
-        # LMDB also changes a page's neighbours, and a commit that changes a damaged page ends the
-        # member. So rows are deleted only when the next slice has been read.
-        held, self._held = self._held, Deletions(0, rewritten, sorted(gone))
-        if self._sweep.done:
-            both = [*held.revisions, *self._held.revisions]
-            return Deletions(len(rows), held.rewritten_bytes + rewritten, both)
-        return Deletions(self._sweep.effort, held.rewritten_bytes, held.revisions)
+        if gone:
+            # LMDB also changes a page's neighbours, and a commit that changes a damaged page ends
+            # the member. This read checks the following pages first.
+            bucket(schema.KEY).keys(rows[-1][0], None, _NEIGHBOUR_ROWS)
+        return Deletions(self._sweep.effort, rewritten, sorted(gone))
 
     def _dead_keys(self, dead: Reader, start: bytes, limit: int) -> Deletions:
         rows = dead.range(start, stored_key(self.revision, 0), limit)
