@@ -3,15 +3,23 @@
 import io
 import re
 from pathlib import Path
+from threading import Event
 from time import monotonic, sleep
 from urllib.request import urlopen
 
 import pytest
 
 import corum
+from corum.backend.lmdb_backend import _Batch
+from corum.backend.lmdb_rewrite import Rewrite
+from corum.backend.lmdb_view import Committed
+from corum.daemon import notes
+from corum.daemon.jobs import Jobs
 from corum.pb import rpc
+from corum.wal import DataDir
 from support.build import get, put
 from support.rpc import Client, Refused
+from support.waiting import WAIT_S
 
 pytestmark = pytest.mark.slow
 
@@ -169,3 +177,35 @@ def test_the_log_callback_receives_log_lines() -> None:
         pass
     assert ("info", "published local member to cluster through raft") in lines
     assert not [line for line in lines if line[0] == "error"]
+
+
+def test_a_stop_during_the_last_slice_of_a_defragmentation_is_clean(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A last commit would race with that slice, and its failure would count as damage."""
+    is_finishing, may_finish, is_finished = Event(), Event(), Event()
+    finish, write, close = Rewrite._finish, _Batch.write, Jobs.close
+
+    def slow_finish(job: Rewrite, committed: Committed) -> None:
+        is_finishing.set()
+        may_finish.wait(WAIT_S)
+        finish(job, committed)
+        is_finished.set()
+
+    def slow_write(batch: _Batch) -> object:
+        if is_finishing.is_set():
+            may_finish.set()
+            is_finished.wait(WAIT_S)
+        return write(batch)
+
+    monkeypatch.setattr(Rewrite, "_finish", slow_finish)
+    monkeypatch.setattr(_Batch, "write", slow_write)
+    monkeypatch.setattr(Jobs, "close", lambda jobs: (may_finish.set(), close(jobs)))
+    with corum.Member(tmp_path) as member:
+        runtime = member._runtime
+        runtime.transport.post((runtime.node.maintenance.defragmentation.start, bool))
+        assert is_finishing.wait(WAIT_S)
+        store(member, "k", "v")
+    assert not notes.DAMAGED.read(DataDir(tmp_path))
+    with corum.Member(tmp_path) as member, corum.Client(member.endpoint) as client:
+        assert client.get_text("k") == "v"

@@ -168,6 +168,8 @@ class LifeCycle:
                 if event[0] == POSTED:
                     done, result = event[1]
                     done(result)
+        if self._commits.paused:  # a worker is replacing the file; the log has the writes
+            return
         backend = self._context.backend
         backend.flush_own()
         batch = backend.seal(*self._state.backend_position)
