@@ -7,6 +7,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
+from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ import pytest
 import corum
 from corum import errors
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.thresholds import SMALL
 from corum.client import requests
 from corum.client.errors import ClientError
 from corum.daemon import notes
@@ -84,6 +86,22 @@ def test_a_write_is_applied_although_its_answer_is_lost(data: DataDir) -> None:
         ]
         with pytest.raises(ClientError, match="damaged on this member"):
             next(iter(watch))
+
+
+def test_a_large_deletion_cancels_only_the_watcher_that_needs_the_damage(data: DataDir) -> None:
+    with (
+        corum.Member(data.path, thresholds=SMALL) as member,
+        corum.Client(member.endpoint) as client,
+    ):
+        client.txn([], [requests.put(f"d/{number}", "value") for number in range(100)])
+        plain, intact, damaged = (
+            client.watch(prefix, prefix=True, prev_kv=prev_kv)
+            for prefix, prev_kv in (("d", False), ("d/", True), ("d", True))
+        )
+        client.delete("d", prefix=True)
+        assert [len(list(islice(one, 100))) for one in (plain, intact)] == [100, 100]
+        with pytest.raises(ClientError, match="damaged on this member"):
+            next(iter(damaged))
 
 
 def test_a_compaction_waits_and_the_next_start_drops_the_compacted_damage(data: DataDir) -> None:

@@ -150,6 +150,9 @@ class CatchUp:
             watcher, events = long.waiting.pop()
             if watcher.state != GATHERING:
                 continue
+            if events.is_damaged:
+                self._responses.cancel_damaged(watcher, out)
+                continue
             if watcher.stream.blocked or not long.is_read:
                 self._watchers.unsynced.push(watcher)  # `_next_unsynced` parks or cancels it
                 continue

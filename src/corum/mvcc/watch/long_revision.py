@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from corum.backend import BackendCorrupt
 from corum.mvcc.revision import Change
 from corum.mvcc.watch.ranges import RangeIndex
 from corum.mvcc.watch.states import GATHERING
@@ -17,15 +18,22 @@ from corum.mvcc.watch.wire import FORM, Body, EventBatch
 class Events:
     """The encoded events for all watchers with the same range and options."""
 
-    __slots__ = ("_form", "_pieces", "count")
+    __slots__ = ("_form", "_pieces", "count", "is_damaged")
 
     def __init__(self, form: int) -> None:
         self._form = form
         self._pieces: list[bytes] = []
         self.count = 0
+        self.is_damaged = False
+        """Whether a previous value cannot be read."""
 
     def add(self, batch: EventBatch, hits: list[int]) -> None:
-        self._pieces += batch.encode_fragments(hits, self._form)
+        if self.is_damaged:
+            return
+        try:
+            self._pieces += batch.encode_fragments(hits, self._form)
+        except BackendCorrupt:
+            self.is_damaged = True
         self.count += len(hits)
 
     def bodies(self, batch: EventBatch) -> list[Body]:
