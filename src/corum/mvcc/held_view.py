@@ -90,9 +90,10 @@ class HeldView:
         """Yield the rows of these main revisions in batches. The view may change between them."""
         start = stored_key(first, 0)
         end = stored_key((self.revision if last is None else last) + 1, 0)
-        chunk = self.reads.thresholds.chunk_keys
-        while rows := next(self.bucket(schema.KEY).scan(start, end, chunk), None):
+        limit = chunk = self.reads.thresholds.chunk_keys
+        while rows := next(self.bucket(schema.KEY).scan(start, end, limit), None):
             start = rows[-1][0] + b"\0"
+            limit = min(chunk, len(rows) * 5 // 4 + 1)  # large values end a batch early
             yield rows
 
     def etcd_buckets(self) -> dict[str, Callable[[], Iterator[list[Row]]]]:

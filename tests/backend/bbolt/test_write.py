@@ -54,6 +54,12 @@ def test_rows_round_trip(tmp_path: Path) -> None:
     assert list(found.items()) == [(b"a", []), (b"key", rows), (b"meta", meta)]
 
 
+def test_large_rows_share_their_pages(tmp_path: Path) -> None:
+    rows = [(key, bytes(4_200)) for key, _ in revisions(200)]
+    assert written(tmp_path / "db", source(b"key", rows)) == {b"key": rows}
+    assert (tmp_path / "db").stat().st_size < 1.2 * 200 * 4_200
+
+
 def test_a_database_without_buckets_is_valid(tmp_path: Path) -> None:
     """The smallest database: two metas and an empty catalog."""
     assert written(tmp_path / "db") == {}
