@@ -23,13 +23,16 @@ class Scene:
         *,
         segment_bytes: int = 4_096,
         faults: Faults = NO_FAULTS,
+        lmdb: bool = False,
         **options: Any,
     ) -> None:
         """`options` are fields of NodeConfig."""
         self.world = World(seed)
         self.operations: list[Operation] = []
         config = NodeConfig(name="sim", client_urls=("http://sim:2379",), **options)
-        self.member = SimMember(self.world, config, segment_bytes=segment_bytes, faults=faults)
+        self.member = SimMember(
+            self.world, config, segment_bytes=segment_bytes, faults=faults, lmdb=lmdb
+        )
         self.client = Client(self.world, self.member.network, "client", self.operations)
         self.auditor = Auditor(self.world, self.member.network)
         self.member.start()

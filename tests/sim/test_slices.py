@@ -1,14 +1,20 @@
-"""The slices of long reads interleave with writes and compactions, and die with their member."""
+"""The slices of long jobs interleave with writes and compactions, and die with their member."""
 
 from __future__ import annotations
 
+from contextlib import closing
+from typing import Any
+
 import pytest
 
+from corum.backend import schema
 from corum.backend.thresholds import SMALL
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
+from corum.sim.environment.jobs import SimJobs
 from corum.sim.workloads.sessions import Client, Operation
 
+from .cluster_scenes import ClusterScene
 from .scenes import Scene
 
 KEYS = 400
@@ -26,8 +32,8 @@ def rewrite(value: bytes) -> rpc.TxnRequest:
     return rpc.TxnRequest(success=puts)
 
 
-def filled() -> Scene:
-    scene = Scene(thresholds=SMALL, txn_ops_max=KEYS)
+def filled(*, lmdb: bool = False) -> Scene:
+    scene = Scene(thresholds=SMALL, txn_ops_max=KEYS, compaction_rows=20, lmdb=lmdb)
     for value in (b"first", b"old"):
         written = scene.ask("KV/Txn", rewrite(value))
     assert scene.ask("KV/Compact", rpc.CompactionRequest(revision=written.revision)).succeeded
@@ -68,3 +74,50 @@ def test_a_read_whose_member_dies_between_two_slices_can_be_repeated(name: str) 
     again = scene.ask(name, READS[name]).response
     again.header.raft_term = expected.header.raft_term
     assert again == expected
+
+
+@pytest.mark.parametrize("name", ["KV/Compact", "Maintenance/Defragment"])
+def test_upkeep_whose_member_dies_between_two_slices_loses_no_row(name: str) -> None:
+    """Each attempt gets further than the last, on a real file."""
+    scene = filled(lmdb=True)
+    with closing(scene.member):
+        expected = {b"k%03d" % n: b"old" for n in range(KEYS // 2)}
+        deletion = rpc.DeleteRangeRequest(key=b"k%03d" % len(expected), range_end=b"l")
+        assert scene.ask("KV/DeleteRange", deletion).succeeded
+        for jobs in (1, 2, 3, 4, 6):
+            key, crashes = b"k%03d" % jobs, scene.member.crashes
+            revision = scene.put(key, b"new").revision
+            expected[key] = b"new"
+            scene.wait(2)  # for the auditor to reconnect and read the history
+            compaction = rpc.CompactionRequest(revision=revision, physical=True)
+            request = compaction if name == "KV/Compact" else rpc.DefragmentRequest()
+            scene.member.crash_at["job: after a function"] = jobs
+            assert not scene.ask(name, request).succeeded
+            scene.wait_for_leader()
+            assert scene.member.crashes == crashes + 1
+            kvs = scene.ask("KV/Range", EVERYTHING).response.kvs
+            assert {kv.key: kv.value for kv in kvs} == expected
+        compaction = rpc.CompactionRequest(revision=scene.put(b"z", b"").revision, physical=True)
+        assert scene.ask("KV/Compact", compaction).succeeded
+        assert scene.ask("Maintenance/Defragment", rpc.DefragmentRequest()).succeeded
+        backend = scene.member.backend
+        rows = [len(backend.range(one)) for one in (schema.KEY, schema.CURRENT, schema.HISTORY)]
+        assert rows == [len(expected) + 1, len(expected) + 1, 0]
+
+
+def test_the_periodic_check_waits_for_hashes_that_outlast_the_request_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    scene = ClusterScene(corrupt_check_ns=10 * NS_PER_S)
+    scene.put(b"k", b"v")
+    scene.wait(1)
+    damaged = scene.followers[0]
+    [(stored, _)] = damaged.backend.range(schema.KEY)
+    damaged.backend.put(schema.KEY, stored, b"other bytes")
+
+    def start_late(jobs: SimJobs, _: object, run: Any, done: Any) -> None:
+        jobs._machine.later(10 * NS_PER_S, lambda: jobs.start(run, done))
+
+    monkeypatch.setattr(SimJobs, "start_slice", start_late)
+    scene.wait(40)
+    assert scene.leader.node.stores.alarms.corrupt

@@ -5,17 +5,17 @@ Unreachable members are ignored.
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from corum import _transport
-from corum.common.values import NS_PER_MS
 from corum.daemon.blocking_http import ask_all
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member, Members
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.store import Store
-from corum.server.upkeep.corruption import PATH, parse, question
+from corum.server.upkeep.corruption import PATH, hash_timeout_ms, parse, question
 from corum.server.writes.skipped_entries import (
     POSITION_PATH,
     AlreadyApplied,
@@ -66,9 +66,11 @@ def check_hashes(
     """
     local = {"local-member-id": f"{members.local:x}"}
     logger("info", "starting initial corruption check", **local)
+    began_ns = time.monotonic_ns()
     mine = store.hash_kv().run()
+    timeout_ms = hash_timeout_ms(settings.node.timeout_ns, time.monotonic_ns() - began_ns)
     others = [member for member in members if member.id != members.local]
-    wrong = sum(_differs(member, mine, members, settings, tls, logger) for member in others)
+    wrong = sum(_differs(one, mine, timeout_ms, members, settings, tls, logger) for one in others)
     if wrong:
         raise BootstrapError(f"{members.local:x} found data inconsistency with peers")
     logger("info", "initial corruption checking passed; no corruption", **local)
@@ -77,6 +79,7 @@ def check_hashes(
 def _differs(
     member: Member,
     mine: HashKv,
+    timeout_ms: int,
     members: Members,
     settings: Settings,
     tls: _transport.ClientTls | None,
@@ -85,8 +88,7 @@ def _differs(
     """Whether the member's hash differs at the same revision and compact revision."""
     headers = [("X-Etcd-Cluster-ID", f"{members.cluster:x}")]
     fields = {"local-member-id": f"{members.local:x}", "remote-peer-id": f"{member.id:x}"}
-    timeout_ms, local_address = settings.node.timeout_ns // NS_PER_MS, settings.local_address
-    body = question(mine.hash_revision)
+    body, local_address = question(mine.hash_revision), settings.local_address
     for url in member.peer_urls:
         asked = ask_all([url], PATH, timeout_ms, tls, local_address, body=body, headers=headers)
         answer = dict(asked).get(url)

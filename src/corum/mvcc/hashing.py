@@ -10,19 +10,22 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import closing
 from itertools import chain
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from corum._transport import crc32c
 from corum.backend import schema
+from corum.common import progress
 from corum.common.steps import Steps, complete
 from corum.common.values import value
 from corum.mvcc.cursor import PIECE_BYTES, Cursor
 from corum.mvcc.held_view import HeldView
 from corum.mvcc.index import Row
-from corum.mvcc.revision import is_tombstone, stored_key
+from corum.mvcc.revision import is_tombstone, main_of, stored_key
 from corum.mvcc.sweep import Sweep
 from corum.pb.codec.key_values import decode_kv, key_of
 from corum.pb.codec.requests import RangeOptions
+
+_STEP: Final = "hashing the database"
 
 T = TypeVar("T")
 
@@ -79,10 +82,12 @@ class HashKvJob(Job[HashKv]):
             while not sweep.done:
                 rows, gone = sweep.read(held.bucket, limits.chunk_keys, PIECE_BYTES)
                 crc = _over([r for r in rows if len(r[0]) == 17 and r[0] not in gone], crc)
+                progress.report(_STEP, main_of(rows[-1][0]) if rows else 0, revision)
                 yield
         if revision > 0:
             for rows in held.revisions(max(compacted + 1, 0), revision):
                 crc = _over(rows, crc)
+                progress.report(_STEP, main_of(rows[-1][0]), revision)
                 yield
         return HashKv(crc, compacted, revision)
 

@@ -28,6 +28,8 @@ from corum.server.upkeep.maintenance import Hashing
 UNKNOWN_MEMBER: Final = 0
 """The member id of an alarm when no majority identifies the corrupt member."""
 PATH: Final = "/members/hashkv"
+SLOWER_MAX: Final = 4
+"""Another member's hash may take this many times as long as this one's, plus a request timeout."""
 
 
 @value
@@ -61,6 +63,11 @@ def parse(body: bytes) -> PeerHash | None:
 def question(revision: int) -> bytes:
     """Encode a request for the hash up to `revision`. 0 means the current revision."""
     return json.dumps({"revision": revision}).encode()
+
+
+def hash_timeout_ms(timeout_ns: int, own_hash_ns: int) -> int:
+    """Return how long to wait for another member's hash, which depends on the store's size."""
+    return (timeout_ns + SLOWER_MAX * own_hash_ns) // NS_PER_MS
 
 
 def suspects(
@@ -178,7 +185,7 @@ class Corruption:
         self._hashes = hashing.compaction_hashes
         self._alarms = alarms
         self._requests = requests
-        self._timeout_ms = context.config.timeout_ns // NS_PER_MS
+        self._timeout_ns = context.config.timeout_ns
         self._busy = False
         clocks = (
             _Clock(context.config.corrupt_check_ns, self._check_now),
@@ -212,7 +219,13 @@ class Corruption:
     # ---- check at the current revision
 
     def _check_now(self) -> None:
-        self._hash(lambda mine: self._ask(mine.hash_revision, lambda p: self._confirm(mine, p)))
+        began_ns = self._state.now_ns
+
+        def hashed(mine: HashKv) -> None:
+            took_ns = self._state.now_ns - began_ns
+            self._ask(mine.hash_revision, lambda peers: self._confirm(mine, peers), took_ns)
+
+        self._hash(hashed)
 
     def _confirm(self, mine: HashKv, peers: dict[int, PeerHash | None]) -> None:
         """Hash again after a read index, so that the second hash covers all committed entries."""
@@ -277,7 +290,12 @@ class Corruption:
         except errors.EtcdError as error:
             done(error)
 
-    def _ask(self, revision: int, then: Callable[[dict[int, PeerHash | None]], None]) -> None:
+    def _ask(
+        self,
+        revision: int,
+        then: Callable[[dict[int, PeerHash | None]], None],
+        own_hash_ns: int = 0,
+    ) -> None:
         """Request all peers' hashes in parallel. `then` gets None for those that fail."""
         members, peers_port = self._members, self._network.peers
         peers: dict[int, PeerHash | None] = {
@@ -304,7 +322,7 @@ class Corruption:
                 PATH,
                 headers,
                 question(revision),
-                self._timeout_ms,
+                hash_timeout_ms(self._timeout_ns, own_hash_ns),
                 lambda status, body, member=member: answered(member, status, body),
                 verb="GET",
             )
