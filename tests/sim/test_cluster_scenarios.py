@@ -13,6 +13,7 @@ from corum.server.core.ports import Share
 from corum.sim.environment.machines import Machine, Mangling
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Client, Operation
+from corum.telemetry.prometheus import Histogram
 
 from .cluster_scenes import ClusterScene
 
@@ -234,6 +235,11 @@ def test_installing_a_received_database_waits_for_disk_space() -> None:
     assert scene.get(b"k", at=behind) == b"29"
 
 
+def sent_snapshots(leader: Machine, to: Machine) -> Histogram:
+    durations = leader.metrics.network.snapshot_send_total_duration_seconds
+    return durations.labels(f"{to.node.members.local:x}")
+
+
 def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     """The snapshot is sent once, even if the connections between the two members break."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
@@ -252,8 +258,7 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
             start(share, run, done)
 
     behind.jobs.start_slice = slowly
-    told: list[tuple[int, int]] = []
-    leader.peers.outgoing._durations.snapshot_sent = lambda *what: told.append(what)
+    sent = sent_snapshots(leader, behind)
     scene.heal()
     scene.until(lambda: bool(begun), "no snapshot arrives")
     scene.wait(5)
@@ -265,10 +270,9 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     scene.until(lambda: behind.node.stores.kv.revision == revision, "it never has it", 150)
     assert scene.leader is leader
     assert len(begun) <= 3, "for what came first, for the rest, and for the conversion"
-    scene.until(lambda: bool(told), "nobody is told that it was sent")
-    ((member, took_ns),) = told
-    assert (member, link.statistics.snapshots_going) == (behind.node.members.local, 0)
-    assert 30 * NS_PER_S <= took_ns <= 150 * NS_PER_S
+    scene.until(lambda: any(sent.counts), "nobody is told that it was sent")
+    assert (sum(sent.counts), link.statistics.snapshots_going) == (1, 0)
+    assert 30 <= sent.sum <= 150
     scene.converge()
 
 
@@ -279,8 +283,7 @@ def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
     """Under continuous writes, each snapshot would be outdated by the time it arrives."""
     scene = ClusterScene(thresholds=Thresholds(log_bytes_max=5_000, catch_up_bytes_max=5_000))
     leader, slow = scene.leader, scene.followers[0]
-    begun: list[int] = []
-    leader.peers.outgoing._durations.snapshot_sent = lambda *what: begun.append(what[0])
+    sent = sent_snapshots(leader, slow)
     if is_there:
         slow.mangling = Mangling(lost=1.0)
     else:
@@ -293,7 +296,7 @@ def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
     scene.heal()
     scene.converge()
     scene.wait(1)
-    assert bool(begun) != is_there
+    assert any(sent.counts) != is_there
 
 
 def test_a_restarted_leader_whose_log_has_only_a_snapshot_sends_it() -> None:

@@ -113,7 +113,9 @@ def test_http_clients_wait_at_a_lagging_replica_as_at_a_follower(fault: Fault) -
     assert all(answer.succeeded for answer in answers)
     scene.heal()
     scene.until(lambda: len(answers) == 4, "they are not served when it has caught up")
-    assert all(answer.succeeded for answer in answers)
+    failed = [(answer.name, answer.text) for answer in answers if not answer.succeeded]
+    # Go's follower also sends a waiting read elsewhere when it finds a leader again.
+    assert failed == [("KV/Range", errors.LEADER_CHANGED.text)] * (fault is is_cut_off)
     assert not ended
 
 

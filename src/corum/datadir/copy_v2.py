@@ -18,7 +18,7 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.common.files import sync_directory
+from corum.common.files import give_to_owner, sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import applied, bbolt_locked, member_locked
 from corum.datadir.stopped import (
@@ -80,6 +80,7 @@ def _into_bbolt(data: DataDir, copy: Copy) -> Done:
             done = _write(data, backend, copy)
             with closing(backend.view()) as view:
                 write_database(Path(folder) / "db", image_of(view))
+        give_to_owner(data.bbolt, Path(folder) / "db")
         (Path(folder) / "db").rename(data.bbolt)
         sync_directory(data.snap)
     return done

@@ -12,7 +12,7 @@ import pytest
 import corum
 from corum.common.values import MemberId
 from corum.daemon import boot, notes, repairs
-from corum.daemon.rejoin import local_data
+from corum.daemon.rejoin import stored
 from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.datadir.database import check_files
 from corum.membership.bootstrap import AlreadyBootstrapped
@@ -122,7 +122,7 @@ def test_damage_in_a_database_that_the_start_imports_is_found(data: DataDir) -> 
 def test_a_wrong_size_in_the_header_of_a_large_database_is_damage(
     data: DataDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(local_data, "ALWAYS_CHECKED_BYTES", 0)
+    monkeypatch.setattr(stored, "ALWAYS_CHECKED_BYTES", 0)
     for page in (0, 1):
         overwrite(data.backend, page * mmap.PAGESIZE + LAST_PAGE_AT + 4, 1)
     assert "much shorter than it says" in examine(data).reason
