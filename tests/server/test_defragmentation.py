@@ -122,3 +122,25 @@ def test_the_copy_is_given_up_if_a_commit_needs_its_space(
         one_turn(member)
     assert isinstance(answers[0], BackendFull)
     assert sorted(one.name for one in member.backend.path.parent.iterdir()) == ["db", "db-lock"]
+
+
+@pytest.mark.parametrize("stays_full", [True, False])
+def test_a_request_fails_instead_of_waiting_if_the_next_commit_finds_no_space(
+    member: Lone, monkeypatch: pytest.MonkeyPatch, stays_full: bool
+) -> None:
+    answers: list[BaseException | None] = []
+    monkeypatch.setattr("corum.backend.lmdb_backend._Batch.write", lambda _: BackendFull("full"))
+    put(member.node.stores.kv, b"new")
+    while not member.node.commits.is_full:
+        one_turn(member)
+    if not stays_full:
+        monkeypatch.undo()
+    member.node.maintenance.defragmentation.start(answers.append)
+    for _ in range(30):
+        member.turn(100)
+    assert [type(one) for one in answers] == [BackendFull if stays_full else type(None)]
+    monkeypatch.undo()
+    file = member.backend.path.stat().st_ino
+    for _ in range(30):
+        member.turn(100)
+    assert member.backend.path.stat().st_ino == file

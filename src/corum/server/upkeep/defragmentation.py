@@ -14,6 +14,7 @@ from corum.server.core.tasks import Task
 from corum.server.writes.backend_commits import Commits
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
+NO_SPACE: Final = "no space left on the disk for a copy of the database: free some, and try again"
 
 Done = Callable[[BaseException | None], None]
 
@@ -39,12 +40,14 @@ class Defragmentation:
         self._clock_ns = context.ports.clock_ns
         self._durations = context.ports.metrics.disk.backend_defrag_duration_seconds
         self._waiting: list[Done] = []
-        self._is_started = False
+        self._is_started = self._is_copying = False
         self._caught_up: DefragmentJob | None = None
         """The job, while its last slice waits for the end of a commit."""
         self._still_read: list[DefragmentJob] = []
         """Finished jobs whose old file has open views. Each tick looks at them."""
         self._began_ns = 0
+        self._earlier_commits = 0
+        """The number of commits that began before the last request."""
         self.task = Task(self._poll)
 
     @property
@@ -55,6 +58,7 @@ class Defragmentation:
     def start(self, done: Done) -> None:
         """Defragment, then call `done(error or None)`. Concurrent calls share one run."""
         self._waiting.append(done)
+        self._earlier_commits = self._commits.finished_total + self._commits.in_flight
         self.task.wake()
 
     def _poll(self, now_ns: int) -> None:
@@ -78,6 +82,10 @@ class Defragmentation:
         if self._caught_up is not None and not self._commits.in_flight:
             job, self._caught_up = self._caught_up, None
             self._finish(job)
+        elif self._is_disk_full and not self._is_copying:
+            waiting, self._waiting = self._waiting, []
+            for done in waiting:
+                done(BackendFull(NO_SPACE))
         elif not self._is_started and (
             self._store.compaction is None or self._backend.damage is not None
         ):
@@ -85,13 +93,21 @@ class Defragmentation:
             self._backend.flush_own()  # the index tells which revisions are compacted
             self._commits.when_durable(self._begin)
 
+    @property
+    def _is_disk_full(self) -> bool:
+        """Whether a commit has found no space since the last request."""
+        return self._commits.is_full and self._commits.finished_total > self._earlier_commits
+
     def _begin(self) -> None:
+        if not self.active:  # the disk was full
+            self._is_started = False
+            return
         write_copy = None
         if self._backend.damage is not None:
             write_copy = self._copy_around_damage
             self._store.reads.retained = self._store.compacted
         job = self._backend.defragment(write_copy)
-        self._is_started = job is not None
+        self._is_started = self._is_copying = job is not None
         if job is not None:
             self._began_ns = self._clock_ns()
             self._copied(job, None)
@@ -110,12 +126,12 @@ class Defragmentation:
             self._commits.paused = True
             self._jobs.start_urgent(job.run, lambda result: self._ended(job, result))
         else:  # a batch waits for the space that the copy has taken
-            self._ended(job, BackendFull("no space left for a copy of the database"))
+            self._ended(job, BackendFull(NO_SPACE))
 
     def _ended(self, job: DefragmentJob, result: object) -> None:
         self._backend.defragmented(job)
         self._durations.observe_ns(self._clock_ns() - self._began_ns)
-        self._is_started = self._commits.paused = False
+        self._is_started = self._is_copying = self._commits.paused = False
         waiting, self._waiting = self._waiting, []
 
         def answer() -> None:
