@@ -1,9 +1,9 @@
 """Measure `corum.recipes.Tasks` beside RQ on a Redis that syncs every write.
 
-    python benchmarks/task_queues.py            needs redis-server and `pip install rq hiredis`
-    python benchmarks/task_queues.py --quick    only checks that it works
+    make bench-script SCRIPT=task_queues                  writes its table into docs/benchmarks.md
+    make bench-script SCRIPT=task_queues BENCH=--quick    only checks that it works
 
-The first form writes its table into docs/benchmarks.md.
+If they are missing, it installs RQ with pip and Redis with micromamba, both below .build.
 """
 
 import argparse
@@ -32,6 +32,10 @@ from support import servers
 from support.waiting import until
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
+INSTALLED = FOLDER.with_name("bench-rq")
+RQ = ["rq==3.1.0", "redis==8.2.1", "hiredis==3.5.0"]  # redis-py recommends hiredis for speed
+REDIS = "redis-server=8.8"
+TASKS, SECONDS, POOLS = 4_000, 5, (1, 16)
 CONTENT = os.urandom(1_000)  # RQ compresses contents
 RESULT_TTL_S = 500  # RQ's default
 POLL_S = 0.1
@@ -84,6 +88,29 @@ class Rq:
         return self._redis.zcard(f"rq:finished:{queue}")
 
 
+def provide_rq() -> None:
+    """Make RQ importable without changing this environment."""
+    if find_spec("rq") and find_spec("hiredis"):
+        return
+    folder = INSTALLED / "python"
+    if not (folder / "rq").exists():
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--target", folder]
+        subprocess.run([*pip, *RQ], check=True)
+    sys.path.append(str(folder))
+
+
+def redis_server() -> str:
+    """Return the path of the system's Redis, or else of conda-forge's."""
+    prefix = INSTALLED / "redis"
+    found = shutil.which("redis-server") or shutil.which(prefix / "bin/redis-server")
+    if found is None:
+        if not shutil.which("micromamba"):
+            sys.exit("install Redis or micromamba, or name the program with --redis-server")
+        create = ["micromamba", "create", "--quiet", "--yes", "--override-channels"]
+        subprocess.run([*create, "--channel=conda-forge", "--prefix", prefix, REDIS], check=True)
+    return str(found or prefix / "bin/redis-server")
+
+
 @contextmanager
 def redis(binary: str, folder: Path) -> Generator[int]:
     """Run a Redis that answers a write only after its sync, and yield its port."""
@@ -124,14 +151,12 @@ def measure(system: System, workers: int, count: int, seconds: float) -> tuple[f
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--redis-server", default=shutil.which("redis-server"))
+    parser.add_argument("--redis-server", help="the program")
     parser.add_argument("--quick", action="store_true")
     given = parser.parse_args()
-    if not given.redis_server:
-        sys.exit("install Redis, or name its program with --redis-server")
-    if not (find_spec("rq") and find_spec("hiredis")):
-        sys.exit("run `pip install rq hiredis`; redis-py recommends the second for speed")
-    count, seconds, pools = (60, 1, (1, 2)) if given.quick else (4_000, 5, (1, 16))
+    binary = given.redis_server or redis_server()
+    provide_rq()
+    count, seconds, pools = (60, 1, (1, 2)) if given.quick else (TASKS, SECONDS, POOLS)
     heads = "".join(f" finished per second, workers: {workers} |" for workers in pools)
     lines = [f"| queue | server | submitted per second |{heads}", "|---" * (3 + len(pools)) + "|"]
 
@@ -147,14 +172,14 @@ def main() -> None:
             name = "corum" if program.name == OURS else f"etcd {program.version()}"
             with servers.running(program, Path(folder) / program.name) as server:
                 add_row("`Tasks`", name, CorumTasks(server.endpoint))
-        shown = subprocess.check_output([given.redis_server, "--version"], text=True)
+        shown = subprocess.check_output([binary, "--version"], text=True)
         name = f"Redis {shown.partition('v=')[2].split()[0]}"
         for worker in ("SimpleWorker", "Worker"):
-            with redis(given.redis_server, Path(tempfile.mkdtemp(dir=folder))) as port:
+            with redis(binary, Path(tempfile.mkdtemp(dir=folder))) as port:
                 add_row(f"RQ {version('rq')}, `{worker}`", name, Rq(port, worker))
     if not given.quick:
-        about = "{cpu}, {memory}, Python {python}, {date}.".format(**machine())
-        sections.write(PAGE, "task queues", [*lines, "", about])
+        about = "One run of each, measured on {date}: {cpu}, {memory} memory, Python {python}."
+        sections.write(PAGE, "task queues", [about.format(**machine()), "", *lines])
 
 
 if __name__ == "__main__":
