@@ -116,6 +116,24 @@ def test_a_watch_that_cannot_start_fails_instead_of_starting_later() -> None:
         run(main(silent))
 
 
+def test_a_hurried_write_of_another_task_does_not_fail_a_watch_that_is_being_entered(
+    member: corum.Member, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr("corum.client._async.watches.ANSWER_MAX_S", 0.3)
+
+    async def main(silent: str) -> None:
+        async with corum.AsyncClient([silent, member.endpoint], timeout_s=WAIT_S) as client:
+            write = asyncio.create_task(client.put("other", timeout_s=0.01))
+            async with client.watch("k") as watch:
+                await asyncio.gather(write, return_exceptions=True)
+                async with corum.AsyncClient(member.endpoint, timeout_s=WAIT_S) as other:
+                    await other.put("k", "v")
+                assert (await anext(watch)).text == "v"
+
+    with serving(silent_watches()) as silent:
+        run(main(silent))
+
+
 def test_a_watch_made_outside_the_event_loop_sees_its_clients_writes(member: corum.Member) -> None:
     client = corum.AsyncClient(member.endpoint, timeout_s=WAIT_S)
     watch = client.watch("k")

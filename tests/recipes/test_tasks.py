@@ -13,7 +13,7 @@ import pytest
 from corum import Client
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.requests import delete, put, version
-from corum.recipes import NotHeld, Session, SessionExpired, Task, TaskFailed, Tasks
+from corum.recipes import NotHeld, RecipeError, Session, SessionExpired, Task, TaskFailed, Tasks
 from support.releases import released
 from support.waiting import WAIT_S, beside, keys, until
 
@@ -524,3 +524,16 @@ def test_an_earlier_release_shares_a_queue(
         (kv.value, 1) for kv in done
     ]
     assert (len(done), tasks.size()) == (121, (0, 0))
+
+
+@pytest.mark.parametrize("key", ["waiting/ann", "until/today/1", "head", "alarm"])
+def test_a_key_of_the_program_in_the_index_is_named(
+    client: Client, name: str, session: Session, key: str
+) -> None:
+    tasks = Tasks(client, name)
+    client.put(f"{name}/{key}", "mine")
+    client.put(f"{name}/todo/a")  # as an earlier release submits
+    with pytest.raises(RecipeError, match=f"the key {name}/{key} is in the index"):
+        tasks.take(session, 0)
+    client.delete(f"{name}/{key}")
+    assert drain(tasks, session) == ["a"]

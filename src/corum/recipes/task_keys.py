@@ -26,6 +26,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from corum.client.deadline import shown
+from corum.client.errors import RecipeError
 from corum.client.requests import Bytes, delete, put, to_bytes, txn, value, version
 
 if TYPE_CHECKING:
@@ -34,6 +36,13 @@ if TYPE_CHECKING:
 
 PAGE_APPENDS = 32
 DELAYED = b"delayed"
+
+
+def foreign(kv: KeyValue) -> RecipeError:
+    return RecipeError(
+        f"the key {shown(kv.key)} is in the index of a task queue, but is not part of it: "
+        "move it elsewhere, and keep other keys out of the queue's prefix"
+    )
 
 
 class TaskKeys:
@@ -62,10 +71,13 @@ class TaskKeys:
         return b"%b%016d/" % (self.until, time_ms)
 
     def entry(self, kv: KeyValue) -> Entry:
-        """Decode a key below `waiting/` or `until/`."""
-        place, ident = kv.key[len(self.all) :].split(b"/", 2)[1:]
-        created, attempts, limit = map(int, kv.value.split())
-        return Entry(ident, created or kv.mod_revision, attempts, limit, int(place), kv)
+        """Decode a key below `waiting/` or `until/`. Raises RecipeError."""
+        try:
+            place, ident = kv.key[len(self.all) :].split(b"/", 2)[1:]
+            created, attempts, limit = map(int, kv.value.split())
+            return Entry(ident, created or kv.mod_revision, attempts, limit, int(place), kv)
+        except ValueError:
+            raise foreign(kv) from None
 
     def postpone(self, entry: Entry, time_ms: int) -> list[Operation]:
         """Return the operations that make `entry` join the line at a Unix time."""
@@ -130,7 +142,10 @@ class Head(NamedTuple):
     def decoded(cls, kv: KeyValue | None) -> Head:
         if kv is None:
             return cls()
-        front, search_at, *held = map(int, kv.value.split())
+        try:
+            front, search_at, *held = map(int, kv.value.split())
+        except ValueError:
+            raise foreign(kv) from None
         return cls(front, search_at, tuple(held))
 
     def encoded(self) -> bytes:
@@ -159,6 +174,8 @@ class Front:
         self.revision = revision
         self.head = Head.decoded(head)
         self.head_revision = head.mod_revision if head else 0
+        if alarm and not alarm.value.isdigit():
+            raise foreign(alarm)
         self.alarm = alarm
         self.tail = tail
         self.workers = workers

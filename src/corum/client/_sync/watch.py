@@ -52,6 +52,8 @@ class Watch:
         self._events: deque[Event] = deque()
         self._failure: ClientError | None = None  # of the start
         self._is_starting = state.next_revision == 0
+        self._is_new = True  # until the start runs, only the creator can have this watch
+        self._covers_own_writes = True
         self._starter: Background | None = begin(self._start) if self._is_starting else None
         if self._failure is not None:
             raise self._failure
@@ -83,6 +85,8 @@ class Watch:
         return self._state.next_revision
 
     def __enter__(self) -> Watch:
+        if self._is_new:  # the creator waits here, so no writer can rely on the watch yet
+            self._covers_own_writes = False
         try:
             self._started(None)
             self._open(self._session.options.timeout_s)
@@ -149,6 +153,7 @@ class Watch:
         return events
 
     def _start(self) -> None:
+        self._is_new = False
         try:
             self._open(self._session.options.timeout_s)
         except ClientError as failure:
@@ -175,7 +180,8 @@ class Watch:
     def _precede_write(self, timeout_s: float | None) -> None:
         """Wait for the start. Fail if the write cannot wait longer, since it might be missed."""
         with suppress(ClientError):
-            if not self._started(timeout_s) and not self._state.created:
+            has_started = self._started(timeout_s) or self._state.created
+            if self._covers_own_writes and not has_started:
                 why = f"the watch of {shown(self._state.key)} did not start before a write"
                 self._fail(from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why))
 

@@ -221,7 +221,8 @@ class TaskIndex:
         """
         if revision == self._searched_revision:
             return False
-        prefixes, began_s = (self.keys.todo, self.keys.waiting, self.keys.until), monotonic()
+        pages = self.keys.waiting + b"000"  # a program's own key there must not count as an entry
+        prefixes, began_s = (self.keys.todo, pages, self.keys.until), monotonic()
         reads = [get(prefix, prefix=True, count_only=True) for prefix in prefixes]
         todo, waiting, until = self.read(reads, deadline)
         entries = waiting.count + until.count
