@@ -69,9 +69,40 @@ def test_doctor_and_the_console_agree_on_a_member_that_is_cut_off(
         page.open(f"{cluster.members[lonely].client_url}/console/")
         page.sees(verdict)
         page.sees("Open the console of another member")
+        page.go("#/maintenance")
+        page.sees("Alarms cannot be read")
+        page.go("#/overview")
     finally:
         cluster.heal()
     page.sees("All members are running. The cluster tolerates 1 failure.")
+
+
+def test_the_leader_and_the_alarms_are_shown_if_the_browser_cannot_reach_the_leader(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
+    leader, follower = cluster.leader(), cluster.members[cluster.followers()[0]]
+    blocked = f"{cluster.members[leader].client_url}/**"
+    page.tab.route(blocked, lambda route: route.abort())
+    follower.ask("maintenance/alarm", {"action": "ACTIVATE", "alarm": "NOSPACE"})
+    try:
+        page.open(f"{follower.client_url}/console/#/maintenance")
+        page.sees("NOSPACE")
+        page.go("#/overview")
+        page.sees("unreachable")
+        page.wait(f"/Leader\\s+{leader}/.test(document.querySelector('.facts').innerText)")
+    finally:
+        page.tab.unroute(blocked)
+        follower.ask("maintenance/alarm", {"action": "DEACTIVATE", "alarm": "NOSPACE"})
+
+
+def test_a_members_url_is_not_broken_inside_its_port(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
+    page.resize(1200, 800)
+    page.open(f"{cluster.members['m1'].client_url}/console/#/members")
+    page.sees("Make leader")
+    lines = "(one) => Math.round(one.offsetHeight / parseFloat(getComputedStyle(one).lineHeight))"
+    assert set(page.tab.locator(".url").evaluate_all(f"(all) => all.map({lines})")) == {1}
 
 
 def test_a_replica_that_joins_is_shown_without_a_reload_and_is_named_when_it_dies(
@@ -107,6 +138,7 @@ def test_holders_and_waiters_are_shown_beside_a_large_folder(
         client.put("orders/17", "data")
         beside(Mutex(one, "orders").acquire)
         Registration(one, "services/web", "web-1:80", {"zone": "a"}).register()
+        client.put("users/ann/todo/1", "buy milk")
         tasks = Tasks(client, "mail")
         for task_id in ("bounced", "sending", "queued"):
             tasks.submit("", task_id)
@@ -128,5 +160,7 @@ def test_holders_and_waiters_are_shown_beside_a_large_folder(
             "queued",
             "bounced no such address",
         ]
+        assert "or other data" in cells("users/ann")[0]
+        assert cells("users/ann")[3] == "1 not listed"
         one.close()
         until(lambda: cells("scheduler")[1:] == [f"second {second}", "–"])

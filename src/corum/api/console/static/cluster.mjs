@@ -99,9 +99,9 @@ export async function metrics(root, signal) {
   return answer.text();
 }
 
-/** Return the active alarms, or none without a leader, when they cannot be read. */
+/** Return the active alarms, or null if this member has no leader and cannot read them. */
 export async function alarms(found, signal) {
-  if (!leaderOf(found) || found.some((one) => one.isOwn && isCutOff(one))) return [];
+  if (found.some((one) => one.isOwn && isCutOff(one))) return null;
   const options = { signal, timeout: STATUS_MS }; // the leader may just have been lost
   const answer = await call("maintenance/alarm", { action: "GET" }, options);
   return answer.alarms ?? [];

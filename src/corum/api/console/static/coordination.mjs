@@ -111,7 +111,10 @@ const leaseLink = (lease) =>
 /** List the first items, one to a line, and say how many of `count` are left out. */
 function some(items, count = items.length) {
   const first = items.slice(0, ITEMS_SHOWN).map((item) => h("div", { class: "item" }, item));
-  if (count > first.length) first.push(h("small", null, `and ${whole(count - first.length)} more`));
+  const rest = whole(count - first.length);
+  if (count > first.length) {
+    first.push(h("small", null, first.length ? `and ${rest} more` : `${rest} not listed`));
+  }
   return count ? h("div", null, first) : "–";
 }
 
@@ -208,10 +211,15 @@ async function queueRow(name, signal) {
     `${whole(until.count)} delayed`,
     many(done.count, "result"),
   ];
+  // Without an index, only the word `todo` in some keys suggests a queue.
+  const about =
+    todo.count && !(line.count || until.count || workers.count)
+      ? "of an earlier release, or other data"
+      : `${many(workers.count, "worker")}, ${busy.length} busy`;
   return {
     id: name,
     cells: [
-      [nameLink(name), h("small", null, `${many(workers.count, "worker")}, ${busy.length} busy`)],
+      [nameLink(name), h("small", null, about)],
       some(counts),
       some(
         [...holders].map(([id, lease]) => [task(id), " ", leaseLink(lease)]),

@@ -3,7 +3,7 @@
 import { call, stream } from "./api.mjs";
 import { fromBase64 } from "./bytes.mjs";
 import { alarms, cluster } from "./cluster.mjs";
-import { ask, badge, button, card, h, renew, repeat, save, table, notify } from "./dom.mjs";
+import { ask, badge, button, card, h, note, renew, repeat, save, table, notify } from "./dom.mjs";
 import { bytes, hexId, whole } from "./numbers.mjs";
 
 const REFRESH_MS = 3_000;
@@ -49,6 +49,7 @@ export function show(place, query, signal) {
 const nameOf = (id, found) => found.find((member) => member.ID === id)?.name ?? hexId(id);
 
 function alarmTable(raised, found, draw) {
+  if (!raised) return note("Alarms cannot be read while this member has no leader.", "warn");
   const advice = {
     NOSPACE: "Compact, defragment, then disarm; or give members a larger --quota-backend-bytes.",
     CORRUPT: "Find the member whose hash differs, remove it, and add it again without its data.",

@@ -8,7 +8,8 @@ const REFRESH_MS = 2_000;
 const ANSWER_MS = 3_000;
 const ELSEWHERE =
   "This member cannot reach the leader, so writes fail here. Open the console of another member.";
-const READ_ONLY = "Keys come from this member and may be out of date.";
+const READ_ONLY =
+  "Keys come from this member and may be out of date. Leases and users cannot be read.";
 
 /** Update the banner, and return true during an outage. Reads are then served locally. */
 export async function checkOutage() {

@@ -35,7 +35,7 @@ export function show(place, query, signal) {
     await charts.draw(found);
     space.draw(found, charts.samples);
     // Last: without a quorum this answers only after seconds.
-    const now = await alarms(found, signal);
+    const now = (await alarms(found, signal)) ?? [];
     raised.replaceChildren(...now.map((alarm) => alarmOf(alarm, found)));
   };
   repeat(draw, REFRESH_MS, signal);
@@ -52,9 +52,10 @@ function versionOf({ metrics, status, build: known }) {
 }
 
 function aboutCluster(found) {
-  const leader = leaderOf(found);
   const own = found.find((member) => member.isOwn) ?? {};
   const { status } = own;
+  const followed = !isCutOff(own) && found.find((member) => member.ID === status?.leader);
+  const leader = leaderOf(found) ?? followed; // the browser may not reach the leader itself
   const keys = own.sums?.etcd_debugging_mvcc_keys_total;
   return facts([
     ["Leader", leader ? leader.name : badge("none", "bad")],
