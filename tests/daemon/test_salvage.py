@@ -239,3 +239,16 @@ def test_a_watcher_that_has_seen_every_write_must_read_all_keys_again(
     flip(data.backend, b"to be lost")
     # The history is compacted at that revision, from which a watch may still start.
     assert salvage(data, tmp_path / "snapshot").revision > seen + 1
+
+
+def test_a_disk_that_fills_while_the_snapshot_is_written_gives_a_plain_error(
+    data: DataDir,
+    tmp_path: Path,
+    capfd: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(
+        "corum.daemon.salvage.write_file", lambda *_: Path("/dev/full").write_bytes(b"x")
+    )
+    assert command.run(PROGRAM, ["salvage", str(tmp_path / "saved"), f"--data-dir={data.path}"])
+    assert capfd.readouterr().err == "Error: no space left on device\n"

@@ -55,6 +55,8 @@ def render(form: str, items: Sequence[Shown]) -> str:
 def refused(verb: str, error: OSError) -> ExitError:
     """Convert an OSError to Go's wording, such as "open X: no such file or directory"."""
     reason = os.strerror(error.errno).lower() if error.errno else str(error)
+    if error.filename is None:  # the file was already open
+        return ExitError(EXIT_ERROR, reason)
     return ExitError(EXIT_ERROR, f"{verb} {error.filename}: {reason}")
 
 
