@@ -20,6 +20,7 @@ from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_S
 from corum.daemon.received_databases import consistent_index
+from corum.membership.lineage import Lineage
 from corum.wal import DataDir
 from support.backups import add_snapshot, agent_thread, cluster_keys, command, restore, wait_saved
 from support.servers import REPOSITORY, Server
@@ -156,7 +157,7 @@ def test_the_agent_follows_a_cluster_that_a_recovery_has_made(
     endpoints = ("lost-machine:2379",) if has_moved else last.endpoints
     log.append(replace(last, sequence=last.sequence + 1, timeline=timeline, endpoints=endpoints))
     with closing(LmdbBackend(DataDir(our_server.data_dir).backend)) as backend:
-        backend.put(schema.META, schema.REPLACES, b"abc")
+        backend.put(schema.META, schema.REPLACES, Lineage((0xABC,)).encode().encode())
         commit(backend, consistent_index(backend), 2)
     with agent_thread(
         log, our_server.start().endpoint, accepts_new_cluster=has_moved, takeover_s=0

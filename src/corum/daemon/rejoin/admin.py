@@ -24,8 +24,8 @@ CHANGE_TIMEOUT_S: Final = 10.0
 ASKED_AT_ONCE: Final = 8
 ENTRIES_BEHIND: Final = 1_000
 """A learner counts as caught up when it is at most this many entries behind the leader."""
-REVOKED: Final = "revoked certificate"
-"""The TLS alert for a certificate on the revocation list."""
+REVOKED: Final = "CertificateRevoked"
+"""How the client names the TLS alert for a certificate on the revocation list."""
 NO_PLACE: Final = (
     f"{TOO_MANY_LEARNERS.text}: if no other member is joining, remove or promote a learner, "
     "or raise --max-learners on all members"
