@@ -124,12 +124,19 @@ def test_recover_takes_only_the_missing_aws_variables_from_a_home(
     machines = Machines(tmp_path)
     ok("init", *machines.place("m1"), *machines.at("m1"), "--backup", tmp_path / "store")
     home = machines.home("m1")
-    added = {"AWS_REGION": "home", "AWS_ACCESS_KEY_ID": "home", "LD_AUDIT": "home"}
-    for shell in ({}, {"AWS_REGION": "shell"}):
+    login = {"AWS_ACCESS_KEY_ID": "home", "AWS_SESSION_TOKEN": "home"}
+    place = {"AWS_REGION": "home", "AWS_ENDPOINT_URL_S3": "home"}
+    added = login | place | {"LD_AUDIT": "home"}
+    for shell, taken in (
+        ({}, login | place),
+        ({"AWS_REGION": "shell"}, login | place),
+        ({"AWS_ACCESS_KEY_ID": "shell"}, place),
+        ({"AWS_ENDPOINT_URL": "shell"}, login | {"AWS_REGION": "home"}),
+    ):
         home.write("backup.env", layout.lines_of(home.variables("backup.env") | added))
         patch_io.setattr(os, "environ", dict(shell))
         run("recover", "--dry-run", *machines.at("m1"))
-        assert os.environ == {"AWS_REGION": "home", "AWS_ACCESS_KEY_ID": "home", **shell}
+        assert os.environ == taken | shell
 
 
 def test_recover_finishes_making_a_voter_of_a_replica(tmp_path: Path) -> None:
@@ -211,7 +218,7 @@ def test_the_service_takes_the_place_of_the_packages_unused_member(
 
 
 @pytest.mark.process
-def test_root_leaves_all_files_to_the_homes_owner() -> None:
+def test_root_leaves_all_files_to_the_homes_owner_and_copies_none_for_it() -> None:
     if os.geteuid():
         pytest.skip("needs root")
     with tempfile.TemporaryDirectory() as folder:
@@ -223,3 +230,13 @@ def test_root_leaves_all_files_to_the_homes_owner() -> None:
         command = [CORUM, "init", *map(str, words), "--backup", store]
         subprocess.run(command, check=True, capture_output=True)
         assert {path.stat().st_uid for path in (store, *home.rglob("*"))} == {65_534}
+
+        # The service may not read this file, but it can link to it.
+        secret = Path(folder, "secret")
+        secret.touch(0o600)
+        secret.write_text("for root only")
+        (home / "backup.key").unlink()
+        (home / "backup.key").symlink_to(secret)
+        command = [CORUM, "recover", "--dry-run", "--home", home]
+        assert subprocess.run(command, check=False, capture_output=True).returncode == 1
+        assert [path.name for path in home.glob("backup.key*")] == ["backup.key"]

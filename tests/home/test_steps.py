@@ -13,9 +13,12 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from corum.apps.doctor.findings import Finding
+from corum.apps.doctor import facts, rules
+from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.member_rules import REJOIN
-from corum.client.results import Member
+from corum.apps.doctor.pages import Page
+from corum.apps.doctor.samples import Samples
+from corum.client.results import Header, Member, Status
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import admissions, certificates, checkup, contents, keys, layout, steps
 from corum.home.layout import Home, Refused
@@ -318,13 +321,36 @@ def test_doctor_names_expiring_programs_and_unfinished_rotations() -> None:
     roster.programs["removed"] = Program("", 1, [])
     roster.trust["members"].step = 2
     by_hand = Finding("note", "data", "m1", "", "", (REJOIN,))
-    found = checkup.examine([by_hand], roster, NOW_S)
+    found = checkup.examine([by_hand], roster, (), NOW_S)
     assert [(one.severity, one.next_steps[0]) for one in found[:3]] == [
         ("critical", "corum access add over"),
         ("warning", "corum access add soon"),
         ("warning", "corum authority rotate members"),
     ]
     assert [step for one in found[3:] for step in one.next_steps if "--home" in step]
+
+
+def test_doctor_gives_no_advice_that_a_home_refuses() -> None:
+    members = tuple(
+        Member(n, f"m{n}", (f"https://10.0.0.{n}:2380",), ("url",) * (n < 3), False)
+        for n in (1, 2, 3)
+    )
+    status = Status(Header(1, 1, 77, 2), "3.7.3", 0, 0, 0, 10, 2, 10, (), False)
+    survivor = facts.Answer("url", status, (), Page(Samples(""), (), 0.0), has_quorum=False)
+    found = rules.examine(facts.Cluster(members, (survivor,)), Shell({}, ()))
+    at_home = checkup.examine(found, Cluster().roster, members, NOW_S)
+    assert "corum recover" in str(at_home)
+    for refused in ("--force-new-cluster", "--initial-cluster", "ITS-FLAGS"):
+        assert (refused in str(found), refused in str(at_home)) == (True, False)
+
+
+def test_doctor_names_a_machine_that_has_not_returned_after_a_recovery() -> None:
+    cluster = Cluster()
+    cluster.join(Machine(), cluster.invite())
+    cluster.votes(2)
+    (found,) = checkup.examine([], cluster.roster, cluster.members, NOW_S)
+    assert (found.severity, found.member) == ("warning", "m1")
+    assert found.next_steps[-1].endswith("corum member remove m1")
 
 
 def test_the_logins_of_ended_invitations_and_machines_are_revoked() -> None:

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 REVISION: Final = click.IntRange(1, 2**63 - 2)
 STORE_VARIABLE: Final = "CORUM_BACKUP_STORE"
 _STOP_TIMEOUT_S: Final = 10
+_S3_GROUPS: Final = (("AWS_ACCESS_KEY", "AWS_SECRET", "AWS_SESSION", "AWS_TOKEN"), "AWS_ENDPOINT")
+"""The prefixes of the variables that make a login, and an endpoint."""
 
 key_file_option = click.option(
     "--key-file",
@@ -79,9 +81,14 @@ store_argument = click.argument("store", required=False, callback=_store_or_own)
 
 
 def use_s3_settings(variables: Mapping[str, str]) -> None:
-    """Set the AWS_* variables that the shell lacks. The service can write a home, so no others."""
+    """Set the AWS_* variables that the shell lacks. The service can write a home, so no others.
+
+    A login or an endpoint in the shell replaces the home's as a whole: new keys fail beside an old
+    session token.
+    """
+    given = [group for group in _S3_GROUPS if any(name.startswith(group) for name in os.environ)]
     for name, text in variables.items():
-        if name.startswith("AWS_"):
+        if name.startswith("AWS_") and not any(map(name.startswith, given)):
             os.environ.setdefault(name, text)
 
 

@@ -20,7 +20,7 @@ from corum.common.versions import BUILD_VERSION
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from corum.apps.doctor.facts import Backup
+    from corum.apps.doctor.facts import Backup, Cluster
     from corum.apps.doctor.findings import Finding
     from corum.home.layout import Home
 
@@ -77,7 +77,7 @@ def doctor(
     cluster = replace(cluster, backup=backup)
     findings = examine(cluster, shell)
     if home:
-        findings = _with_roster(findings, home)
+        findings = _with_roster(findings, home, cluster)
     judged = verdict(cluster, findings)
     if as_json:
         found = {
@@ -100,11 +100,11 @@ def doctor(
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
 
 
-def _with_roster(findings: list[Finding], home: Home) -> list[Finding]:
+def _with_roster(findings: list[Finding], home: Home, cluster: Cluster) -> list[Finding]:
     from corum.home import checkup, contents
 
     with plain_errors():
-        return checkup.examine(findings, contents.own_roster(home), time.time())
+        return checkup.examine(findings, contents.own_roster(home), cluster.members, time.time())
 
 
 def _read_backup(store: str, key_file: Path | None) -> Backup:

@@ -234,11 +234,15 @@ def _finish(seen: Survey, home: Home | None) -> None:
         _say(f"Now start {local.name}: {command}")
     if home:
         _say(
-            "Each other machine returns when its member runs. If it has lost its home, run here: "
+            "Each other machine returns when its member runs, if it knows this address. If it does "
+            "not, or has lost its home, keep its member stopped, and run here: "
             "corum invite --address ADDRESS | ssh MACHINE corum join -"
         )
     else:
-        _say("Each other member returns when `corum member run` starts it, or has started it.")
+        _say(
+            "Each other member returns when `corum member run` starts it, or has started it. If "
+            "this address is new to it, first add this member to its --initial-cluster."
+        )
 
 
 def _say(text: str, prefix: str = "") -> None:

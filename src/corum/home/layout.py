@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import shlex
@@ -48,10 +49,21 @@ class Home:
         return (self.path / name).exists()
 
     def read(self, name: str) -> bytes | None:
+        """Root follows a link only as the home's owner, who could else have any file copied."""
         try:
-            return (self.path / name).read_bytes()
+            with open(self.path / name, "rb", opener=self._open) as file:
+                return file.read()
         except FileNotFoundError:
             return None
+
+    def _open(self, path: str, flags: int) -> int:
+        try:
+            return os.open(path, flags | os.O_NOFOLLOW)
+        except OSError as error:
+            if error.errno != errno.ELOOP:
+                raise
+        with self.as_owner():
+            return os.open(path, flags)
 
     def write(self, name: str, content: bytes) -> None:
         """Replace a file atomically and durably, unless it already has this content."""

@@ -14,6 +14,10 @@ from corum.apps.doctor.observations import member_at, observed
 
 ENTRIES_BEHIND: Final = 5_000
 REJOIN: Final = "move its data directory aside, and start it with: corum member run -- ITS-FLAGS"
+REPLACE: Final = "corum member replace OLD NEW-PEER-URL"
+START_ADDED: Final = "# Start it with --initial-cluster-state=existing."
+FORCE: Final = "# Or, as with Go's etcd: stop all members, copy the data directory of "
+AFTER_FORCE: Final = "# Then, for each other member, move its data directory aside, and start it "
 CHECK_PEERS: Final = (
     "# Check routes and firewalls between the peer URLs, and the peer certificates. "
     "The members' logs name the cause."
@@ -120,10 +124,8 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             *compared_with_backup(cluster, revision),
             "# This compares all survivors and the backup, says what is lost, and asks first: "
             + recover_command(cluster),
-            f"# Or, as with Go's etcd: stop all members, copy the data directory of "
-            f"{name}, and start it once with --force-new-cluster.",
-            "# Then, for each other member, move its data directory aside, and start it with: "
-            f"corum member run --endpoints={newest.endpoint} -- ITS-FLAGS "
+            f"{FORCE}{name}, and start it once with --force-new-cluster.",
+            f"{AFTER_FORCE}with: corum member run --endpoints={newest.endpoint} -- ITS-FLAGS "
             "--initial-cluster-state=existing",
         )
     meaning = "These members accept no writes and no linearizable reads."
@@ -137,7 +139,7 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     grow = "# On each new machine: corum member run --endpoints=THESE -- ITS-FLAGS"
     repair = (
         "# If the missing member has lost its data, it needs corum member run. "
-        "If its machine is lost: corum member replace OLD NEW-PEER-URL"
+        f"If its machine is lost: {REPLACE}"
     )
     if not serving:
         return
@@ -188,7 +190,7 @@ def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     for member in cluster.members:
         if member.client_urls or member.member_id in connected:  # it may be receiving a snapshot
             continue
-        steps = ["# Start it with --initial-cluster-state=existing."]
+        steps = [START_ADDED]
         if cluster.serving:
             remove = shell.etcdctl(cluster.serving[:1], f"member remove {member.member_id:x}")
             steps += ("# Or, if it was added by mistake:", remove)
