@@ -13,11 +13,13 @@ from types import SimpleNamespace
 import pytest
 
 from corum import config
+from corum.apps.progress import no_progress
 from corum.backend.saved import open_saved, value_in
 from corum.daemon.rejoin.admin import Blocked
 from corum.home import contents, layout, machine, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, remember
+from corum.home.recovering import new_voter
 from corum.home.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
@@ -148,6 +150,24 @@ def test_recover_finishes_making_a_voter_of_a_replica(tmp_path: Path) -> None:
     home.write(layout.SETTINGS, layout.lines_of(settings | {"ETCD_READ_REPLICA": "true"}))
     ok("recover", "--yes", "--from", "m1", *machines.at("m1"))
     assert home.variables(layout.SETTINGS) == settings
+
+
+def test_a_replica_that_was_off_becomes_a_voter_with_the_backups_newer_roster(
+    tmp_path: Path,
+) -> None:
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"), "--backup", tmp_path / "store")
+    founder, replica = machines.home("m1"), machines.home("r1")
+    roster = contents.own_roster(founder)
+    secrets = contents.own_secrets(founder, roster)
+    place = Place("r1", "127.0.0.1", free_ports(), is_replica=True)
+    roster.machines.append(steps.new_machine(place, contents.make_keys(replica)))
+    replica.write(layout.ROSTER, roster.sign_next(secrets))
+    replica.write(layout.SETTINGS, layout.lines_of(contents.settings(replica, roster, place)))
+    roster.dismiss(roster.machines[:1])
+    backups = SimpleNamespace(newest_value=lambda *_: roster.sign_next(secrets))
+    new_voter(replica, None, backups, founder.path / layout.BACKUP_KEY, no_progress).set_up()
+    assert [one.place.name for one in contents.own_roster(replica).machines] == ["r1"]
 
 
 def test_a_port_that_this_user_may_not_open_is_named(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import time
 from collections.abc import Generator
 from contextlib import ExitStack, closing, contextmanager
@@ -225,13 +226,17 @@ def _finish(seen: Survey, home: Home | None) -> None:
     from corum.home.machine import Service
 
     local, service = seen.local, home and Service(home)
-    command = "corum member run" + (f" --home {home.path}" if home else "")
+    flags = click.get_current_context().params["flags"]
+    words = ("--home", str(home.path)) if home else ("--", *flags) if flags else ()
+    command = shlex.join(("corum", "member", "run", *words))
+    # Without its settings, the command would start an empty member with etcd's defaults.
+    how = "" if home else ", with the same ETCD_* variables as this command"
     if service and service.exists:
         service.start()
     if local.returns or (service and service.exists):
         _say(f"{local.name} is starting.")
     else:
-        _say(f"Now start {local.name}: {command}")
+        _say(f"Now start {local.name}{how}: {command}")
     if home:
         _say(
             "Each other machine returns when its member runs, if it knows this address. If it does "

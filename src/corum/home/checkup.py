@@ -93,6 +93,6 @@ def _absent(roster: Roster, members: Sequence[Member]) -> Iterator[Finding]:
             yield Finding(
                 "warning", "members", place.name, "has keys of this cluster, but is no member",
                 "Its disk can still log in, and no authority can be rotated without it.",
-                ("# To bring it back, invite it again, and then start it.",
+                ("# If it has just joined, start it. Otherwise stop it, and invite it again.",
                  f"# If it is gone for good: corum member remove {place.name}"),
             )  # fmt: skip

@@ -146,6 +146,7 @@ def test_the_old_majority_stops_and_returns_after_a_recovery_from_a_newer_backup
     said = recover(cluster, m1, "--store", "store", "--yes")
     assert "with the data of backup" in said
     assert "every write after" in said
+    assert "corum member run -- --name=m1 " in said
     assert "recovered already" in recover(cluster, m1, "--store", "store", "--yes")
     m1.start()  # as plain etcd
     assert read(cluster, m1) == "saved"

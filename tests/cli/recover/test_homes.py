@@ -85,6 +85,8 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         until(lambda: any(store.glob("log/*/*")))
         with machines.client("m1") as client:
             wait_saved(Log(open_store(str(store)), read_key(Path(key))), client)
+        store = shutil.copytree(store, tmp_path / "outdated")
+        ok("access", "add", "late", "--admin", "--output", tmp_path / "late", *machines.at("m1"))
         machines.kill("m2")
         shutil.rmtree(tmp_path / "m2")
 
@@ -104,6 +106,7 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         machines.start("m3")
         until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))
         machines.settle("m3", "m1")
+        assert "late" in ok("access", "list", *machines.at("m3"))
         machines.add("m2", by="m3")
         machines.settle("m2")
         assert len({cluster_id(machines, name) for name in ("m1", "m2", "m3")}) == 1
