@@ -32,8 +32,8 @@ def rewrite(value: bytes) -> rpc.TxnRequest:
     return rpc.TxnRequest(success=puts)
 
 
-def filled(*, lmdb: bool = False) -> Scene:
-    scene = Scene(thresholds=SMALL, txn_ops_max=KEYS, compaction_rows=20, lmdb=lmdb)
+def filled(**options: Any) -> Scene:
+    scene = Scene(thresholds=SMALL, txn_ops_max=KEYS, compaction_rows=20, **options)
     for value in (b"first", b"old"):
         written = scene.ask("KV/Txn", rewrite(value))
     assert scene.ask("KV/Compact", rpc.CompactionRequest(revision=written.revision)).succeeded
@@ -103,6 +103,22 @@ def test_upkeep_whose_member_dies_between_two_slices_loses_no_row(name: str) -> 
         backend = scene.member.backend
         rows = [len(backend.range(one)) for one in (schema.KEY, schema.CURRENT, schema.HISTORY)]
         assert rows == [len(expected) + 1, len(expected) + 1, 0]
+
+
+def test_no_long_job_waits_for_a_tick() -> None:
+    """Every task runs at a tick, which would hide a task that forgets to ask for its next turn."""
+    scene = filled(lmdb=True, tick_ns=1_000 * NS_PER_S, timeout_ns=10_000 * NS_PER_S)
+    with closing(scene.member):
+        deletion = rpc.DeleteRangeRequest(key=b"k", range_end=b"l")
+        for name, request in [*READS.items(), ("KV/DeleteRange", deletion)]:
+            assert scene.ask(name, request).succeeded
+        revision = scene.put(b"k", b"v").revision
+        scene.wait(1)
+        assert scene.auditor.history.revision == revision
+        compaction = rpc.CompactionRequest(revision=revision, physical=True)
+        assert scene.ask("KV/Compact", compaction).succeeded
+        assert scene.ask("Maintenance/Defragment", rpc.DefragmentRequest()).succeeded
+        assert scene.world.now_ns < scene.member.config.tick_ns
 
 
 def test_the_periodic_check_waits_for_hashes_that_outlast_the_request_timeout(
