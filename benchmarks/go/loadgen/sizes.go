@@ -17,6 +17,9 @@ import (
 const (
 	podsPerNamespace = 2_000
 	pageKeys         = 500
+	// Calls of one kind that may be open. Without a limit, Go's etcd builds all late pages at once,
+	// and a stall of a minute costs it gigabytes.
+	openCallsMax = 16
 	// Keys are written in steps of this prime, so that the order of revisions is not that of keys.
 	stride = 1_000_003
 )
@@ -99,15 +102,23 @@ func runBeside(ctx context.Context, s *settings, clients []*clientv3.Client) (re
 	return r, nil
 }
 
-// paced starts a call at each interval until ctx ends, and waits for all of them.
+// paced starts a call at each interval until ctx ends, and waits for all of them. The wait for one
+// of openCallsMax places counts as latency, also if ctx ends first.
 func paced(ctx context.Context, every time.Duration, call func() error) sample {
 	var all sample
 	var lock sync.Mutex
 	var calls sync.WaitGroup
+	open := make(chan struct{}, openCallsMax)
 	for ticks := time.Tick(every); ctx.Err() == nil; <-ticks {
 		calls.Go(func() {
 			began := time.Now()
-			err := call()
+			var err error
+			select {
+			case open <- struct{}{}:
+				err = call()
+				<-open
+			case <-ctx.Done():
+			}
 			took := time.Since(began)
 			lock.Lock()
 			defer lock.Unlock()
