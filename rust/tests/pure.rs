@@ -10,6 +10,9 @@ mod x509;
 #[path = "../src/log/records.rs"]
 mod log_records;
 
+#[path = "../src/pages/cache.rs"]
+mod cache;
+
 #[path = "../src/runtime/rate.rs"]
 mod rate;
 

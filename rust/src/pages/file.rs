@@ -7,11 +7,12 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use crate::pages::cache::Cache;
 use crate::pages::format::{Block, Error, Large, Layout, META_BYTES, Page, Result, damage};
 
 /// Checksums are stored in groups of this many consecutive pages.
 pub const GROUP_PAGES: usize = 128;
-const CACHE_BYTES: usize = 16 << 20;
+const CACHE_BYTES: usize = 64 << 20;
 /// A value of more pages is not cached.
 const CACHED_PAGES_MAX: usize = 4;
 /// Direct I/O needs buffers at a multiple of this address.
@@ -42,24 +43,10 @@ struct Shared {
     /// By page number. LMDB rewrites only pages that no reader needs, so all readers share these.
     sums: Vec<u32>,
     changed_groups: BTreeSet<usize>,
-    /// A block is in the slot that its page number selects, or nowhere.
-    cache: Vec<Slot>,
-}
-
-#[derive(Clone, Default)]
-struct Slot {
-    block: Option<(u64, Block)>,
-    /// The page that was last read for this slot. Only its second read caches a page, so a scan
-    /// neither empties the cache nor fills memory that the processor has not cached.
-    candidate: u64,
+    cache: Cache,
 }
 
 impl Shared {
-    fn slot(&mut self, number: u64) -> &mut Slot {
-        let index = number as usize & (self.cache.len() - 1);
-        &mut self.cache[index]
-    }
-
     fn group(&mut self, group: usize) -> &mut [u32] {
         let end = (group + 1) * GROUP_PAGES;
         if self.sums.len() < end {
@@ -86,7 +73,7 @@ impl File {
         let Some(layout) = Layout::of(&head) else {
             return damage(0, "is not the start of a database");
         };
-        let cache = vec![Slot::default(); CACHE_BYTES / layout.page_bytes];
+        let cache = Cache::new(CACHE_BYTES, layout.page_bytes);
         let shared = Shared { sums: Vec::new(), changed_groups: BTreeSet::new(), cache };
         Ok(File { layout, file, direct, shared: Mutex::new(shared) })
     }
@@ -128,10 +115,10 @@ impl File {
         check_form: impl Fn(&Block) -> Result<()>,
     ) -> Result<Block> {
         if matches!(source, Source::Cache | Source::CacheOrFile) {
-            match &self.shared().slot(number).block {
-                Some((cached, block)) if *cached == number => return Ok(block.clone()),
-                _ if source == Source::Cache => return Err(Error::NotCached),
-                _ => {}
+            match self.shared().cache.get(number) {
+                Some(block) => return Ok(block.clone()),
+                None if source == Source::Cache => return Err(Error::NotCached),
+                None => {}
             }
         }
         let block = Arc::new(self.read(number, bytes, source)?);
@@ -144,11 +131,7 @@ impl File {
             }
         }
         if source == Source::CacheOrFile && bytes <= CACHED_PAGES_MAX * self.layout.page_bytes {
-            let mut shared = self.shared();
-            let slot = shared.slot(number);
-            if std::mem::replace(&mut slot.candidate, number) == number {
-                slot.block = Some((number, block.clone()));
-            }
+            self.shared().cache.offer(number, &block);
         }
         Ok(block)
     }
@@ -189,7 +172,7 @@ impl File {
                 let group = number as usize / GROUP_PAGES;
                 shared.group(group)[number as usize % GROUP_PAGES] = sum;
                 shared.changed_groups.insert(group);
-                shared.slot(number).block.take_if(|(cached, _)| *cached == number);
+                shared.cache.forget(number);
             }
         }
     }

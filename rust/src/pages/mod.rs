@@ -4,10 +4,11 @@
 //! writes, and this code reads. It never maps the file, and copies a page before it checks it.
 //! Python decides where the checksums are stored (`src/corum/backend/lmdb_checksums.py`).
 //!
-//! Read `format` (the bytes), `file` (checked reads and their cache), `rows` (look-ups and ranges),
+//! Read `format` (the bytes), `file` (checked reads) and its `cache`, `rows` (look-ups and ranges),
 //! `gather` (many values as one message), `walks` (computing and checking the checksums of whole
 //! trees), then `python`.
 
+mod cache;
 mod file;
 mod format;
 mod gather;
