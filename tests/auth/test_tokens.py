@@ -136,6 +136,24 @@ def test_a_jwt_is_valid_only_with_its_key_and_within_its_ttl() -> None:
     assert tokens.identify("nonsense", 1_000) is None
 
 
+def test_the_signature_of_a_jwt_is_checked_once_and_few_are_remembered(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("corum.auth.tokens.VERIFIED_MAX", 3)
+    tokens = JwtTokens("HS256", b"", b"secret", 300)
+    checked: list[str] = []
+    verify = tokens._verify
+    monkeypatch.setattr(tokens, "_verify", lambda token: checked.append(token) or verify(token))
+    first, *others = (tokens.assign("u", revision, 0) for revision in range(1, 6))
+    assert [tokens.identify(first, now_s) for now_s in (0, 299, 300)] == [
+        *[Identity("u", 1)] * 2,
+        None,
+    ]
+    assert checked == [first]
+    assert all(tokens.identify(token, 0) for token in (*others, first))
+    assert checked == [first, *others, first]
+
+
 def test_a_provider_without_a_private_key_cannot_sign() -> None:
     """Without the private key tokens are only checked; mismatched keys are refused at once."""
     public, private = keys()

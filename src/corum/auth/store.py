@@ -350,13 +350,13 @@ class AuthStore:
             raise errors.USER_EMPTY()
         if who.revision < self.revision:
             raise errors.AUTH_OLD_REVISION()
-        user = self._users.get(who.user)
-        if user is None:
-            raise errors.AUTH_PERMISSION_DENIED()
-        if ROOT in user.roles:
-            return None
-        access = self._access.get(user.name)
+        access = self._access.get(who.user)  # any change of the user or of a role drops it
         if access is None:
+            user = self._users.get(who.user)
+            if user is None:
+                raise errors.AUTH_PERMISSION_DENIED()
+            if ROOT in user.roles:
+                return None
             roles = [self._roles[role] for role in user.roles if role in self._roles]
             access = Access(each for role in roles for each in role.permissions)
             self._access[user.name] = access

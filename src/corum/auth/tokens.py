@@ -21,6 +21,8 @@ from corum.pb.text import without_surrogates
 PREFIX_LETTERS: Final = 16
 SIMPLE_TTL_NS: Final = 300 * NS_PER_S
 JWT_TTL_S: Final = 300
+VERIFIED_MAX: Final = 4_096
+"""JWTs whose signature need not be checked again. A check costs more than a request."""
 _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
 SIGN_METHODS: Final = frozenset(
@@ -235,6 +237,7 @@ class JwtTokens:
             raise TokenOptionsError("auth: invalid auth signature method")
         self._method = sign_method
         self._ttl_s = ttl_s
+        self._verified: dict[str, tuple[Identity, int, int]] = {}
         self._signer = jwt.PyJWS(algorithms=[])
         self._signer.register_algorithm(sign_method, _algorithm(sign_method))
         self._signing_key, self._checking_key = _keys(sign_method, public_key, private_key)
@@ -258,6 +261,19 @@ class JwtTokens:
 
         As in etcd, `exp` and `nbf` are optional, and the other registered claims are ignored.
         """
+        found = self._verified.get(token)
+        if found is None:
+            found = self._verify(token)
+            if found is None:
+                return None
+            if len(self._verified) >= VERIFIED_MAX:
+                self._verified.clear()
+            self._verified[token] = found
+        who, begins_s, ends_s = found
+        return None if now_s < begins_s or (ends_s and ends_s <= now_s) else who
+
+    def _verify(self, token: str) -> tuple[Identity, int, int] | None:
+        """Return the identity, `nbf` and `exp` of a token that has a valid signature and form."""
         import jwt
 
         try:
@@ -267,10 +283,11 @@ class JwtTokens:
             begins_s, ends_s = (_whole_number(claims.get(name, 0)) for name in ("nbf", "exp"))
         except (jwt.InvalidTokenError, KeyError, TypeError, ValueError, OverflowError):
             return None
-        if not isinstance(user, str) or now_s < begins_s or (ends_s and ends_s <= now_s):
+        if not isinstance(user, str):
             return None
         # Both values enter log entries, where Go etcd needs UTF-8 and 64 bits.
-        return Identity(without_surrogates(user), revision if 0 <= revision < 2**64 else 2**63)
+        who = Identity(without_surrogates(user), revision if 0 <= revision < 2**64 else 2**63)
+        return who, begins_s, ends_s
 
     def forget_user(self, user: str) -> None:
         """Do nothing: the new auth revision invalidates the tokens."""

@@ -319,10 +319,12 @@ def _identity(fields: bytes) -> Identity:
     return Identity(header.username, header.auth_revision)
 
 
-@lru_cache(1_024)
+_encode_user: Final = lru_cache(1_024)(encode_user)  # an Identity's hash is interpreted
+
+
 def mark(who: Identity) -> bytes:
     """Return the caller's fields of a RequestHeader."""
-    return encode_user(who.user, who.revision)
+    return _encode_user(who.user, who.revision)
 
 
 def own_mark(store: AuthStore) -> bytes:
