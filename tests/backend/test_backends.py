@@ -88,6 +88,17 @@ def test_the_newest_layer_wins(backend: Backend) -> None:
     assert backend.bucket(schema.AUTH).entries() == 0
 
 
+def test_pending_values_count_once_until_they_are_sealed(backend: Backend) -> None:
+    backend.put(schema.KEY, b"a", bytes(100))
+    assert backend.pending_bytes() == backend.pending_bytes() == 100
+    backend.delete(schema.KEY, b"b")
+    backend.put(schema.KEY, b"c", bytes(20))
+    assert backend.pending_bytes() == 120
+    backend.seal(1, 1)
+    backend.put(schema.KEY, b"d", bytes(3))
+    assert backend.pending_bytes() == 3
+
+
 def test_every_batch_carries_index_and_term(backend: Backend) -> None:
     """Nothing is committed without the index from which the log has to be replayed."""
     backend.put(schema.AUTH, b"k", b"1")

@@ -71,7 +71,7 @@ def test_few_calls_leave_the_compiled_modules(calls: Counter[tuple[str, str]]) -
             and path not in compiled
         }
     )
-    assert 0 < interpreted.total() / PUTS < 60, interpreted.most_common(20)
+    assert 0 < interpreted.total() / PUTS < 56, interpreted.most_common(20)
 
 
 def test_a_power_cut_loses_no_write_whose_commit_is_recorded_nowhere() -> None:

@@ -89,7 +89,7 @@ class LayeredBackend(ABC):
         return pending_rows(self.buckets, schema.ETCD_BUCKETS) + len(self._overlays)
 
     def pending_bytes(self) -> int:
-        return sum(map(len, filter(None, self.buckets[schema.KEY].pending.values())))
+        return self.buckets[schema.KEY].pending_bytes()
 
     @property
     def own_pending(self) -> int:

@@ -356,7 +356,26 @@ def _changed(
 class Bucket(Reader):
     """A writable bucket, owned by the loop. Writes go to `pending`."""
 
-    __slots__ = ()
+    __slots__ = ("_measured_bytes", "_measured_rows")
+
+    def __init__(self, base: Base, pending: Data, sealed: Data) -> None:
+        super().__init__(base, pending, sealed)
+        self._measured_rows = 0
+        self._measured_bytes = 0
+
+    def pending_bytes(self) -> int:
+        """Return the size of the pending values, each as of the first call that saw its key."""
+        pending = self.pending
+        for value in islice(reversed(pending.values()), len(pending) - self._measured_rows):
+            if value is not None:
+                self._measured_bytes += len(value)
+        self._measured_rows = len(pending)
+        return self._measured_bytes
+
+    def _begin_pending(self) -> None:
+        self.pending = {}
+        self._pending_keys = SortedKeys(self.pending)
+        self._measured_rows = self._measured_bytes = 0
 
     def put(self, key: bytes, value: bytes) -> None:
         self.pending[key] = value
@@ -372,8 +391,7 @@ class Bucket(Reader):
         """Seal the pending rows and return them. The previous batch must be committed."""
         assert not self._sealed, "a batch is already on its way to the disk"
         self._sealed, self._sealed_keys = self.pending, self._pending_keys
-        self.pending = {}
-        self._pending_keys = SortedKeys(self.pending)
+        self._begin_pending()
         return self._sealed
 
     def lay(self, name: str, overlay: Overlay) -> None:
@@ -388,8 +406,7 @@ class Bucket(Reader):
 
     def forget(self) -> None:
         """Drop the uncommitted writes, because the file is being replaced."""
-        self.pending = {}
-        self._pending_keys = SortedKeys(self.pending)
+        self._begin_pending()
         self._sealed = {}
         self._sealed_keys = SortedKeys(self._sealed)
 

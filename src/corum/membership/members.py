@@ -12,6 +12,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, Final
 
 from corum import errors
@@ -112,7 +113,7 @@ class Members:
         self.learners_max = 1
 
     def __iter__(self) -> Iterator[Member]:
-        return iter(sorted(self.by_id.values(), key=lambda m: m.id))
+        return iter(sorted(self.by_id.values(), key=attrgetter("id")))
 
     def __len__(self) -> int:
         return len(self.by_id)
