@@ -30,7 +30,8 @@ class Bench:
         self.failed: list[BaseException] = []
         config = NodeConfig(batch_interval_ns=INTERVAL_NS, batch_operations_max=OPERATIONS_MAX)
         ports = SimpleNamespace(jobs=self.jobs, metrics=Metrics())
-        context = SimpleNamespace(config=config, state=None, backend=self.backend, ports=ports)
+        state = Lone().node.state
+        context = SimpleNamespace(config=config, state=state, backend=self.backend, ports=ports)
         self.commits = Commits(context, int, lambda error: error and self.failed.append(error))
         self.commits.run(0, 0, 0)  # the first interval begins
 
