@@ -203,6 +203,15 @@ def test_steady_writes_are_committed_once_a_second_and_soon_after_the_last() -> 
     assert member.disk_index() == member.node.state.applied_index
 
 
+def test_the_file_has_its_final_size_a_second_after_the_last_commit() -> None:
+    member = Lone()
+    commits_in_three_seconds(member, 10)
+    member.turn(100)
+    assert member.backend.own_pending > 0
+    member.turn(1_000)
+    assert member.backend.own_pending == 0
+
+
 def test_large_writes_and_those_that_fill_the_quota_are_committed_at_the_next_tick() -> None:
     assert commits_in_three_seconds(Lone(), 1 << 20) >= 29
     member = Lone(quota_bytes=250_000)

@@ -23,7 +23,7 @@ from corum.server.writes.backend_commits import Commits
 ROWS_DEFAULT: Final = 1_000
 HOLDS_WAIT_NS: Final = 60 * NS_PER_S
 """How long a compaction waits for long reads, unless a caller waits or space is short."""
-GROWTH_PARTS: Final = 500
+GROWTH_PARTS: Final = 250
 """One commit may rewrite this fraction of a file without free pages.
 
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.

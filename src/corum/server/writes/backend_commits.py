@@ -55,6 +55,7 @@ class Commits:
         """The applied index at the last tick."""
         self.task = Task(self._step, follows_entries=True)
         self._next_ns = 0
+        self._idle_at_ns = IDLE_NS
         self._pending_bytes = 0
         """As of the last tick, or 0 if a batch was sealed since."""
         self.in_flight = False
@@ -108,7 +109,7 @@ class Commits:
         if self._stuck is not None:
             return now_ns >= self._next_ns
         pending = self._backend.pending_operations
-        if not pending and now_ns >= self._next_ns + IDLE_NS and self._backend.own_pending:
+        if not pending and now_ns >= self._idle_at_ns and self._backend.own_pending:
             self._backend.flush_own()
             return True
         return (
@@ -120,6 +121,7 @@ class Commits:
     def run(self, index: int, term: int, now_ns: int) -> None:
         """Seal the pending writes at `index`, and let a worker write them."""
         self._next_ns = now_ns + self._interval_ns
+        self._idle_at_ns = (now_ns if self._is_eager else self._next_ns) + IDLE_NS
         if self._stuck is not None:
             self._write(self._stuck, self._stuck_waiting, now_ns)
             return
