@@ -154,15 +154,21 @@ def _hold(client: Client, key: str, value: str, ttl_s: int, wait: Callable[[floa
     from corum.recipes import Presence, Session, Standing
 
     refusals: deque[ClientError] = deque(maxlen=1)
+    was_held = False
 
-    def announce(session: Session) -> Presence:
+    def announce(session: Session) -> Presence | None:
+        nonlocal was_held
         presence = Presence(session, key, value)
         try:
             presence.announce()
         except ClientError as error:
-            if not isinstance(error, Unavailable | DeadlineExceeded | SessionExpired):
-                refusals.append(error)
-            raise
+            if was_held or isinstance(error, Unavailable | DeadlineExceeded | SessionExpired):
+                raise
+            refusals.append(error)
+            return None  # `Standing` would log an error, and try again
+        if was_held:
+            click.echo(f"{key} is registered again", err=True)
+        was_held = True
         return presence
 
     with contextlib.closing(Standing(client, ttl_s, f"the key {key}", announce)) as standing:

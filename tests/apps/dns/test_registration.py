@@ -34,16 +34,18 @@ def test_a_registration_survives_deletions_outages_and_data_loss(
             other.put(KEY, "yours")
             assert held() == "yours", "others may write it"
         with corum.Member(client_url=url):
-            until(lambda: held() == "mine")
+            until(lambda: "is registered again" in capsys.readouterr().err)
+            assert held() == "mine"
             signal.set()
             holding.result(60)
             assert held() is None
 
 
-def test_permanent_errors_are_raised() -> None:
+def test_permanent_errors_are_raised(caplog: pytest.LogCaptureFixture) -> None:
     with (
         corum.Member() as member,
         corum.Client(member.endpoint) as client,
         pytest.raises(ClientError, match="key is not provided"),
     ):
         _hold(client, "", "mine", 30, threading.Event().wait)
+    assert "trying again" not in caplog.text
