@@ -101,7 +101,7 @@ def test_a_slow_sync_is_reported(tmp_path: Any) -> None:
     log = LogFiles(wal, Saved(), writer, jobs, fatal, logger=world.logger)
     world.lines.clear()
     for token, took_ns in ((1, SLOW_SYNC_NS), (2, SLOW_SYNC_NS + 1)):
-        assert log.write(token, HardState(1, 1, token), [], True)
+        assert log.write(token, HardState(token, 1, 0), [], True)
         log.synced(token, None, took_ns)
     assert world.lines == ["slow fdatasync"]
     jobs.run()

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from random import Random
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from corum.mvcc.watch.ranges import RangeIndex, prefix_end
+from corum.mvcc.watch.ranges import LEAF_MAX, RangeIndex, prefix_end
 
 KEY = st.binary(min_size=1, max_size=3).map(lambda raw: bytes(b"\x00ab\xff"[b % 4] for b in raw))
 
@@ -39,6 +41,23 @@ def test_lookups_match_brute_force(steps: list, probes: list[bytes]) -> None:
         expected = [n for n, probe in enumerate(probes) if holds(group.key, group.end, probe)]
         assert found.pop(group, []) == expected
     assert not found
+
+
+def test_lookups_match_brute_force_among_enough_intervals_for_several_trees() -> None:
+    """The intervals grow, shrink until the trees are rebuilt, and grow again."""
+    rng, index, live = Random(1), RangeIndex(), {}
+    keys = [b"%02d" % number for number in range(60)]
+    for size in (20 * LEAF_MAX, 3, 6 * LEAF_MAX, 0):
+        while len(live) != size:
+            if (len(live) < size) == (rng.random() < 0.9) or not live:
+                at = rng.randrange(1, len(keys) - 16)
+                span = keys[at], keys[at + rng.randint(1, 15)]
+                live[span] = index.group(*span)
+            else:
+                index.discard(live.pop(rng.choice(list(live))))
+            for probe in rng.sample(keys, 3):
+                found = sorted((group.key, group.end) for group in index.covering(probe))
+                assert found == sorted(span for span in live if holds(*span, probe))
 
 
 def test_a_prefix_end_skips_trailing_0xff() -> None:
