@@ -12,6 +12,7 @@ import gc
 import operator
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any
@@ -85,8 +86,9 @@ class LiveCode:
                 self._functions[wanted[thing.__code__.co_filename]].append(thing)
         self._probed: dict[Path, CodeType] = {}
 
-    def plant(self, mutant: Mutant) -> None:
-        self._swap(mutant.file, _compiled(mutant.file, mutated(mutant)))
+    def planter(self, mutant: Mutant) -> Callable[[], None]:
+        """Compile a mutant, and return a function that plants it."""
+        return partial(self._swap, mutant.file, _compiled(mutant.file, mutated(mutant)))
 
     def prepare_probes(self, mutants: Sequence[Mutant]) -> None:
         """Compile the code for `probe`, once for all forked processes."""

@@ -79,30 +79,30 @@ class Bench:
         without the mutant, and fail again with it.
         """
         left, passed = _in_order(tests, mutant), 0
+        plant = self._code.planter(mutant)
         while left and budget_s > 0:
-            rows = _in_child(partial(self._until_failure, mutant, left, budget_s))
+            rows = _in_child(partial(self._until_failure, plant, left, budget_s))
             count = sum(row.get("passed", False) for row in rows)
             passed += count
             if count == len(left) or rows[-1:] == [{"out_of_time": True}]:
                 break
             suspect, left = left[count], left[count + 1 :]
-            if self._passes(suspect, None) and not self._passes(suspect, mutant):
+            if self._passes(suspect, lambda: None) and not self._passes(suspect, plant):
                 return {"caught_by": suspect.name, "passed": passed}
             budget_s -= sum(row["cpu_s"] for row in rows) + suspect.cpu_s
         return {"caught_by": "", "passed": passed}
 
-    def _passes(self, test: Test, mutant: Mutant | None) -> bool:
-        rows = _in_child(lambda: self._until_failure(mutant, [test], math.inf))
+    def _passes(self, test: Test, plant: Callable[[], None]) -> bool:
+        rows = _in_child(lambda: self._until_failure(plant, [test], math.inf))
         return any(row["passed"] for row in rows)
 
     def _until_failure(
-        self, mutant: Mutant | None, tests: list[Test], budget_s: float
+        self, plant: Callable[[], None], tests: list[Test], budget_s: float
     ) -> Iterator[Row]:
         try:
-            if mutant is not None:
-                self._code.plant(mutant)
-        except Exception:  # a fault of this tool, which must not count as a catch
-            yield {"error": f"cannot plant {mutant}"}
+            plant()
+        except Exception as error:  # a fault of this tool, which must not count as a catch
+            yield {"error": f"cannot plant the mutant: {error!r}"}
             raise
         for row in self._run(tests):
             yield row
