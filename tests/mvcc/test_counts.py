@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from corum.backend.memory_backend import MemoryBackend
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.counts import KeyCounts, Uncounted
+from corum.mvcc.counts import KeyCounts, OverBudget, Uncounted
+from corum.mvcc.store import Store
 
 NUMBERS = st.integers(0, 60)
 
@@ -88,3 +91,22 @@ def test_a_count_over_its_row_budget_continues_at_the_next_call() -> None:
             found.append(keys.count(counts, b"05", b"85", budget=20))
         assert keys.walked <= 20 + 5 * LIMITS.segment_rows
     assert found == [80, 80]
+
+
+@pytest.mark.parametrize(("later", "is_cheap"), [(1, True), (11, True), (40, False)])
+def test_a_past_count_costs_as_much_as_the_changes_since(later: int, is_cheap: bool) -> None:
+    """The budget does not suffice to look at all keys."""
+    store = Store(MemoryBackend(), thresholds=Thresholds(chunk_keys=4))
+    write = store.begin()
+    for number in range(400):
+        write.put(b"%03d" % number, b"", 0)
+    write.end()
+    for number in range(later):
+        write = store.begin()
+        if number % 3:
+            write.put(b"new %d" % number, b"", 0)
+        else:
+            write.delete_key(b"%03d" % number)
+        write.end()
+    with nullcontext() if is_cheap else pytest.raises(OverBudget):
+        assert store.reads.count(b"\0", None, 2, 100) == 400

@@ -78,6 +78,13 @@ def test_a_joining_member_answers_no_method() -> None:
     assert (wire.replies, wire.sent, wire.failures) == ({}, [], {})
 
 
+def test_a_removed_member_reports_its_status_until_it_exits() -> None:
+    member = Member()
+    member.node.members.by_id.clear()
+    status = member.transport.replies[member.start(MAINTENANCE + "Status")]
+    assert not rpc.StatusResponse.FromString(status).isLearner
+
+
 def test_each_ended_call_is_counted_once_by_its_status() -> None:
     member = Member()
     watch = "/etcdserverpb.Watch/Watch"

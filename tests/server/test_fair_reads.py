@@ -329,3 +329,12 @@ def test_an_expensive_read_is_not_starved_by_cheap_ones() -> None:
         queue.add(ticket(client), 10)
         taken.append(queue.take())
     assert expensive in taken
+
+
+def test_a_page_whose_copy_fails_gets_the_error_and_holds_nothing() -> None:
+    member = Member()
+    member.backend.gather = lambda *_: Mock(side_effect=errors.COMPACTED())
+    member.ask("client", [OTHER], MEDIUM)
+    member.turn()
+    assert member.transport.failures == {OTHER: (errors.COMPACTED.code, errors.COMPACTED.text)}
+    assert member.ranges.medium.held_bytes == 0

@@ -43,3 +43,10 @@ def test_a_transfer_waits_one_election_timeout_for_a_leader() -> None:
     assert results == [[]]
     handover.tick(1_000_000_000)
     assert "leader transfer took too long" in str(results[0])
+
+
+def test_a_transfer_to_the_leader_itself_succeeds_at_once() -> None:
+    _, handover, results = asked(ME)
+    assert results == [[None]]
+    handover.tick(2 * NS_PER_S)
+    assert results == [[None]]

@@ -5,12 +5,13 @@ from typing import Any
 
 import pytest
 
-from corum import errors
+from corum import errors, v2store
 from corum.backend import schema
 from corum.common.values import NS_PER_S, MemberId
 from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.server.cluster.reconfiguration import conf_state_json
+from corum.server.cluster.v2_members import V2Members
 from corum.server.core.peering import NoPeers
 from support.lone_node import PEER, Lone
 
@@ -94,6 +95,18 @@ def test_peer_urls_change_and_the_name_stays() -> None:
     assert (found.name, found.peer_urls) == ("one", ["http://127.0.0.1:12380"])
 
 
+def test_a_member_leaves_only_when_it_is_the_one_removed() -> None:
+    lone = Lone()
+    moved = Member(lone.node.members.local, ["http://127.0.0.1:8"])
+    assert change(lone, UPDATE, moved.id, moved.to_json()) is None
+    assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None
+    assert change(lone, REMOVE, OTHER.id) is None
+    assert change(lone, REMOVE, moved.id) is errors.MEMBER_NOT_ENOUGH_STARTED
+    assert not lone.was_removed
+    logged = [line for line in lone.lines if line.endswith(" member")]
+    assert logged[-3:] == ["updated member", "added member", "removed member"]
+
+
 def test_only_a_learner_is_promoted() -> None:
     """Promoting a voter or an unknown member is an error."""
     lone = Lone()
@@ -162,6 +175,31 @@ def test_membership_changes_need_connected_members() -> None:
     checks.strict = False
     assert refusal(checks.check_add, new) is None
     assert refusal(checks.check_remove, two) is None
+
+
+def test_a_member_that_has_never_started_blocks_changes_that_need_its_vote() -> None:
+    lone = Lone(name="one")
+    node, checks = lone.node, lone.node.cluster.reconfiguration
+    node.members.add(Member(MemberId(2), ["http://127.0.0.1:2"]))
+    node.state.now_ns, lone.peers = 60 * NS_PER_S, Reachable({2: 1})
+    voter = Member(MemberId(9), ["http://127.0.0.1:9"])
+    assert refusal(checks.check_add, voter) is errors.MEMBER_NOT_ENOUGH_STARTED
+    assert refusal(checks.check_add, OTHER) is None
+    assert refusal(checks.check_remove, node.members.local) is errors.MEMBER_NOT_ENOUGH_STARTED
+    assert refusal(checks.check_remove, 2) is None
+    assert refusal(checks.check_add, node.members.me) is errors.MEMBER_EXIST
+    assert refusal(checks.check_remove, 9) is errors.MEMBER_NOT_FOUND
+    node.members.add(OTHER)
+    lone.peers = Reachable({OTHER.id: 1})
+    assert refusal(checks.check_remove, OTHER.id) is None, "a learner has no vote to lose"
+
+
+@pytest.mark.parametrize("path", ["/0/members", "/0/members/abc", "/0/removed_members"])
+def test_empty_folders_of_the_v2_store_list_no_members(path: str) -> None:
+    store = v2store.Store()
+    v2store.apply(store, v2store.Request("PUT", path, dir=True), 0)
+    found = V2Members(store, Lone().node.members, int).members_then()
+    assert (found.by_id, found.removed) == ({}, set())
 
 
 @pytest.mark.parametrize(

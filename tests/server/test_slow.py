@@ -11,6 +11,7 @@ from corum.pb import rpc
 from corum.pb.codec.requests import range_of
 from corum.raft import HardState
 from corum.server.core import operations as op
+from corum.server.core.slowness import Slowness
 from corum.wal import Wal
 from daemon.test_log_files import Saved, Writer, fatal
 from support.lone_node import CALLER, HandJobs, Lone
@@ -91,6 +92,17 @@ def test_a_long_turn_is_not_reported_as_a_clock_jump() -> None:
     member.turn(100, slow)
     member.turn(100)
     assert "the wall clock jumped" not in member.lines[said:]
+
+
+def test_a_missing_leader_is_reported_once_after_three_election_timeouts() -> None:
+    member, reported = Lone(), []
+    slowness = Slowness(1, 10, member.logger, member, lambda: reported.append(member.now_ns))
+    changes = {5: (0, 0), 100: (2, 0), 110: (0, 3), 200: (3, 0), 210: (0, 0)}
+    for member.now_ns in range(300):
+        if member.now_ns in changes:
+            slowness.leader_changed(*changes[member.now_ns], member.now_ns)
+        slowness.tick(member.now_ns)
+    assert reported == [230]
 
 
 def test_a_slow_sync_is_reported(tmp_path: Any) -> None:

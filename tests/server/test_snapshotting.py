@@ -9,7 +9,7 @@ from corum import v2store
 from corum.backend.thresholds import Thresholds
 from corum.daemon.memory_log import MemoryLog
 from corum.pb import rpc
-from corum.raft import Snapshot
+from corum.raft import Message, MessageType, Snapshot
 from corum.raft.messages import payload_bytes
 from corum.server.core import operations as op
 from corum.server.upkeep.log_snapshots import BYTES_PER_ENTRY, FREE_BYTES
@@ -147,3 +147,12 @@ def test_a_snapshot_holds_the_voters_and_the_v2_store(lone: Lone, log: Recording
     assert snapshot.conf_state.voters == (lone.node.members.local,)
     root = json.loads(snapshot.data)["Root"]
     assert set(root["Children"]) >= {"0", "1"}
+
+
+def test_a_waiting_snapshot_is_answered_when_a_newer_one_replaces_it() -> None:
+    installation, answered = Lone().node.installation, []
+    installation.installing = True
+    for name in ("older", "newer"):
+        offer = Message(MessageType.SNAP)
+        installation.offer(offer, lambda error, name=name: answered.append((name, error)))
+    assert answered == [("older", None)]

@@ -1,5 +1,10 @@
 """v2 requests in the log as Go members write them."""
 
+from dataclasses import astuple
+from typing import Any
+
+import pytest
+
 from corum import v2store
 from corum.common.values import MemberId
 from corum.membership.members import Member
@@ -44,3 +49,17 @@ def test_member_changes_are_counted_in_the_v2_stats_as_in_etcd() -> None:
 def test_a_method_that_is_not_utf8_is_read_as_text() -> None:
     """Protobuf returns bytes for it, which compiled code would refuse."""
     assert decode(b"\x08\x01\x12\x01\xff")[1].method == "\udcff"
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        *({name: True} for name in ("dir", "prev_exist", "recursive", "sorted", "refresh")),
+        *({name: 7} for name in ("prev_index", "expiration_ns", "time_ns")),
+        *({"prev_value": "old"}, {"prev_exist": False}, {}),
+    ],
+)
+def test_each_option_alone_survives_the_log(option: dict[str, Any]) -> None:
+    request = Request("PUT", "/1/k", "v", **option)
+    identity, found = decode(encode(request, IDENTITY))
+    assert (identity, astuple(found)) == (5, astuple(request))

@@ -193,6 +193,15 @@ def test_progress_request_of_a_blocked_stream_waits(hub: WatchHub) -> None:
     assert not hub.has_work
 
 
+def test_a_closed_stream_gets_no_progress_that_it_was_waiting_for(hub: WatchHub) -> None:
+    hub.create(1, b"a")
+    hub.blocked(1)
+    hub.progress(1)
+    hub.close(1)
+    assert not hub.has_work
+    assert hub.sync_slice() == []
+
+
 def test_progress_is_sent_only_in_intervals_without_events(hub: WatchHub, store: FakeStore) -> None:
     """Watchers that requested progress get it once per interval in which they had no event."""
     hub.create(1, b"a", progress_notify=True)

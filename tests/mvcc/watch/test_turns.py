@@ -100,6 +100,22 @@ def test_a_watcher_does_not_wait_for_the_sweep_of_a_much_longer_history() -> Non
     assert 1 in dict(hub.sync_slice() + hub.sync_slice())
 
 
+def test_a_step_of_a_sweep_serves_a_limited_number_of_watchers() -> None:
+    store = FakeStore()
+    store.transact((b"k", b"v"))
+    for _ in range(100):
+        store.transact((b"other", b"v"))
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=5, slice_watchers_max=10))
+    for stream in range(60):
+        hub.open(stream, 0, 1, stream)
+        hub.create(stream, b"k", start_revision=1)
+    steps = []
+    while hub.has_work:
+        steps.append([stream for stream, _ in hub.sync_slice()])
+    assert max(map(len, steps)) <= 2 * (10 + 5), "a sweep's step and a turn"
+    assert sorted(stream for step in steps for stream in step) == list(range(60))
+
+
 def test_a_sweep_ends_although_writes_go_on() -> None:
     store = FakeStore()
     for _ in range(100):

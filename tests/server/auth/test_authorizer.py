@@ -205,6 +205,19 @@ def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
     users.authorizer.lease(meta("thief"), 9)
 
 
+def test_an_owner_does_not_matter_once_its_lease_has_keys_or_has_ended(users: Users) -> None:
+    """The keys' permissions then decide, or the answer is that the lease does not exist."""
+    users.apply(users.entry("lease_grant", rpc.LeaseGrantRequest(ID=9, TTL=60), "root"))
+    users.lessor.grant(LeaseId(9), 60, 0)
+    with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+        users.authorizer.lease(meta("u"), 9)
+    users.authorizer.lease(meta("u"), 9, write=False)
+    users.lessor.attach(LeaseId(9), b"s2")
+    users.authorizer.lease(meta("u"), 9)
+    users.lessor.revoke(LeaseId(9))
+    users.authorizer.lease(meta("u"), 9)
+
+
 def test_an_expiry_is_not_stopped_by_changed_permissions(users: Users) -> None:
     """As in etcd, an admin's auth revision may be outdated in a lease request."""
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)

@@ -84,6 +84,35 @@ def test_wrong_passwords_get_increasing_delays() -> None:
     assert guesses.answered[3:] == ["root"]
 
 
+def delay_ms(guesses: Guesses, who: LoginAttempt) -> int:
+    """Fail once, and return how long the answer takes, in whole ticks."""
+    guesses.answered.clear()
+    guesses.start(who)
+    guesses.lone.jobs.run()
+    began_ns = guesses.lone.now_ns
+    while not guesses.answered:
+        guesses.lone.turn(100)
+    return (guesses.lone.now_ns - began_ns) // 1_000_000
+
+
+def test_delays_double_up_to_a_limit_and_end_after_a_pause() -> None:
+    guesses = Guesses()
+    delays = [delay_ms(guesses, ROOT) for _ in range(11)]
+    assert delays == [0, 0, 0, 100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000]
+    guesses.lone.turn(logins.FORGET_NS // 1_000_000 - 5_000)
+    assert delay_ms(guesses, ROOT) == 0
+
+
+def test_the_clients_that_failed_last_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each failure has two records: for the user at its address, and for the address."""
+    monkeypatch.setattr(logins, "REMEMBERED_MAX", 4)
+    guesses, others = Guesses(), [LoginAttempt("u", f"10.0.1.{n}") for n in range(6)]
+    for other in others[:4]:
+        delays = [delay_ms(guesses, who) for who in (ROOT, other)]
+    assert delays == [100, 0]
+    assert [delay_ms(guesses, who) for who in (*others[4:], ROOT)] == [0, 0, 0]
+
+
 def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
     """Correct logins from that address, which may be a proxy's, are not refused."""
     guesses = Guesses()

@@ -1,0 +1,42 @@
+"""A compaction deletes at the pace that its flags ask for, and answers when the rows are gone."""
+
+from __future__ import annotations
+
+import pytest
+
+from corum.backend import schema
+from corum.common.values import NS_PER_MS
+from corum.pb import rpc
+from corum.server.core import operations as op
+from support.build import put
+from support.lone_node import Lone
+
+VERSIONS, CALL = 40, 1_000
+
+
+def compact(rows: int) -> tuple[int, int]:
+    """Return the number of slices, and the milliseconds until the answer."""
+    member = Lone(compaction_rows=rows, compaction_pause_ns=50 * NS_PER_MS)
+    for _ in range(VERSIONS):
+        member.propose(op.PUT, put("k"))
+    member.turn(1_000)
+    node, request = member.node, rpc.CompactionRequest(revision=VERSIONS + 1)
+    data, answer = request.SerializeToString(), node.maintenance.compactions.answer
+    began_ns = member.now_ns
+    member.turn(0, lambda: node.proposals.add(op.COMPACTION, data, request, CALL, answer))
+    for _ in range(200):
+        if CALL not in member.transport.replies:
+            member.turn(10)
+    assert len(member.backend.range(schema.KEY)) == 1
+    assert member.disk_index() == node.state.applied_index
+    measured = member.metrics.mvcc
+    assert measured.db_compaction_keys_total.value == VERSIONS - 1
+    took_ms = (member.now_ns - began_ns) // NS_PER_MS
+    assert measured.db_compaction_total_duration_milliseconds.sum == pytest.approx(took_ms, abs=10)
+    return sum(measured.db_compaction_pause_duration_milliseconds.counts), took_ms
+
+
+def test_slices_have_the_given_size_and_pauses() -> None:
+    (usual_slices, usual_ms), (slices, took_ms) = compact(0), compact(VERSIONS // 4)
+    assert slices >= usual_slices + 3
+    assert usual_ms < 3 * 50 <= took_ms

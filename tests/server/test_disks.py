@@ -1,0 +1,129 @@
+"""How a member judges its disks, full, hanging or slow, on a clock that the test moves."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from corum.backend import BackendFull
+from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.server.cluster.disk_health import TOLERANCE_MAX, StallTimer
+from corum.server.core.commit_race import WINDOW_SAMPLES, CommitRace
+from support.lone_node import Lone
+
+TICK_NS = 100 * NS_PER_MS
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+@pytest.mark.parametrize(
+    ("disk", "full", "freed"),
+    [
+        ("log", "no free space for the log: refusing writes", "the log has free space again"),
+        ("backend", "failed to commit to the backend", "the backend has free space again"),
+    ],
+)
+def test_a_member_with_a_full_disk_says_so_and_leaves_the_cluster_to_the_others(
+    disk: str, full: str, freed: str, is_alone: bool
+) -> None:
+    member, lags = Lone(), []
+    node, state, member.replica_lags = member.node, member.node.state, lags.append
+    if not is_alone:
+        state.conf_state = replace(state.conf_state, voters=(node.members.local, 2, 3))
+
+    def report(error: str | None) -> list[str]:
+        member.lines.clear()
+        if disk == "log":
+            member.log.full = error
+        else:
+            node.disk.commit_ended(error and BackendFull(error))
+        member.turn()
+        return [line for line in member.lines if line in (full, freed)]
+
+    raises_alarm = is_alone and disk == "backend"
+    assert report("no space") == [full]
+    assert (state.is_silent, state.leader == 0) == (not is_alone, not is_alone)
+    assert node.stores.alarms.no_space == raises_alarm
+    assert report(None) == [freed] * (not raises_alarm)
+    assert (state.is_silent, state.is_leader) == (False, True)
+    assert lags == [not is_alone, False] * (not raises_alarm)
+    assert report(None) == []
+    assert member.failure is None
+
+
+def ticks_until(timer: StallTimer, fact: str) -> int:
+    for ticks in range(1, 1_000):
+        timer.tick(TICK_NS)
+        if getattr(timer, fact):
+            return ticks
+    raise AssertionError(fact)
+
+
+@pytest.mark.parametrize(("usual", "tolerated"), [(0, 10), (8, 16), (100, 10 * TOLERANCE_MAX)])
+def test_a_write_hangs_after_the_limit_and_twice_the_usual_time(usual: int, tolerated: int) -> None:
+    """All in ticks. A write is timed from the first tick that sees it."""
+    writer = SimpleNamespace(in_flight=True, finished_total=0)
+    timer = StallTimer("wal", "", writer, 10 * TICK_NS)
+    for _ in range(usual):
+        timer.tick(TICK_NS)
+    writer.in_flight, writer.finished_total = False, 1
+    for _ in range(20):
+        timer.tick(TICK_NS)
+    assert (timer.pending_ns, timer.is_stalled, timer.hangs) == (0, False, False)
+    writer.in_flight = True
+    assert ticks_until(timer, "hangs") == 1 + tolerated
+
+
+def test_a_stall_is_logged_and_measured_but_a_paused_process_is_not_one() -> None:
+    member = Lone()
+    member.turn(100)
+    stalled = member.metrics.disk.stalled.labels("backend", "")
+    pending = member.metrics.disk.write_pending_seconds.labels("backend", "")
+    member.node.commits.in_flight = True
+    for after_ms in (100, 60_000):
+        member.turn(after_ms)
+    assert (stalled.value, pending.value) == (0, pytest.approx(1 / 3))
+    for _ in range(20):
+        member.turn(100)
+    assert (stalled.value, pending.value) == (1, pytest.approx(2 + 1 / 3))
+    member.node.commits.in_flight = False
+    for _ in range(2):
+        member.turn(100)
+    assert (stalled.value, pending.value) == (0, 0)
+    stalls = [line for line in member.lines if "stalled" in line]
+    assert stalls == ["disk write is stalled", "stalled disk write ended"]
+
+
+class Race:
+    """A leader whose followers commit each entry after 5 ms."""
+
+    def __init__(self) -> None:
+        self.log = SimpleNamespace(last_index=0, committed=0, unstable=SimpleNamespace(offset=1))
+        self.raft: Any = self
+        self.term, self.now_ns = 1, 0
+        self.race = CommitRace(self.raft)
+
+    def entries(self, *syncs_ms: int, every_ms: int = 300) -> bool:
+        for sync_ms in syncs_ms:
+            self.log.last_index += 1
+            self.race.proposed(self.now_ns)
+            self.log.committed += 1
+            for after_ms in (5, 6):
+                self.race.observe(self.now_ns + after_ms * NS_PER_MS, NS_PER_S)
+            self.log.unstable.offset += 1
+            self.now_ns += every_ms * NS_PER_MS
+            self.race.observe(self.now_ns, sync_ms * NS_PER_MS)
+        return self.race.is_lost
+
+
+def test_a_leader_is_slow_if_most_syncs_of_a_window_take_twice_the_followers_time() -> None:
+    race, slow, fast = Race(), 21, 20
+    assert not race.entries(*[slow] * (WINDOW_SAMPLES - 1))
+    assert race.entries(fast)
+    assert not race.entries(*[slow] * 5, *[fast] * 3)
+    assert race.entries(*[slow] * 6, *[fast] * 2)
+    race.term = 2
+    assert not race.entries(*[slow] * 19, every_ms=100)
+    assert race.entries(slow, every_ms=100)
