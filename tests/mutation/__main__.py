@@ -28,7 +28,7 @@ import pytest
 
 from mutation.live import LiveCode
 from mutation.mutants import Mutant, mutants_of
-from mutation.trials import Bench, Row, Test
+from mutation.trials import Bench, Reached, Row, Test
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ("server", "raft", "mvcc", "lease.py")
@@ -92,10 +92,7 @@ class Check:
             for seed in range(options.seed, options.seed + SEEDS_AHEAD + 1)
         ]
 
-    def _survey(
-        self, bench: Bench, sample: list[Mutant], probed: list[Mutant]
-    ) -> dict[str, list[Test]]:
-        """Return, by a mutant's name, the passing tests in which it makes a difference."""
+    def _survey(self, bench: Bench, sample: list[Mutant], probed: list[Mutant]) -> Reached:
         files, names = sorted(bench.files), {mutant.name for mutant in sample}
         keys = [_digest(self._source, bench.files[file], file.read_bytes()) for file in files]
         results = self._kept(
@@ -104,7 +101,7 @@ class Check:
             lambda at: {"probed": [one.name for one in probed], "rows": bench.survey(files[at])},
             is_enough=lambda survey: names <= set(survey["probed"]),
         )
-        reached: dict[str, list[Test]] = defaultdict(list)
+        reached: Reached = defaultdict(list)
         for place, (file, survey) in enumerate(zip(files, results, strict=True), 1):
             passed = [row for row in survey["rows"] if row["passed"]]
             counts = f"{len(passed)} of {len(bench.files[file])} tests pass"
@@ -115,7 +112,7 @@ class Check:
                     reached[name].append(Test(row["test"], row["cpu_s"], row["wall_s"]))
         return reached
 
-    def _try(self, bench: Bench, sample: list[Mutant], reached: dict[str, list[Test]]) -> list[Row]:
+    def _try(self, bench: Bench, sample: list[Mutant], reached: Reached) -> list[Row]:
         budget_s = self._options.seconds
 
         def trial(at: int) -> Row:
@@ -125,7 +122,7 @@ class Check:
                 row = json.loads(caught.read_text())
                 if any(test.name == row["caught_by"] for test in reached[mutant.name]):
                     return row
-            row = bench.trial(mutant, reached[mutant.name], budget_s)
+            row = bench.trial(mutant, reached, budget_s)
             if row["caught_by"]:
                 _save(caught, row)
             return row

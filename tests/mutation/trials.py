@@ -47,6 +47,10 @@ class Test:
     wall_s: float
 
 
+Reached = dict[str, list[Test]]
+"""By a mutant's name, the passing tests in which it makes a difference."""
+
+
 class Bench:
     """The collected tests and the loaded code. As a plugin, it hears of each test's result."""
 
@@ -72,13 +76,13 @@ class Bench:
 
         return _in_child(rows)
 
-    def trial(self, mutant: Mutant, tests: list[Test], budget_s: float) -> Row:
+    def trial(self, mutant: Mutant, reached: Reached, budget_s: float) -> Row:
         """Return the test that catches the mutant, if any, and how many have passed.
 
         A test that fails is run twice more, so that a busy machine catches nothing. It must pass
         without the mutant, and fail again with it.
         """
-        left, passed = _in_order(tests, mutant), 0
+        left, passed = _in_order(mutant, reached), 0
         plant = self._code.planter(mutant)
         while left and budget_s > 0:
             rows = _in_child(partial(self._until_failure, plant, left, budget_s))
@@ -124,8 +128,17 @@ class Bench:
             yield {"test": test.name, "passed": self._has_passed, **times}
 
 
-def _in_order(tests: list[Test], mutant: Mutant) -> list[Test]:
-    """Sort by cost. A test counts as dearer after similar ones, and as cheaper near the mutant."""
+def _in_order(mutant: Mutant, reached: Reached) -> list[Test]:
+    """Sort the mutant's tests by cost.
+
+    A test counts as dearer after similar ones. It counts as cheaper if its path is near the mutant,
+    or if it reaches places of the mutant's file that few others do.
+    """
+    tests, file = reached[mutant.name], mutant.name.partition(" ")[0]
+    focus: dict[Test, float] = defaultdict(float)
+    for name, others in reached.items():
+        for test in others if name.startswith(f"{file} ") else ():
+            focus[test] += 1 / len(others)
     near = (mutant.file.stem, mutant.file.parent.name)
     similar: Counter[str] = Counter()
     costs: dict[Test, float] = {}
@@ -133,7 +146,7 @@ def _in_order(tests: list[Test], mutant: Mutant) -> list[Test]:
         function = test.name.partition("[")[0]
         similar[function] += 1
         nearness = sum(part in test.name for part in near)
-        costs[test] = test.cpu_s * similar[function] / NEAR_FACTOR**nearness
+        costs[test] = test.cpu_s * similar[function] / NEAR_FACTOR**nearness / focus[test]
     return sorted(tests, key=costs.__getitem__)
 
 
