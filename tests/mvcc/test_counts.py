@@ -93,8 +93,13 @@ def test_a_count_over_its_row_budget_continues_at_the_next_call() -> None:
     assert found == [80, 80]
 
 
-@pytest.mark.parametrize(("later", "is_cheap"), [(1, True), (11, True), (40, False)])
-def test_a_past_count_costs_as_much_as_the_changes_since(later: int, is_cheap: bool) -> None:
+@pytest.mark.parametrize(
+    ("later", "budget", "is_cheap"),
+    [(1, 100, True), (11, 100, True), (11, 10, False), (40, 100, False)],
+)
+def test_a_past_count_costs_as_much_as_the_changes_since(
+    later: int, budget: int, is_cheap: bool
+) -> None:
     """The budget does not suffice to look at all keys."""
     store = Store(MemoryBackend(), thresholds=Thresholds(chunk_keys=4))
     write = store.begin()
@@ -109,4 +114,4 @@ def test_a_past_count_costs_as_much_as_the_changes_since(later: int, is_cheap: b
             write.delete_key(b"%03d" % number)
         write.end()
     with nullcontext() if is_cheap else pytest.raises(OverBudget):
-        assert store.reads.count(b"\0", None, 2, 100) == 400
+        assert store.reads.count(b"\0", None, 2, budget) == 400

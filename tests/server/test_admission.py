@@ -7,60 +7,25 @@ from typing import Any
 import pytest
 
 from corum import errors
-from corum.api.grpc.dispatch import BACKLOG_BYTES_MAX, Calls
+from corum.api.grpc.dispatch import BACKLOG_BYTES_MAX
 from corum.api.grpc.methods import METHODS
 from corum.auth import Identity
 from corum.common.values import MIB
 from corum.pb import rpc
-from corum.server.assembly import services_of
+from corum.raft import Message, MessageType
+from corum.raft.messages import CAMPAIGN_TRANSFER
 from corum.server.auth.authorizer import mark
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.core.proposals import APPLY_GAP_MAX
 from corum.server.policies import AUTH, KV, LEASE, MAINTENANCE, POLICIES, WATCH
 from corum.server.readiness import WAITING_BYTES_MAX
-from support.lone_node import Lone, as_applied
+from support.lone_member import Member
+from support.lone_node import as_applied
 
 TIMED_OUT = (errors.UNAVAILABLE, errors.TIMEOUT.text)
+NEWER_VOTE = Message(MessageType.VOTE, sender=2, term=9, context=CAMPAIGN_TRANSFER)
 CREATE = rpc.WatchRequest(create_request={"key": b"k"})
-
-
-class Member(Lone):
-    """A node with its gRPC methods. Call ids start at 101."""
-
-    def __init__(self, **options: Any) -> None:
-        super().__init__(bcrypt_cost=4, **options)
-        self.calls = Calls(services_of(self.node), self.metrics)
-        self.last = 100
-
-    def start(self, path: str, *requests: Any, token: str = "") -> int:
-        self.last += 1
-        method, meta = self.calls.index[path], http_meta(token, None)
-        messages = [request.SerializeToString() for request in requests]
-        if METHODS[method][1] == "bidi":
-            self.calls.open_stream(self.last, method, meta)
-            for message in messages:
-                self.calls.stream_message(self.last, message)
-        else:
-            self.calls.call(self.last, method, b"".join(messages), meta)
-        self.turn()
-        return self.last
-
-    def catch_up(self) -> None:
-        self.turn(0, self.node.raft.campaign)
-
-    def add_users(self) -> None:
-        for name in ("root", "a", "b"):
-            self.start(AUTH + "UserAdd", rpc.AuthUserAddRequest(name=name, password="pw"))
-        self.start(AUTH + "UserGrantRole", rpc.AuthUserGrantRoleRequest(user="root", role="root"))
-
-    def log_in(self, name: str, password: str = "pw") -> str:
-        request = rpc.AuthenticateRequest(name=name, password=password)
-        reply = self.transport.replies.get(self.start(AUTH + "Authenticate", request), b"")
-        return rpc.AuthenticateResponse.FromString(reply).token
-
-    def watch_responses(self) -> list[Any]:
-        return [rpc.WatchResponse.FromString(message) for _, message in self.transport.sent]
 
 
 def test_every_method_has_a_policy() -> None:
@@ -106,6 +71,15 @@ def test_waiting_calls_run_when_the_member_has_caught_up_unless_cancelled() -> N
     member.turn()
     assert list(member.transport.replies) == [kept]
     assert member.node.stores.kv.revision == 2
+
+
+def test_a_stop_ends_the_calls_that_wait_for_a_start_or_a_leader() -> None:
+    starting, leaderless = Member(elect=False), Member()
+    leaderless.turn(0, lambda: leaderless.node.raft.step(NEWER_VOTE))
+    for member in (starting, leaderless):
+        call = member.start(KV + "Put", rpc.PutRequest(key=b"k"))
+        member.node.loop.stop()
+        assert member.transport.failures == {call: (errors.STOPPED.code, errors.STOPPED.text)}
 
 
 def test_a_postponed_stream_replays_its_messages_and_half_close_in_order() -> None:

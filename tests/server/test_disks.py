@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -101,9 +100,8 @@ class Race:
 
     def __init__(self) -> None:
         self.log = SimpleNamespace(last_index=0, committed=0, unstable=SimpleNamespace(offset=1))
-        self.raft: Any = self
         self.term, self.now_ns = 1, 0
-        self.race = CommitRace(self.raft)
+        self.race = CommitRace(self)
 
     def entries(self, *syncs_ms: int, every_ms: int = 300) -> bool:
         for sync_ms in syncs_ms:

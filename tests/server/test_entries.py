@@ -95,3 +95,14 @@ def test_a_transaction_that_protobuf_decodes_also_becomes_a_plan() -> None:
     request = txn(success=[put("k", "v")])
     data = Whole(ID=7, txn=request).SerializeToString()
     assert decode(Entry(data=data)) == (7, op.TXN, plan_of(request))
+
+
+@pytest.mark.parametrize("request_", WRITES)
+def test_a_write_with_an_unknown_field_has_the_same_type(request_: dict[str, Any]) -> None:
+    """The hand-written decoder leaves such an entry to protobuf."""
+    data = entry(5, **request_)
+    padded = b"\xf8\xff\x03\x01" + data
+    with pytest.raises(Unusual):
+        key_write(padded)
+    usual, unusual = (decode(Entry(data=one)) for one in (data, padded))
+    assert (*unusual[:2], type(unusual[2])) == (*usual[:2], type(usual[2]))

@@ -76,3 +76,28 @@ def test_a_compaction_in_the_same_batch_hides_no_change() -> None:
     applier.compaction(rpc.CompactionRequest(revision=2))
     applier.changes.end_batch()
     assert changes == [(3, b"lock", None)]
+
+
+@pytest.mark.parametrize(
+    ("key", "after", "heard"),
+    [
+        (b"kept", 2, []),
+        (b"changed", 5, []),
+        (b"changed", 4, [(5, b"changed", True)]),
+        (b"anew", 4, [(8, b"anew", False)]),
+        (b"absent", 4, [(8, b"absent", False)]),
+        (b"folder/", 4, [(8, b"folder/z", True)]),
+        (b"empty/", 4, []),
+    ],
+)
+def test_after_a_snapshot_a_waiter_hears_what_it_has_missed(
+    listeners: Listeners, key: bytes, after: int, heard: list[tuple[int, bytes, bool]]
+) -> None:
+    """A key that was created anew counts as deleted. Of a folder, the oldest key is reported."""
+    member, changes = Lone(), []
+    for written in (b"kept", b"changed", b"x", b"changed", b"folder/z", b"folder/a", b"anew"):
+        member.propose(op.PUT, rpc.PutRequest(key=written))
+    listeners.listen(key, after, changes.append, whole=not key.endswith(b"/"))
+    listeners.restored(member.node.stores.kv.reads)
+    assert [(revision, name, kv is not None) for revision, name, kv in changes] == heard
+    assert listeners.waiting == (not heard)

@@ -164,8 +164,8 @@ def test_answers_keys_and_leases_follow_the_model(seed: int, thresholds: Thresho
         answer = ask(member, request)
         try:
             expected = step.run(request)
-        except errors.KEY_NOT_FOUND as error:
-            assert answer == error.text, request
+        except errors.KEY_NOT_FOUND:
+            assert answer == errors.KEY_NOT_FOUND.text, request
             continue
         if step.events:
             history.add(step.events)

@@ -9,7 +9,7 @@ from corum import v2store
 from corum.backend.thresholds import Thresholds
 from corum.daemon.memory_log import MemoryLog
 from corum.pb import rpc
-from corum.raft import Message, MessageType, Snapshot
+from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.raft.messages import payload_bytes
 from corum.server.core import operations as op
 from corum.server.upkeep.log_snapshots import BYTES_PER_ENTRY, FREE_BYTES
@@ -156,3 +156,18 @@ def test_a_waiting_snapshot_is_answered_when_a_newer_one_replaces_it() -> None:
         offer = Message(MessageType.SNAP)
         installation.offer(offer, lambda error, name=name: answered.append((name, error)))
     assert answered == [("older", None)]
+
+
+@pytest.mark.parametrize(("index", "is_accepted"), [(1, False), (50, True)])
+def test_nothing_is_committed_while_an_accepted_snapshot_waits_for_the_log(
+    index: int, is_accepted: bool
+) -> None:
+    """A commit would write the old state into the new backend."""
+    member, answered = Lone(), []
+    member.turn(2_000)
+    node, local = member.node, member.node.members.local
+    snapshot = Snapshot(index, 5, ConfState(voters=(local, 2)), b"")
+    offer = Message(MessageType.SNAP, to=local, sender=2, term=5, snapshot=snapshot)
+    node.installation.offer(offer, answered.append)
+    assert answered == [None]
+    assert (node.installation.installing, node.commits.paused) == (is_accepted, is_accepted)
