@@ -240,6 +240,7 @@ def test_restore_recovers_everything_but_deadlines() -> None:
     entries = [before.persist(LeaseId(number)) for number in (1, 2)]
     after = leader()
     after.grant(LeaseId(7), 5, 0)
+    after.attach(LeaseId(7), b"k1")
     after.restore(entries, {b"k1": LeaseId(1), b"k2": LeaseId(2), b"k3": LeaseId(3)})
     assert not after.primary
     assert after.leases() == [1, 2]

@@ -400,3 +400,13 @@ def test_a_late_rejection_keeps_the_next_index_above_the_match() -> None:
     progress.acknowledged(7)
     progress.rejected(7, 2)
     assert (progress.match, progress.next) == (7, 8)
+
+
+def test_entries_that_a_snapshot_covers_replace_nothing() -> None:
+    storage = MemoryStorage()
+    storage.apply_snapshot(Snapshot(index=5, term=1, conf_state=ConfState(voters=(1,))))
+    storage.append([Entry(1, 6), Entry(1, 7)])
+    storage.append([Entry(1, 4), Entry(1, 5)])
+    assert storage.last_index() == 7
+    storage.append([Entry(1, 5), Entry(2, 6)])
+    assert (storage.last_index(), storage.term(6)) == (6, 2)

@@ -82,6 +82,31 @@ def test_a_stop_ends_the_calls_that_wait_for_a_start_or_a_leader() -> None:
         assert member.transport.failures == {call: (errors.STOPPED.code, errors.STOPPED.text)}
 
 
+@pytest.mark.parametrize(
+    ("fact", "read", "write"),
+    [
+        ("stopping", errors.STOPPED, errors.STOPPED),
+        ("is_learner", None, errors.NOT_SUPPORTED_FOR_LEARNER),
+        ("log_full", None, errors.NO_SPACE),
+        ("backend_full", None, errors.NO_SPACE),
+    ],
+)
+def test_a_members_state_refuses_writes_and_perhaps_local_reads(
+    fact: str, read: type[errors.EtcdError] | None, write: type[errors.EtcdError]
+) -> None:
+    for path in ("Range", "Put", "DeleteRange", "Txn", "Compact"):
+        member = Member()
+        setattr(member.node.members.me if fact == "is_learner" else member.node.state, fact, True)
+        member.node.loop.begin(member.now_ns)
+        fields = {
+            "Range": {"key": b"k", "serializable": True},
+            "Txn": {"success": [{"request_put": {"key": b"k"}}]},
+            "Compact": {"revision": 1},
+        }.get(path, {"key": b"k"})
+        answer, error = member.ask(KV + path, **fields), read if path == "Range" else write
+        assert answer == error.text if error else not isinstance(answer, str), path
+
+
 def test_a_postponed_stream_replays_its_messages_and_half_close_in_order() -> None:
     member = Member(elect=False)
     call = member.start(

@@ -225,3 +225,12 @@ def test_large_writes_and_those_that_fill_the_quota_are_committed_at_the_next_ti
 def test_a_given_interval_is_kept_whatever_is_written() -> None:
     member = Lone(batch_interval_ns=10_000_000_000, thresholds=Thresholds(log_bytes_max=1 << 30))
     assert commits_in_three_seconds(member, 1 << 20) == 0
+
+
+def test_a_waiter_gets_its_commit_without_waiting_for_a_tick() -> None:
+    member, called = Lone(), []
+    member.propose(PUT, rpc.PutRequest(key=b"k"))
+    member.node.commits.when_durable(lambda: called.append(member.disk_index()))
+    assert member.node.loop.wait_ms(member.now_ns) == 0
+    member.turn()
+    assert called == [member.node.state.applied_index]

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from itertools import count
+from typing import Any
+
 import pytest
 
 from corum.backend import schema
@@ -40,3 +43,25 @@ def test_slices_have_the_given_size_and_pauses() -> None:
     (usual_slices, usual_ms), (slices, took_ms) = compact(0), compact(VERSIONS // 4)
     assert slices >= usual_slices + 3
     assert usual_ms < 3 * 50 <= took_ms
+
+
+@pytest.mark.interpreted
+def test_a_compaction_whose_worker_fails_starts_again_and_misses_no_row() -> None:
+    member = Lone(compaction_rows=VERSIONS // 4)
+    for _ in range(VERSIONS):
+        member.propose(op.PUT, put("k"))
+    store = member.node.stores.kv
+    store.compact(VERSIONS + 1)
+    find, calls = store.compaction.find, count()
+
+    def fail_once(*arguments: Any) -> Any:
+        found = find(*arguments)
+        if next(calls) == 1:
+            raise OSError("after it has moved on")
+        return found
+
+    store.compaction.find = fail_once
+    for _ in range(30):
+        member.turn(100)
+    assert "failed to compact; starting again" in member.lines
+    assert (store.compaction, len(member.backend.range(schema.KEY))) == (None, 1)

@@ -159,3 +159,14 @@ def test_the_periodic_check_hashes_the_newest_revision_after_a_compaction_to_0()
         member.turn(500)
     assert sum(hashed.counts) >= 2
     assert not member.node.stores.alarms.corrupt
+
+
+def test_the_periodic_check_goes_on_after_one_that_has_failed() -> None:
+    member = Lone(corrupt_check_ns=10**9)
+    hashing = member.node.maintenance.hashing
+    hashing.afresh = lambda revision, done: done(errors.TOO_MANY_REQUESTS())
+    member.turn(1_000)
+    del hashing.afresh
+    member.turn(1_000)
+    lines = [line for line in member.lines if "check" in line]
+    assert lines == ["failed to check hash KV", "finished peer corruption check"]

@@ -338,3 +338,12 @@ def test_a_page_whose_copy_fails_gets_the_error_and_holds_nothing() -> None:
     member.turn()
     assert member.transport.failures == {OTHER: (errors.COMPACTED.code, errors.COMPACTED.text)}
     assert member.ranges.medium.held_bytes == 0
+
+
+def test_reads_beyond_a_slice_get_the_next_turn_at_once() -> None:
+    member = Member()
+    member.clock_step_ns = SLICE_NS
+    member.ask("client", FLOOD[:5], MEDIUM)
+    member.ranges.step()
+    assert member.ranges.medium.waiting
+    assert member.ranges.wants_turn

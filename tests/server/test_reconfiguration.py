@@ -194,6 +194,20 @@ def test_a_member_that_has_never_started_blocks_changes_that_need_its_vote() -> 
     assert refusal(checks.check_remove, OTHER.id) is None, "a learner has no vote to lose"
 
 
+def test_the_v2_store_has_the_members_as_they_were_added_moved_and_removed() -> None:
+    lone = Lone()
+    mirror, moved = lone.node.cluster.v2_members, Member(OTHER.id, ["http://127.0.0.1:8"])
+    lone.node.members.learners_max = 3
+    change(lone, LEARN, OTHER.id, OTHER.to_json())
+    change(lone, UPDATE, OTHER.id, moved.to_json())
+    then = mirror.members_then()
+    found = then.get(OTHER.id)
+    assert (found.peer_urls, found.is_learner, then.learners_max) == (moved.peer_urls, True, 3)
+    change(lone, REMOVE, OTHER.id)
+    then = mirror.members_then()
+    assert (list(then.by_id), then.removed) == ([lone.node.members.local], {OTHER.id})
+
+
 @pytest.mark.parametrize("path", ["/0/members", "/0/members/abc", "/0/removed_members"])
 def test_empty_folders_of_the_v2_store_list_no_members(path: str) -> None:
     store = v2store.Store()

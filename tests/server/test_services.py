@@ -65,6 +65,7 @@ def test_a_watch_has_the_options_of_its_request(member: Member) -> None:
     ]
     member.turn(0, lambda: member.calls.hang_up(call))
     hub = member.node.stores.watch
+    assert hub.events_total == 5
     assert (hub.watcher_count, hub.stream_count, member.node.context.streams.all()) == (0, 0, [])
 
 

@@ -229,3 +229,15 @@ def test_the_alarm_ends_although_a_commit_is_always_under_way() -> None:
     for _ in range(40):
         member.turn(200)
     assert not node.stores.alarms.no_space
+
+
+def test_one_request_to_raise_or_end_the_alarm_is_under_way_at_a_time() -> None:
+    member = Lone()
+    node = member.node
+    requests, end = node.alarm_requests, lambda: requests.end_no_space(node.members.local)
+    for ask, is_active in [(requests.raise_no_space, True), (end, False)] * 2:
+        before = node.state.applied_index
+        member.turn(0, ask, ask)
+        if is_active:
+            member.turn(0, ask)
+        assert (node.stores.alarms.no_space, node.state.applied_index) == (is_active, before + 1)

@@ -224,3 +224,9 @@ def test_any_other_silent_learner_is_protected(has_started: bool) -> None:
     lone.turn(HOLD_MS)
     with pytest.raises(errors.EtcdError, match="not reached yet"):
         Client(lone)
+
+
+def test_a_request_without_a_caller_is_refused_instead_of_held(lone: Lone) -> None:
+    add(lone)
+    with pytest.raises(errors.EtcdError):
+        lone.node.v2.guard.keeps(Request("SYNC"), None, lambda call, result: None)

@@ -113,6 +113,8 @@ def test_members_report_their_roles_and_their_links(scene: ClusterScene) -> None
             "server_has_leader": machine is not lost,
             "server_is_leader": machine is leader,
             "server_is_learner": machine is learner,
+            "corum_learners": 1,
+            "corum_learners_max": 1,
             "server_leader_changes_seen_total": 1,
             'cluster_version{cluster_version="3.7"}': 1,
         }
@@ -139,6 +141,9 @@ def test_members_report_their_roles_and_their_links(scene: ClusterScene) -> None
         f"server_learner_promote_failures{reason}": 1,
     }
     expect(leader, expected)
+    assert ask(scene, leader, rpc.MemberRemoveRequest(ID=lost.node.members.local)).members
+    gauges = [name for name in metrics(leader) if "_peers{" in name]
+    assert (len(gauges), [name for name in gauges if id_of(lost) in name]) == (5, [])
 
 
 def test_both_ends_count_a_snapshot() -> None:

@@ -377,3 +377,26 @@ def test_delete_and_put_in_one_transaction_count_as_a_creation(
         (True, False),
         (False, True),
     ]
+
+
+def test_a_stream_that_blocks_during_a_long_revision_gets_it_later(store: FakeStore) -> None:
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=2))
+    hub.open(1, 0, 10 * MINUTE)
+    store.transact(*[(b"k%d" % number, b"v") for number in range(5)])
+    store.long.add(store.revision)
+    hub.create(1, b"k", b"l", start_revision=store.revision)
+    assert hub.sync_slice() + hub.sync_slice() == []
+    hub.blocked(1)
+    assert [one for _ in range(10) for one in hub.sync_slice()] == []
+    hub.unblocked(1)
+    (answer,) = answers([one for _ in range(10) for one in hub.sync_slice()])
+    assert (len(answer.events), hub.slow_count, hub.has_work) == (5, 0, False)
+
+
+def test_changes_from_before_a_watcher_are_not_sent_to_it(hub: WatchHub, store: FakeStore) -> None:
+    """The hub learns of them only after the watcher was created."""
+    earlier = store.transact((b"a", b"1"))
+    hub.create(1, b"a")
+    later = store.transact((b"a", b"2"))
+    (answer,) = answers(hub.notify(store.revision, earlier + later))
+    assert [event.value for event in answer.events] == [b"2"]

@@ -58,6 +58,9 @@ def test_lookups_match_brute_force_among_enough_intervals_for_several_trees() ->
             for probe in rng.sample(keys, 3):
                 found = sorted((group.key, group.end) for group in index.covering(probe))
                 assert found == sorted(span for span in live if holds(*span, probe))
+            intervals = index._intervals
+            kept = len(intervals._fresh) + sum(len(tree.groups) for tree in intervals._trees)
+            assert kept - len(intervals._dead) == len(index._spans) >= kept / 2, "removed ones go"
 
 
 def test_a_prefix_end_skips_trailing_0xff() -> None:

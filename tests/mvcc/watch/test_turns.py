@@ -2,6 +2,8 @@
 
 from unittest.mock import Mock
 
+import pytest
+
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.watch import WatchHub
 from support.watch_fakes import FakeStore, decode, header
@@ -100,19 +102,20 @@ def test_a_watcher_does_not_wait_for_the_sweep_of_a_much_longer_history() -> Non
     assert 1 in dict(hub.sync_slice() + hub.sync_slice())
 
 
-def test_a_step_of_a_sweep_serves_a_limited_number_of_watchers() -> None:
+@pytest.mark.parametrize("later", [3, 100], ids=["by turns", "in a sweep"])
+def test_a_step_serves_a_limited_number_of_watchers(later: int) -> None:
     store = FakeStore()
     store.transact((b"k", b"v"))
-    for _ in range(100):
+    for _ in range(later):
         store.transact((b"other", b"v"))
     hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=5, slice_watchers_max=10))
     for stream in range(60):
-        hub.open(stream, 0, 1, stream)
+        hub.open(stream, 0, 1, "client")
         hub.create(stream, b"k", start_revision=1)
     steps = []
     while hub.has_work:
         steps.append([stream for stream, _ in hub.sync_slice()])
-    assert max(map(len, steps)) <= 2 * (10 + 5), "a sweep's step and a turn"
+    assert max(map(len, steps)) <= 10 + 5
     assert sorted(stream for step in steps for stream in step) == list(range(60))
 
 
