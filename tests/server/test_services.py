@@ -11,9 +11,10 @@ from corum import errors
 from corum.backend.thresholds import DEFAULT
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.pb.methods import methods
 from corum.server.core.callers import http_meta
 from corum.server.leases.lifetimes import GRACE_NS, LeaseClock
-from corum.server.policies import AUTH, CLUSTER, KV, LEASE, MAINTENANCE, WATCH
+from corum.server.policies import AUTH, CLUSTER, ELECTION, KV, LEASE, LOCK, MAINTENANCE, WATCH
 from corum.server.upkeep import snapshot_stream
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, HASHES_MAX
 from support.build import cancel, progress, watch
@@ -323,3 +324,79 @@ def test_a_call_needs_a_user_or_the_permission(
     answer = member.ask(path, member.log_in("a"), **fields)
     assert not isinstance(answer, str) if is_for_users else answer == DENIED
     assert not isinstance(member.ask(path, member.log_in("root"), **fields), str)
+
+
+@pytest.mark.parametrize(
+    ("method", "fields"),
+    [
+        ("UserDelete", {"name": "a"}),
+        ("UserRevokeRole", {"name": "a", "role": "r"}),
+        ("RoleDelete", {"role": "r"}),
+        ("RoleRevokePermission", {"role": "r", "key": b"k"}),
+        ("RoleGrantPermission", {"name": "r", "perm": {"permType": "WRITE", "key": b"k"}}),
+    ],
+)
+def test_a_watch_ends_with_its_permission(
+    member: Member, method: str, fields: dict[str, Any]
+) -> None:
+    member.add_users()
+    member.ask(AUTH + "RoleAdd", name="r")
+    member.ask(AUTH + "RoleGrantPermission", name="r", perm={"key": b"k"})
+    member.ask(AUTH + "UserGrantRole", user="a", role="r")
+    member.ask(AUTH + "AuthEnable")
+    root = member.log_in("root")
+    member.start(WATCH + "Watch", watch("k", watch_id=1), token=f"Bearer {root}")
+    member.start(WATCH + "Watch", watch("k", watch_id=2), watch("l"), token=member.log_in("a"))
+    assert [one.canceled for one in sent(member, rpc.WatchResponse)] == [False, False, True]
+    member.ask(AUTH + method, root, **fields)
+    (ended,) = sent(member, rpc.WatchResponse)
+    assert (ended.watch_id, ended.canceled) == (2, True)
+    assert ended.cancel_reason == f"rpc error: code = PermissionDenied desc = {DENIED}"
+    member.ask(KV + "Put", root, key=b"k")
+    assert events(member) == [(1, 0, b"k", b"")]
+
+
+# ---- locks and elections
+
+
+def test_a_lock_passes_to_the_oldest_waiter_that_is_still_there(member: Member) -> None:
+    wire, method = member.transport, methods()[LOCK + "Lock"]
+    for lease in (1, 2, 3, 4):
+        member.ask(LEASE + "LeaseGrant", ID=lease, TTL=60)
+    holder, gone, expired, last = (
+        member.start(LOCK + "Lock", method.request_class()(name=b"l", lease=lease))
+        for lease in (1, 2, 3, 4)
+    )
+    member.turn(0, member.node.context.streams.of(gone).gone)
+    member.ask(LEASE + "LeaseRevoke", ID=3)
+    assert last not in wire.replies
+    member.ask(LOCK + "Unlock", key=method.response_class().FromString(wire.replies[holder]).key)
+    assert method.response_class().FromString(wire.replies[last]).key == b"l/4"
+    assert expired in wire.failures
+    assert [kv.key for kv in member.ask(KV + "Range", key=b"l/", range_end=b"l0").kvs] == [b"l/4"]
+    assert member.node.context.streams.all() == []
+    assert member.ask(LOCK + "Lock", name=b"l", lease=404) == errors.LEASE_NOT_FOUND.text
+
+
+def test_only_the_leader_of_an_election_proclaims_and_observers_see_each_value(
+    member: Member,
+) -> None:
+    campaign, observe = (methods()[ELECTION + name] for name in ("Campaign", "Observe"))
+    assert member.ask(ELECTION + "Leader", name=b"e") == "election: no leader"
+    member.start(ELECTION + "Observe", observe.request_class()(name=b"e"))
+    for lease in (1, 2):
+        member.ask(LEASE + "LeaseGrant", ID=lease, TTL=60)
+    first = member.ask(ELECTION + "Campaign", name=b"e", lease=1, value=b"one").leader
+    assert (first.name, first.key, first.rev, first.lease) == (b"e", b"e/1", 2, 1)
+    second = campaign.request_class()(name=b"e", lease=2, value=b"two")
+    call = member.start(ELECTION + "Campaign", second)
+    assert member.ask(ELECTION + "Proclaim", leader=first, value=b"again").header.revision == 4
+    assert member.ask(ELECTION + "Leader", name=b"e").kv.value == b"again"
+    assert call not in member.transport.replies
+    member.ask(ELECTION + "Resign", leader=first)
+    assert campaign.response_class().FromString(member.transport.replies[call]).leader.rev == 3
+    assert member.ask(ELECTION + "Proclaim", leader=first, value=b"late") == "election: not leader"
+    for name in ("Proclaim", "Resign"):
+        assert member.ask(ELECTION + name) == '"leader" field must be provided'
+    values = [one.kv.value for one in sent(member, observe.response_class())]
+    assert values == [b"one", b"again", b"two"]

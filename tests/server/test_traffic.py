@@ -19,7 +19,7 @@ from corum.server.core.callers import http_meta
 from corum.server.policies import KV, LOCK, WATCH
 from corum.server.traffic.meter import MethodCounts, Sampler
 from corum.server.traffic.request_log import BURST_LINES
-from corum.server.traffic.window import ROWS_MAX, Table
+from corum.server.traffic.window import ROWS_MAX, Table, prefix_of
 from support.lone_node import Lone
 
 META = http_meta("", Mock(address="127.0.0.7:4321"))
@@ -59,6 +59,68 @@ def test_requests_are_counted_for_a_minute() -> None:
     assert member.rows() == {}
 
 
+def test_each_kind_of_request_adds_its_bytes_and_its_time_once() -> None:
+    member = Member()
+    meter, wire = member.meter, member.transport
+    for method, after_ms in (("Put", 10), ("Range", 20), ("Range", 30), ("DeleteRange", 300)):
+        member.send_kv(method, key=b"/a/k")
+        member.turn(after_ms)
+    put, *reads, deletion = (len(wire.replies[call]) for call in range(101, 105))
+    assert not member.stats, "none has taken over 300 ms"
+    columns = ("requests", "received_bytes", "sent_bytes", "seconds", "watchers")
+    assert {name: [row[one] for one in columns] for name, row in member.rows().items()} == {
+        ("Put", "/a/"): [1, 6, put, 0.01, 0],
+        ("Range", "/a/"): [2, 12, sum(reads), 0.05, 0],
+        ("DeleteRange", "/a/"): [1, 6, deletion, 0.3, 0],
+    }
+    assert meter.sent_bytes == put + sum(reads) + deletion
+    assert (meter.read_seconds.sum, meter.write_seconds.sum) == pytest.approx((0.05, 0.31))
+    report = meter.report()
+    assert (report["window_seconds"], report["slot_seconds"]) == (0.36, 5)
+    member.turn(5_000)
+    assert meter.report()["series"][0]["requests"] == [0] * 11 + [4]
+    member.turn(61_000)
+    assert meter.report()["window_seconds"] == 61.36
+
+
+@pytest.mark.parametrize(
+    ("status", "user", "outcome"), [(399, "u", "ok"), (400, "u", "failed"), (401, "", "failed")]
+)
+def test_a_v2_request_counts_for_its_user_unless_the_login_failed(
+    status: int, user: str, outcome: str
+) -> None:
+    member = Member()
+    member.transport.http_replies = Mock()
+    member.meter.v2_request(1, "GET", "/a/k", 7, META, "u")
+    member.turn(301, lambda: member.node.context.out.pages.append((1, status, b"", b"body")))
+    row = member.rows()["v2 GET", "/a/"]
+    assert (row["user"], row["received_bytes"], row["sent_bytes"]) == (user, 7, 4)
+    assert [(line["reason"], line["outcome"]) for line in member.stats] == [("slow", outcome)]
+
+
+def test_a_v2_wait_counts_as_one_request_and_as_a_watcher_until_it_ends() -> None:
+    member = Member()
+    member.meter.v2_request(1, "GET", "/a/k", 7, META, "")
+    member.meter.v2_wait(1)
+    for watchers in (1, 0):
+        row = member.rows()["v2 GET", "/a/"]
+        assert (row["requests"], row["watchers"], row["seconds"]) == (1, watchers, 0)
+        member.turn(1_000, lambda: member.meter.close(1))
+
+
+def test_a_prefix_ends_after_a_slash() -> None:
+    keys = (b"", b"/", b"key", b"/key", b"a/b", b"//a/", b"/a/b/c")
+    assert [prefix_of(key, 2) for key in keys] == [
+        b"",
+        b"/",
+        b"key",
+        b"/key",
+        b"a/",
+        b"//a/",
+        b"/a/b/",
+    ]
+
+
 def test_watchers_and_their_events_are_counted() -> None:
     member = Member()
     member.calls.open_stream(1, member.calls.index[WATCH + "Watch"], META)
@@ -88,6 +150,7 @@ def test_slow_requests_are_logged_without_values_at_a_limited_rate() -> None:
     member.turn(1_000, lambda: member.calls.hang_up(member.last))
     last = member.stats[-1]
     assert (last["range end"], last["outcome"], last["suppressed"]) == ("b", "cancelled", 5)
+    assert (last["time spent"], last["request size"], last["response size"]) == ("1000ms", 6, 0)
 
 
 def test_waiting_for_a_lock_is_not_slow() -> None:
