@@ -91,7 +91,7 @@ check-macos: ## type-check the Rust extension for macOS, on any system
 
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
-	tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
+	bash tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
 
 ##@ Test for longer
 
@@ -135,7 +135,7 @@ chaos: dev native .build/.go $(BUILT_RELEASES) ## real clusters under faults (ne
 
 fuzz: ## fuzz the parsers of network input (needs a C++ compiler); FUZZ="60 http2"
 	@$(PREPARE) build --group=fuzz
-	@tools/fuzz.sh $(or $(FUZZ),300)
+	@bash tools/fuzz.sh $(or $(FUZZ),300)
 
 soak: dev ## the property tests with new examples; ROUNDS=10
 	@for round in $$(seq $(or $(ROUNDS),10)); do EXAMPLES=soak $(BIN)/python -m pytest -q -m "not process" \

@@ -1,6 +1,7 @@
 """Installed outside the checkout, corum works as it does inside."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -124,10 +125,11 @@ def test_the_sdist_has_every_file_of_the_checkout(tmp_path: Path) -> None:
         pytest.skip("does not apply: an sdist is built from a git clone")
     maturin("sdist", f"--out={tmp_path}")
     with tarfile.open(next(tmp_path.glob("*.tar.gz"))) as sdist:
-        modes = {one.name.partition("/")[2]: one.mode for one in sdist}
+        names = {one.name.partition("/")[2] for one in sdist}
     tracked = installations.output(("git", "ls-files"), REPOSITORY).splitlines()
-    assert {name for name in tracked if (REPOSITORY / name).is_file()} <= modes.keys()
-    assert modes["tools/test_versions.sh"] & 0o100
+    assert {name for name in tracked if (REPOSITORY / name).is_file()} <= names
+    # maturin stores no file as executable.
+    assert not re.findall(r"(?<!bash )tools/\w+\.sh", (REPOSITORY / "Makefile").read_text())
 
 
 @pytest.mark.process
