@@ -258,3 +258,14 @@ def test_revoked_leases_do_not_pile_up(leads: bool) -> None:
         lessor.grant(LeaseId(number), 3_600, 0)
         lessor.revoke(LeaseId(number))
     assert len(lessor._deadlines) + len(lessor._checkpoints) < 2_500
+
+
+def test_no_checkpoint_is_due_for_a_revoked_lease_or_a_whole_ttl() -> None:
+    lessor, pause_ns = leader(), 300 * 10**9
+    for lease in (LeaseId(1), LeaseId(2)):
+        lessor.grant(lease, 3_600, 0)
+    lessor.checkpoint(LeaseId(1), 3_000, 0)
+    for lease in (LeaseId(1), LeaseId(2)):
+        lessor.renew(lease, pause_ns, pause_ns)
+    lessor.revoke(LeaseId(1))
+    assert lessor.checkpoints_due(pause_ns, 10) == []

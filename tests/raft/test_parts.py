@@ -410,3 +410,19 @@ def test_entries_that_a_snapshot_covers_replace_nothing() -> None:
     assert storage.last_index() == 7
     storage.append([Entry(1, 5), Entry(2, 6)])
     assert (storage.last_index(), storage.term(6)) == (6, 2)
+
+
+@pytest.mark.parametrize(("removed", "goes_on"), [(2, True), (3, False)])
+def test_a_transfer_ends_when_its_target_is_removed(removed: int, goes_on: bool) -> None:
+    node = Network().elect(1).node
+    node.transfer_leader(3)
+    node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, removed))
+    assert node.takes_proposals != goes_on
+
+
+def test_a_slice_across_stored_and_unstable_entries_keeps_its_limit() -> None:
+    node = leader().node
+    first = node.log.last_index
+    node.propose([Entry(data=bytes(1_000)) for _ in range(3)])
+    sizes = [len(node.log.slice(first, first + 4, limit)) for limit in (500, 1_500, 2_500)]
+    assert sizes == [1, 2, 3]

@@ -125,3 +125,9 @@ def test_a_leader_is_slow_if_most_syncs_of_a_window_take_twice_the_followers_tim
     race.term = 2
     assert not race.entries(*[slow] * 19, every_ms=100)
     assert race.entries(slow, every_ms=100)
+
+
+def test_a_commit_that_fails_for_another_reason_stops_the_member() -> None:
+    member, error = Lone(), OSError("input/output error")
+    member.node.disk.commit_ended(error)
+    assert (member.failure, member.node.stores.alarms.no_space) == (error, False)

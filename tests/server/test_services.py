@@ -390,7 +390,12 @@ def test_only_the_leader_of_an_election_proclaims_and_observers_see_each_value(
     assert (first.name, first.key, first.rev, first.lease) == (b"e", b"e/1", 2, 1)
     second = campaign.request_class()(name=b"e", lease=2, value=b"two")
     call = member.start(ELECTION + "Campaign", second)
-    assert member.ask(ELECTION + "Proclaim", leader=first, value=b"again").header.revision == 4
+    again = member.start(
+        ELECTION + "Campaign", campaign.request_class()(name=b"e", lease=1, value=b"anew")
+    )
+    member.turn()
+    assert campaign.response_class().FromString(member.transport.replies[again]).leader == first
+    assert member.ask(ELECTION + "Proclaim", leader=first, value=b"again").header.revision == 5
     assert member.ask(ELECTION + "Leader", name=b"e").kv.value == b"again"
     assert call not in member.transport.replies
     member.ask(ELECTION + "Resign", leader=first)
@@ -399,4 +404,4 @@ def test_only_the_leader_of_an_election_proclaims_and_observers_see_each_value(
     for name in ("Proclaim", "Resign"):
         assert member.ask(ELECTION + name) == '"leader" field must be provided'
     values = [one.kv.value for one in sent(member, observe.response_class())]
-    assert values == [b"one", b"again", b"two"]
+    assert values == [b"one", b"anew", b"again", b"two"]

@@ -241,3 +241,4 @@ def test_one_request_to_raise_or_end_the_alarm_is_under_way_at_a_time() -> None:
         if is_active:
             member.turn(0, ask)
         assert (node.stores.alarms.no_space, node.state.applied_index) == (is_active, before + 1)
+        assert member.lines[-1] == ("alarm raised" if is_active else "alarm disarmed")

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
+from corum.backend import BackendCorrupt
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.watch import WatchHub
 from support.watch_fakes import FakeStore, decode, header
@@ -400,3 +404,17 @@ def test_changes_from_before_a_watcher_are_not_sent_to_it(hub: WatchHub, store: 
     later = store.transact((b"a", b"2"))
     (answer,) = answers(hub.notify(store.revision, earlier + later))
     assert [event.value for event in answer.events] == [b"2"]
+
+
+@pytest.mark.parametrize("later", [1, 100], ids=["by turns", "in a sweep"])
+@pytest.mark.parametrize("read", ["changes_since", "changes_of"])
+def test_a_watcher_whose_history_is_damaged_is_cancelled(
+    hub: WatchHub, store: FakeStore, read: str, later: int
+) -> None:
+    for _ in range(later):
+        put(hub, store, b"a")
+    store.long.add(2)
+    setattr(store, read, Mock(side_effect=BackendCorrupt(Path("db"), "a wrong checksum")))
+    hub.create(1, b"a", start_revision=2)
+    (answer,) = answers([one for _ in range(10) for one in hub.sync_slice()])
+    assert (answer.canceled, answer.events, hub.has_work) == (True, [], False)
