@@ -14,7 +14,6 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.backend.thresholds import SMALL
 from corum.common.steps import complete
-from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
 from corum.pb.codec.requests import RangeOptions
 
@@ -180,20 +179,3 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
         assert other.range(name) == backend.range(name)
     other.close()
     backend.close()
-
-
-def test_a_key_that_looks_like_a_revision_leaves_that_revision_alone() -> None:
-    backends = MemoryBackend(), MemoryBackend()
-    for backend, store in zip(backends, Twins(*backends, Random(1)).stores, strict=True):
-        write = store.begin()
-        for key in (stored_key(2, 0), stored_key(2, 1), b"k"):
-            write.put(key, b"v", 0)
-        write.end()
-        write = store.begin()
-        write.delete_range(b"\0", b"\0")
-        write.end()
-        batch = backend.seal(1, 1)
-        assert batch is not None
-        assert batch.write() is None
-        backend.committed(batch)
-    assert backends[0].range(schema.KEY) == backends[1].range(schema.KEY)

@@ -46,7 +46,8 @@ def test_slices_have_the_given_size_and_pauses() -> None:
 
 
 @pytest.mark.interpreted
-def test_a_compaction_whose_worker_fails_starts_again_and_misses_no_row() -> None:
+@pytest.mark.parametrize("failing", range(5))
+def test_a_compaction_whose_worker_fails_starts_again_and_misses_no_row(failing: int) -> None:
     member = Lone(compaction_rows=VERSIONS // 4)
     for _ in range(VERSIONS):
         member.propose(op.PUT, put("k"))
@@ -56,7 +57,7 @@ def test_a_compaction_whose_worker_fails_starts_again_and_misses_no_row() -> Non
 
     def fail_once(*arguments: Any) -> Any:
         found = find(*arguments)
-        if next(calls) == 1:
+        if next(calls) == failing:
             raise OSError("after it has moved on")
         return found
 
@@ -64,4 +65,5 @@ def test_a_compaction_whose_worker_fails_starts_again_and_misses_no_row() -> Non
     for _ in range(30):
         member.turn(100)
     assert "failed to compact; starting again" in member.lines
-    assert (store.compaction, len(member.backend.range(schema.KEY))) == (None, 1)
+    rows = [len(member.backend.range(name)) for name in (schema.KEY, schema.HISTORY)]
+    assert (store.compaction, rows) == (None, [1, 0])
