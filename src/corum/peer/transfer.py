@@ -111,7 +111,7 @@ class Transfer:
         """The number of bytes of `_head` that `feed` has already sent."""
         self._fed_ns = self.started_ns = self._moved_ns = peers.now_ns
         self._next_ask_ns = 0
-        self._progress = b""
+        self._progress: bytes = b""
         """The receiver's last answer to `ask`, which changes while it gets on."""
         headers = peers.identity.headers(peers.peer_urls)
         headers.append(("Content-Type", "application/octet-stream"))
