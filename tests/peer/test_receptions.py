@@ -207,6 +207,7 @@ def test_a_long_check_tells_the_sender_and_the_log_how_far_it_is(peers: Peers) -
     assert (peers.files, peers.offered) == (set(), [])
 
 
+@pytest.mark.interpreted
 def test_durations_are_recorded(peers: Peers) -> None:
     """Metrics cover the total, save and sync times, and the number of running transfers."""
     recorded: list[tuple[int, SnapshotTimes]] = []

@@ -19,6 +19,8 @@ from corum.server.core.ports import NodeConfig
 from corum.server.leases import renewals
 from corum.server.leases.renewals import BATCH_PATH, UNDECIDED, Renewals, packed, unpacked
 
+pytestmark = pytest.mark.interpreted
+
 CONFIG = NodeConfig()
 TIMEOUT_MS = CONFIG.timeout_ns // NS_PER_MS
 

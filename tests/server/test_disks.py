@@ -116,6 +116,7 @@ class Race:
         return self.race.is_lost
 
 
+@pytest.mark.interpreted
 def test_a_leader_is_slow_if_most_syncs_of_a_window_take_twice_the_followers_time() -> None:
     race, slow, fast = Race(), 21, 20
     assert not race.entries(*[slow] * (WINDOW_SAMPLES - 1))

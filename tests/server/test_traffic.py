@@ -90,7 +90,7 @@ def test_a_v2_request_counts_for_its_user_unless_the_login_failed(
     status: int, user: str, outcome: str
 ) -> None:
     member = Member()
-    member.transport.http_replies = Mock()
+    member.transport.http_replies = Mock(return_value=None)
     member.meter.v2_request(1, "GET", "/a/k", 7, META, "u")
     member.turn(301, lambda: member.node.context.out.pages.append((1, status, b"", b"body")))
     row = member.rows()["v2 GET", "/a/"]
