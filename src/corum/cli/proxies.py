@@ -1,4 +1,4 @@
-"""Parses the flags of `etcd gateway` and `etcd grpc-proxy`, and prints their help.
+"""Parses the flags of `etcd gateway` and `etcd grpc-proxy`, and prints cobra-style help.
 
 A command's code is imported once its flags are read.
 """
@@ -45,7 +45,7 @@ def main(words: Sequence[str]) -> int:
 
 
 def _usage(name: str, flags: Sequence[Flag]) -> str:
-    lines = [f"Usage:\n  etcd {name} start [flags]\n", "Flags:", *flagging.help_lines(flags)]
+    lines = [f"Usage:\n  etcd {name} start [flags]\n", "Flags:", *flag_lines(flags)]
     return "\n".join(lines) + "\n"
 
 
@@ -56,3 +56,16 @@ def _parent_page(name: str, what: str) -> str:
         f"Flags:\n  -h, --help   help for {name}\n\n"
         f'Use "etcd {name} [command] --help" for more information about a command.\n'
     )
+
+
+def flag_lines(flags: Sequence[Flag]) -> list[str]:
+    """Format flags as pflag's help does, with their type, description and non-empty default."""
+    rows: list[tuple[str, str]] = []
+    for flag in sorted(flags, key=lambda one: one.name):
+        letter = f"-{flag.short}, " if flag.short else "    "
+        kind = "" if flag.kind == "bool" else f" {flag.kind}"
+        shown = f'"{flag.default}"' if flag.kind == "string" else flag.shown(flag.default)
+        default = f" (default {shown})" if flag.default else ""
+        rows.append((f"  {letter}--{flag.name}{kind}", flag.help + default))
+    width = max(len(left) for left, _ in rows) + 3
+    return [left.ljust(width) + right for left, right in rows]
