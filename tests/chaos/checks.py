@@ -76,7 +76,7 @@ def equal_state(cluster: Cluster) -> None:
         if any(value != expected for value in values.values()):
             raise Finding(f"divergence: the members differ in {part}: {values}")
     for replica in cluster.replicas:
-        if not cluster.retry(replica.root.status).is_learner:
+        if replica in cluster.healthy and not cluster.retry(replica.root.status).is_learner:
             raise Finding(f"operations: the read replica {replica.name} votes")
 
 

@@ -21,6 +21,7 @@ class Handlers(grpc.GenericRpcHandler):
     """The five methods that the tests call."""
 
     def __init__(self) -> None:
+        self.begun = threading.Event()
         self.cancelled = threading.Event()
         self.metadata: list[tuple[str, str]] = []
 
@@ -42,7 +43,9 @@ class Handlers(grpc.GenericRpcHandler):
         raise AssertionError("abort raises")
 
     def never(self, _: bytes, context: grpc.ServicerContext) -> bytes:
-        context.add_callback(self.cancelled.set)
+        if not context.add_callback(self.cancelled.set):  # it has ended already
+            self.cancelled.set()
+        self.begun.set()
         self.cancelled.wait(10)
         return b""
 
@@ -128,6 +131,7 @@ def test_a_cancelled_call_is_reported_only_to_the_server(
     call = channel.start_unary("/test.Echo/Never", b"")
     other = channel.start_unary("/test.Echo/Unary", b"")
     events(client, 1)
+    assert handlers.begun.wait(10)
     client.cancel(call)
     assert handlers.cancelled.wait(10)
     assert client.poll(0, 10) == []
