@@ -14,12 +14,13 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from collections.abc import Generator, Iterable
+from contextlib import closing, contextmanager, suppress
 from importlib.metadata import version
 from importlib.util import find_spec
 from multiprocessing.synchronize import Barrier
 from pathlib import Path
+from statistics import median
 from typing import Any, Protocol
 
 import corum
@@ -35,7 +36,7 @@ PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 INSTALLED = FOLDER.with_name("bench-rq")
 RQ = ["rq==3.1.0", "redis==8.2.1", "hiredis==3.5.0"]  # redis-py recommends hiredis for speed
 REDIS = "redis-server=8.8"
-TASKS, SECONDS, POOLS = 4_000, 5, (1, 16)
+TASKS, SECONDS, POOLS, ROUNDS = 4_000, 5, (1, 16), 3
 CONTENT = os.urandom(1_000)  # RQ compresses contents
 RESULT_TTL_S = 500  # RQ's default
 POLL_S = 0.1
@@ -149,6 +150,25 @@ def measure(system: System, workers: int, count: int, seconds: float) -> tuple[f
             process.join()
 
 
+def systems(redis_binary: str) -> Generator[tuple[str, str, System]]:
+    """Start one server after the other, and yield the names of queue and server with each."""
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
+        for program in programs([OURS, "go-newest"]):
+            name = "corum" if program.name == OURS else f"etcd {program.version()}"
+            with servers.running(program, Path(folder) / program.name) as server:
+                yield "`Tasks`", name, CorumTasks(server.endpoint)
+        shown = subprocess.check_output([redis_binary, "--version"], text=True)
+        name = f"Redis {shown.partition('v=')[2].split()[0]}"
+        for worker in ("SimpleWorker", "Worker"):
+            with redis(redis_binary, Path(tempfile.mkdtemp(dir=folder))) as port:
+                yield f"RQ {version('rq')}, `{worker}`", name, Rq(port, worker)
+
+
+def row(names: tuple[str, str], rates: Iterable[float]) -> str:
+    return f"| {' | '.join(names)} |" + "".join(f" {rate:,.0f} |" for rate in rates)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--redis-server", help="the program")
@@ -157,29 +177,22 @@ def main() -> None:
     binary = given.redis_server or redis_server()
     provide_rq()
     count, seconds, pools = (60, 1, (1, 2)) if given.quick else (TASKS, SECONDS, POOLS)
+    rounds: dict[tuple[str, str], list[list[float]]] = {}
+    for _ in range(1 if given.quick else ROUNDS):
+        with closing(systems(binary)) as started:
+            for queue, server, system in started:
+                found = [measure(system, workers, count, seconds) for workers in pools]
+                rates = [found[0][0], *(finished for _, finished in found)]
+                rounds.setdefault((queue, server), []).append(rates)
+                print(row((queue, server), rates), flush=True)
+    if given.quick:
+        return
     heads = "".join(f" finished per second, workers: {workers} |" for workers in pools)
     lines = [f"| queue | server | submitted per second |{heads}", "|---" * (3 + len(pools)) + "|"]
-
-    def add_row(queue: str, server: str, system: System) -> None:
-        found = [measure(system, workers, count, seconds) for workers in pools]
-        rates = [found[0][0], *(finished for _, finished in found)]
-        lines.append(f"| {queue} | {server} |" + "".join(f" {rate:,.0f} |" for rate in rates))
-        print(lines[-1], flush=True)
-
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
-        for program in programs([OURS, "go-newest"]):
-            name = "corum" if program.name == OURS else f"etcd {program.version()}"
-            with servers.running(program, Path(folder) / program.name) as server:
-                add_row("`Tasks`", name, CorumTasks(server.endpoint))
-        shown = subprocess.check_output([binary, "--version"], text=True)
-        name = f"Redis {shown.partition('v=')[2].split()[0]}"
-        for worker in ("SimpleWorker", "Worker"):
-            with redis(binary, Path(tempfile.mkdtemp(dir=folder))) as port:
-                add_row(f"RQ {version('rq')}, `{worker}`", name, Rq(port, worker))
-    if not given.quick:
-        about = "One run of each, measured on {date}: {cpu}, {memory} memory, Python {python}."
-        sections.write(PAGE, "task queues", [about.format(**machine()), "", *lines])
+    lines += [row(names, map(median, zip(*runs, strict=True))) for names, runs in rounds.items()]
+    about = "Medians of {rounds} runs in turns, measured on {date}: {cpu}, {memory} memory, "
+    about += "Python {python}."
+    sections.write(PAGE, "task queues", [about.format(rounds=ROUNDS, **machine()), "", *lines])
 
 
 if __name__ == "__main__":
