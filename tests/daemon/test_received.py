@@ -24,6 +24,7 @@ from corum.mvcc.rebuild import needs_index
 from corum.mvcc.store import Store
 from corum.raft import ConfState, Entry, HardState, Snapshot
 from corum.wal import DataDir, SnapshotFiles, WalCorrupt, WalSnapshot
+from support.open_files import is_replaced_file_open
 
 INDEX, TERM = 90, 4
 
@@ -98,20 +99,17 @@ def test_files_of_corum_and_go_are_imported_alike(tmp_path: Path, image: bytes) 
 def test_the_replaced_file_is_freed_by_the_worker_and_not_on_the_loop(
     tmp_path: Path, image: bytes
 ) -> None:
-    def is_old_file_open() -> bool:
-        return any(one.resolve() == deleted for one in Path("/proc/self/fd").iterdir())
-
     data = data_dir(tmp_path)
-    keeper, deleted = Received(data), Path(f"{data.backend} (deleted)")
+    keeper = Received(data)
     file = keeper.create()
     file.write(image)
     complete(keeper.prepare(file, INDEX, TERM))
     with closing(LmdbBackend(data.backend)) as backend:
         keeper.install(backend, Snapshot(INDEX, TERM, ConfState((1,)), b""))
         gc.collect()
-        assert is_old_file_open()
+        assert is_replaced_file_open(data.backend)
         keeper.release(INDEX)
-        assert not is_old_file_open()
+        assert not is_replaced_file_open(data.backend)
 
 
 def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:

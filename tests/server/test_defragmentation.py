@@ -18,6 +18,7 @@ from corum.common import system
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from support.lone_node import Lone
+from support.open_files import is_replaced_file_open
 
 
 @pytest.fixture
@@ -67,11 +68,8 @@ def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
 
 @pytest.mark.skipif(not system.is_linux, reason="reads /proc")
 def test_a_worker_frees_the_old_file_also_if_a_view_outlasts_the_copy(member: Lone) -> None:
-    def is_old_file_open() -> bool:
-        return any(one.resolve() == deleted for one in Path("/proc/self/fd").iterdir())
-
     answers: list[BaseException | None] = []
-    deleted, view = Path(f"{member.backend.path} (deleted)"), member.backend.view()
+    view = member.backend.view()
     member.node.maintenance.defragmentation.start(answers.append)
     while not answers:
         one_turn(member)
@@ -79,9 +77,9 @@ def test_a_worker_frees_the_old_file_also_if_a_view_outlasts_the_copy(member: Lo
     assert len(view.bucket(schema.KEY).range()) == 2_000
     view.close()
     gc.collect()
-    assert is_old_file_open()
+    assert is_replaced_file_open(member.backend.path)
     member.turn(100)
-    assert not is_old_file_open()
+    assert not is_replaced_file_open(member.backend.path)
 
 
 @pytest.mark.parametrize("value_bytes", [100, 200_000])

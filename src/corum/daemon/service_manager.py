@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final
 
 from corum.common import progress
@@ -34,8 +34,13 @@ def _extend(step: str, done: int, total: int) -> None:
         send(f"EXTEND_TIMEOUT_USEC={EXTENSION_S * 1_000_000}\nSTATUS={status}")
 
 
-def _log(step: str, done: int, total: int) -> None:
-    logs.get().info(progress.MESSAGE, step=step, done=done, total=total)
+def logged() -> AbstractContextManager[None]:
+    """Log the progress of this thread's work in the block, every few seconds."""
+
+    def log(step: str, done: int, total: int) -> None:
+        logs.get().info(progress.MESSAGE, step=step, done=done, total=total)
+
+    return progress.reported_to(progress.every(progress.LOG_S, log))
 
 
 @contextmanager
@@ -44,8 +49,5 @@ def start_reported() -> Generator[None]:
     if progress.is_reported():
         yield
         return
-    with (
-        progress.reported_to(progress.every(_TELL_S, _extend)),
-        progress.reported_to(progress.every(progress.LOG_S, _log)),
-    ):
+    with progress.reported_to(progress.every(_TELL_S, _extend)), logged():
         yield

@@ -11,14 +11,13 @@ from corum.backend.saved import open_saved
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation, bad_arguments
 from corum.cli.etcdutl.output import Shown, check_format, refused, render
 from corum.cli.progress import progress_bar
-from corum.common import progress
 from corum.common.gotext import human_bytes
 from corum.config.urls import BadUrl, parse_cluster, parse_list
+from corum.daemon import service_manager
 from corum.daemon.host_names import resolver
 from corum.datadir.database import Status, read_status
 from corum.datadir.restore import Refused, Restore
 from corum.membership.bootstrap import BootstrapError, static
-from corum.telemetry import logs
 from corum.wal import WalError
 
 
@@ -59,10 +58,6 @@ def run_status(invocation: Invocation) -> int:
     return 0
 
 
-def _log_progress(step: str, done: int, total: int) -> None:
-    logs.get().info(progress.MESSAGE, step=step, done=done, total=total)
-
-
 def run_restore(invocation: Invocation) -> int:
     """Run `etcdutl snapshot restore <filename>`."""
     if len(invocation.arguments) != 1:
@@ -88,7 +83,7 @@ def run_restore(invocation: Invocation) -> int:
             check_hash=not values.boolean("skip-hash-check"),
             bump_revision=bump,
         )
-        with progress_bar(), progress.reported_to(progress.every(progress.LOG_S, _log_progress)):
+        with progress_bar(), service_manager.logged():
             restoring.run()
     except OSError as error:
         raise refused("open", error) from None
