@@ -12,9 +12,8 @@ import pytest
 from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
-from corum.server.cluster import leader_connections, leader_queries
-from corum.server.cluster.leader_connections import CONNECTIONS_USUAL, LeaderConnections
-from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.cluster import leader_queries
+from corum.server.cluster.leader_queries import CONNECTIONS_USUAL, LeaderConnections, LeaderQueries
 from corum.server.core.ports import NodeConfig
 from corum.server.leases import renewals
 from corum.server.leases.renewals import BATCH_PATH, UNDECIDED, Renewals, packed, unpacked
@@ -272,7 +271,7 @@ def test_slow_requests_get_more_connections_if_a_probe_is_quick(
 ) -> None:
     follower = Follower()
     connections = LeaderConnections(follower, follower, descriptors)
-    follower.now_ns, sent_ns = leader_connections.SLOW_NS, [0] * CONNECTIONS_USUAL
+    follower.now_ns, sent_ns = leader_queries.SLOW_NS, [0] * CONNECTIONS_USUAL
     connections.tick(sent_ns, has_queue=False)
     connections.tick([1] * CONNECTIONS_USUAL, has_queue=True)
     assert not follower.posts

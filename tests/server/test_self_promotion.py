@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from corum import errors
-from corum.server.cluster.self_promotion import PAUSE_NS, SelfPromotion
+from corum.server.cluster.reconfiguration import PROMOTION_PAUSE_NS, SelfPromotion
 
 READY = {"promotes_itself": True, "me": "me", "is_learner": True, "leader": 2, "stopping": False}
 
@@ -42,8 +42,8 @@ def test_one_attempt_runs_at_a_time_and_each_new_reason_is_logged_once() -> None
     promotion, parts = learner()
     outcomes = [errors.UNHEALTHY(), errors.UNHEALTHY(), errors.TIMEOUT(), None]
     for attempt, outcome in enumerate(outcomes):
-        began_ns = 2 * attempt * PAUSE_NS
-        for now_ns in (began_ns, began_ns + PAUSE_NS):
+        began_ns = 2 * attempt * PROMOTION_PAUSE_NS
+        for now_ns in (began_ns, began_ns + PROMOTION_PAUSE_NS):
             promotion.tick(now_ns)
         assert (parts.confirm.call_count, parts.promote.call_count) == (attempt + 1, attempt)
         caught_up, _ = parts.confirm.call_args.args
@@ -51,7 +51,7 @@ def test_one_attempt_runs_at_a_time_and_each_new_reason_is_logged_once() -> None
         member, ended = parts.promote.call_args.args
         assert member == 1
         ended(outcome)
-        promotion.tick(began_ns + PAUSE_NS - 1)
+        promotion.tick(began_ns + PROMOTION_PAUSE_NS - 1)
         assert parts.confirm.call_count == attempt + 1
     reasons = [line.kwargs.get("reason") for line in parts.logger.call_args_list]
     assert reasons == [str(errors.UNHEALTHY()), str(errors.TIMEOUT()), None]

@@ -10,7 +10,7 @@ from corum import errors
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
 from corum.peer import endpoints
-from corum.server.cluster.leader_connections import CONNECTIONS_USUAL
+from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
 from corum.server.core.operations import LEASE_GRANT
 from corum.server.leases import renewals
 from corum.server.leases.lifetimes import REVOKES_PER_CHECK

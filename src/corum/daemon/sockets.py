@@ -15,7 +15,7 @@ from corum.common.values import NS_PER_MS
 from corum.daemon.host_names import belongs
 from corum.daemon.listeners import listen_all
 from corum.daemon.settings import Settings
-from corum.server.cluster.leader_connections import CONNECTIONS_USUAL
+from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
 from corum.server.core.callers import METADATA_KEYS
 
 CLIENT_THREADS_MAX: Final = 4

@@ -8,7 +8,7 @@ Read `revision` (bytes), `buckets` and `index` (where a key's revisions are foun
 `reads` and `write`, then `store` (what the server uses). The rest, by subject:
 
 - requests: `request_checks`, `txn`
-- large reads: `pages`, `counts`, `held_view`, `holds`
+- large reads: `pages`, `counts`, `held_view`
 - large writes: `preparation`, `deletion`, `large_deletion`
 - watching: `changes`, and the package `watch`
 - upkeep: `sweep` and `compaction`, `hashing`, `rebuild`, `usage` and `store_usage`

@@ -2,25 +2,51 @@
 
 An open view keeps the file from reusing any page, so the loop replaces it between the job's slices.
 That changes no answer while the job's revisions are retained, and a compaction waits a while for
-them (`holds`). If it goes on regardless, or a snapshot replaces the store, the job keeps its last
+them (`Holds`). If it goes on regardless, or a snapshot replaces the store, the job keeps its last
 view. So it always finishes, as in etcd.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, Protocol
 
 from corum import errors
 from corum.backend import Backend, Reader, View, schema
-from corum.mvcc.holds import Holds
 from corum.mvcc.index import Row
 from corum.mvcc.reads import ReadView
 from corum.mvcc.revision import stored_key
 
 VIEW_PENDING_MAX: Final = 20_000
 """Pending index rows above which a view requests a commit. Each view copies them (0.4 ms)."""
+
+
+class Holds:
+    """The revisions that readers still need between their slices. Owned by the loop.
+
+    A compaction past a held revision waits a while for the hold to end. Rows are deleted only after
+    `ReadView.retained` has passed the revision.
+    """
+
+    def __init__(self, retained: Callable[[], int]) -> None:
+        self._retained = retained
+        self._counts: Counter[int] = Counter()
+
+    def add(self, revision: int) -> None:
+        self._counts[revision] += 1
+
+    def remove(self, revision: int) -> None:
+        assert revision in self._counts, f"revision {revision} is not held"
+        self._counts[revision] -= 1
+        if not self._counts[revision]:
+            del self._counts[revision]
+
+    def any_before(self, revision: int) -> bool:
+        """Holds that a compaction has passed do not count, so each delays at most one."""
+        retained = self._retained()
+        return any(retained <= held < revision for held in self._counts)
 
 
 class Viewed(Protocol):

@@ -20,8 +20,7 @@ from corum.mvcc.compaction import Compaction
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.cursor import BUDGET_KEY_BYTES
 from corum.mvcc.hashing import HashJob, HashKvJob
-from corum.mvcc.held_view import HeldView
-from corum.mvcc.holds import Holds
+from corum.mvcc.held_view import HeldView, Holds
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
 from corum.mvcc.reads import KEY_COST_BYTES, ReadView
 from corum.mvcc.revision import MAIN, Change, main_of, stored_key

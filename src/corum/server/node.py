@@ -14,11 +14,10 @@ from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.auth.authorizer import own_mark
 from corum.server.cluster.disk_health import DiskHealth
-from corum.server.cluster.first_election import FirstElection
-from corum.server.cluster.leadership import Leadership
+from corum.server.cluster.leadership import FirstElection, Leadership
 from corum.server.cluster.management import ClusterManagement
 from corum.server.cluster.read_replica import ReadReplica
-from corum.server.cluster.self_promotion import SelfPromotion
+from corum.server.cluster.reconfiguration import SelfPromotion
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.compatibility import Compatibility
 from corum.server.core.context import NodeContext

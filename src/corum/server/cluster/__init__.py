@@ -1,9 +1,8 @@
 """The members of the cluster, and which of them leads. `management` builds the main parts.
 
-- Members: `reconfiguration` adds and removes them, `self_promotion` promotes this learner,
-  `cluster_version` proposes names and versions, `cluster_info` applies them, and `v2_members`
-  copies the list into the v2 store. `read_replica` decides whether this replica serves.
+- Members: `reconfiguration` adds, promotes and removes them, `cluster_version` proposes names and
+  versions, `cluster_info` applies them, and `v2_members` copies the list into the v2 store.
+  `read_replica` decides whether this replica serves.
 - The leader: `leadership` announces a new one, `handover` transfers the role, and `disk_health`
-  starts a transfer when a disk is bad. `leader_queries` asks the leader, within the limit of
-  `leader_connections`. `first_election` shortens a start.
+  starts a transfer when a disk is bad. `leader_queries` asks the leader.
 """

@@ -16,8 +16,13 @@ from typing import Final, Protocol, TypeAlias
 from corum import errors
 from corum.common.values import NS_PER_MS, LeaseId
 from corum.pb import rpc
-from corum.server.cluster.leader_connections import LeaderConnections
-from corum.server.cluster.leader_queries import LEASES, NOT_FOUND, POST_TIMEOUT_MS, PROTOBUF
+from corum.server.cluster.leader_queries import (
+    LEASES,
+    NOT_FOUND,
+    POST_TIMEOUT_MS,
+    PROTOBUF,
+    LeaderConnections,
+)
 from corum.server.core.peering import Network
 from corum.server.core.ports import NodeConfig
 from corum.server.core.state import NodeState

@@ -1,5 +1,5 @@
 """Answers reads. Start with `ranges`, which sorts them by size, and `kinds`.
 
 `fair_queue` orders those that must wait. `large_reads` runs the large ones in slices, and
-`large_answers` encodes them. `range_stream` sends chunks, and `lease_list` the list of all leases.
+`large_answers` encodes them and the list of all leases. `range_stream` sends chunks.
 """

@@ -6,15 +6,17 @@ for 200 ms. This module is not compiled, so that the loop's thread can run betwe
 
 from __future__ import annotations
 
+from heapq import merge
 from typing import Final
 
 from corum.common.steps import Steps
+from corum.lease import Lease
 from corum.mvcc.cursor import Cursor
 from corum.mvcc.held_view import HeldView
 from corum.mvcc.txn import check_apply, holds_for
 from corum.pb.codec.headers import revision_only
 from corum.pb.codec.requests import EVERYTHING, Compare, Plan, Range
-from corum.pb.codec.responses import kv_fields, range_tail, txn_body, txn_range_head
+from corum.pb.codec.responses import kv_fields, listed_lease, range_tail, txn_body, txn_range_head
 from corum.pb.codec.results import RangeResult, TxnResult
 from corum.server.core.outbox import Converter, Message, size_of, whole
 
@@ -22,6 +24,7 @@ CHUNK_BYTES: Final = 262_144
 """A RangeStream message is sent once its KeyValues reach this size."""
 PART_STEPS_MAX: Final = 64
 """Ends a stream's job that only counts, sorts or passes deleted keys."""
+SORTED_AT_ONCE: Final = 5_000
 
 
 def range_pieces(held: HeldView, cursor: Cursor, header: bytes) -> Steps[list[bytes]]:
@@ -91,3 +94,15 @@ def converted(
         return pieces, size_of(pieces)
     size_bytes = yield from converter.prepare(pieces if is_range else [whole(pieces)])
     return whole(pieces), size_bytes
+
+
+def lease_list(leases: list[Lease], header: bytes) -> bytes:
+    """Encode a LeaseLeasesResponse, sorted by expiry time and then by id.
+
+    It sorts in pieces, because one long sort would not let the loop's thread run in between.
+    """
+    pieces = [
+        sorted([(lease.deadline_ns or 0, lease.id) for lease in leases[at : at + SORTED_AT_ONCE]])
+        for at in range(0, len(leases), SORTED_AT_ONCE)
+    ]
+    return header + b"".join([listed_lease(lease) for _, lease in merge(*pieces)])

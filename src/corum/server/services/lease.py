@@ -19,7 +19,7 @@ from corum.server.core.proposals import Proposals
 from corum.server.core.stores import Stores
 from corum.server.leases.lifetimes import Leases
 from corum.server.leases.renewals import UNDECIDED
-from corum.server.reads.lease_list import lease_list
+from corum.server.reads.large_answers import lease_list
 from corum.server.services.calls import Rpc
 
 INLINE_LEASES_MAX: Final = 1_000
