@@ -25,6 +25,7 @@ class NodeState:
         "_raft",
         "applied_index",
         "applied_term",
+        "awaits_compaction",
         "backend_full",
         "conf_state",
         "consistent_index",
@@ -57,6 +58,8 @@ class NodeState:
         """
         self.is_behind = False
         """Whether this is a read replica that lags or is cut off (`cluster.read_replica`)."""
+        self.awaits_compaction = False
+        """Whether no entry is applied until the compactions have ended (`upkeep.compactions`)."""
         self.log_full = False
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False

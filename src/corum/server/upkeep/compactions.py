@@ -1,4 +1,8 @@
-"""Starts automatic compactions, runs their slices, and answers the callers that wait for them."""
+"""Starts automatic compactions, runs their slices, and answers the callers that wait for them.
+
+A follower that catches up can apply hours of history in seconds, and so exceed a quota that the
+cluster never reached. It therefore stops applying entries while it outruns its compactions.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +33,8 @@ GROWTH_PARTS: Final = 250
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.
 """
 REUSABLE_PARTS: Final = 4
+ROOM_PARTS_MIN: Final = 5
+"""A full store counts as having this fraction of its quota left, so a few writes delay nothing."""
 REWRITE_BYTES_MIN: Final = MIB // 8
 REWRITE_BYTES_MAX: Final = 32 * MIB
 SUSPENDED: Final = (
@@ -72,7 +78,7 @@ class Compactions:
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
-        self._began_ns = 0
+        self._began_ns = self._began_bytes = 0
         self._is_busy = False
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
@@ -80,10 +86,36 @@ class Compactions:
         self.task = Task(self._step, follows_entries=True)
 
     def _step(self, now_ns: int) -> None:
-        if self._store.compaction is not None:
-            self.step(now_ns)
+        compaction, state = self._store.compaction, self._state
+        if compaction is not None:
+            if compaction is not self._seen:
+                self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
+                self._began_bytes = self._commits.data_bytes()
+            self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
+        if state.awaits_compaction or (compaction is not None and self._is_outrun(compaction)):
+            state.awaits_compaction = self._may_delay_entries()
+
+    def _may_delay_entries(self) -> bool:
+        """Whether a compaction is freeing space, and the cluster goes on without this member."""
+        state = self._state
+        return not (
+            (self._store.compaction is None and not self._is_busy)
+            or state.is_leader
+            or state.replaying
+            or self._backend.damage is not None
+            or self._waits_for_snapshot()
+        )
+
+    def _is_outrun(self, running: Compaction) -> bool:
+        """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
+        left when the running one began. The file grows by twice that before it reuses pages."""
+        quota_bytes = self._space.quota_bytes
+        if running.revision == self._store.compacted or not quota_bytes:
+            return False
+        room_bytes = max(quota_bytes - self._began_bytes, quota_bytes // ROOM_PARTS_MIN)
+        return 4 * (self._commits.data_bytes() - self._began_bytes) > room_bytes
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""
@@ -96,17 +128,13 @@ class Compactions:
             request = rpc.CompactionRequest(revision=revision)
             self._proposals.add_own(COMPACTION, request.SerializeToString(), request)
 
-    def step(self, now_ns: int) -> None:
-        """Start the next slice if it is due. Called once per turn during a compaction."""
+    def _start_slice(self, compaction: Compaction, now_ns: int) -> None:
+        """Start the next slice if it is due."""
         if now_ns < self.next_ns:
             return
         self.next_ns = now_ns + self._tick_ns
-        compaction = self._store.compaction
-        assert compaction is not None
         if self._is_busy:
             return
-        if compaction is not self._seen:
-            self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
         if self._backend.damage is not None:
             self._suspend(compaction, self._backend.damage)
         elif self._must_wait(compaction, now_ns):
@@ -135,7 +163,7 @@ class Compactions:
             return False
         if waited_ns < self._delay_ns:
             return store.holds.any_before(revision) or self._watch.needs_history(revision)
-        is_urgent = self._is_awaited or self._space.is_nearly_full
+        is_urgent = self._is_awaited or self._space.is_nearly_full or self._state.awaits_compaction
         return not is_urgent and waited_ns < HOLDS_WAIT_NS and store.holds.any_before(revision)
 
     def _waits_for_snapshot(self) -> bool:
@@ -182,8 +210,9 @@ class Compactions:
         self._rewritten_bytes += found.rewritten_bytes
         if compaction.done:
             self._ended(compaction)
-        elif (
-            2 * self._rewritten_bytes > self._allowed_bytes  # the next slice may not fit
+        if (
+            compaction.done
+            or 2 * self._rewritten_bytes > self._allowed_bytes  # the next slice may not fit
             or self._backend.own_pending > self._operations_max
         ):
             self._is_busy, self._allowed_bytes, self._rewritten_bytes = True, 0, 0
@@ -201,7 +230,6 @@ class Compactions:
         self._metrics.db_compaction_keys_total.add(len(found.revisions))
 
     def _ended(self, compaction: Compaction) -> None:
-        self._rewritten_bytes = 0
         revision = compaction.revision
         took_ms = (self._state.now_ns - self._began_ns) / NS_PER_MS
         self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)

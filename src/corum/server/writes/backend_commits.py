@@ -58,6 +58,7 @@ class Commits:
         self._idle_at_ns = IDLE_NS
         self._pending_bytes = 0
         """As of the last tick, or 0 if a batch was sealed since."""
+        self._sealed_bytes = 0
         self.in_flight = False
         """A transaction is being written."""
         self.finished_total = 0
@@ -82,6 +83,11 @@ class Commits:
             self._pending_bytes > BACKLOG_BYTES
             or self._backend.pending_operations > BACKLOG_BATCHES * self._operations_max
         )
+
+    def data_bytes(self) -> int:
+        """Return the size of the data in the file, and of the revisions on their way into it."""
+        sealed_bytes = 0 if self.resting else self._sealed_bytes
+        return self._backend.size_in_use + sealed_bytes + self._backend.pending_bytes()
 
     def tick(self, now_ns: int) -> None:
         """Measure the writes that wait, which is too slow to do in each turn."""
@@ -126,6 +132,7 @@ class Commits:
             self._write(self._stuck, self._stuck_waiting, now_ns)
             return
         waiting, self._waiting = self._waiting, []
+        self._sealed_bytes = self._backend.pending_bytes()
         batch = self._backend.seal(index, term)
         self._pending_bytes = 0
         if batch is None:

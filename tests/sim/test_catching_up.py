@@ -1,0 +1,79 @@
+"""A follower that catches up stays within a quota that the others never reached."""
+
+from __future__ import annotations
+
+import pytest
+
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.pb import rpc
+from corum.sim.environment.machines import Machine
+
+from .cluster_scenes import ClusterScene
+
+QUOTA_BYTES = MIB
+VALUE = bytes(50_000)
+
+
+def write_and_compact(scene: ClusterScene, puts: int) -> None:
+    for _ in range(puts):
+        scene.put(b"k", VALUE)
+    revision = scene.leader.node.stores.kv.revision
+    request = rpc.CompactionRequest(revision=revision)
+    assert scene.ask(scene.leader, "KV/Compact", request).succeeded
+
+
+def behind(**options: int) -> tuple[ClusterScene, Machine]:
+    """Return a cluster, and a follower that is about to get more history than fits."""
+    scene = ClusterScene(segment_bytes=8 * MIB, quota_bytes=QUOTA_BYTES, **options)
+    follower = scene.followers[0]
+    scene.cut_off(follower)
+    for _ in range(15):
+        write_and_compact(scene, 2)
+        scene.until(lambda: scene.leader.node.stores.kv.compaction is None, "still compacting")
+    scene.heal()
+    return scene, follower
+
+
+def test_old_entries_wait_for_their_compactions() -> None:
+    scene, follower = behind()
+    answers, sizes = scene.puts([follower], every_ms=20, for_ms=2_000), []
+
+    def has_caught_up() -> bool:
+        sizes.append(follower.node.context.backend.size_in_use)
+        return len(answers) == 100
+
+    scene.until(has_caught_up, "the follower does not catch up")
+    assert max(sizes) < QUOTA_BYTES * 3 // 4
+    assert [answer.text for answer in answers if not answer.succeeded] == []
+    scene.converge()
+
+
+def test_a_waiting_follower_applies_everything_once_it_leads() -> None:
+    scene, follower = behind(compaction_rows=1, compaction_pause_ns=100 * NS_PER_MS)
+    state = follower.node.state
+    scene.until(lambda: state.awaits_compaction, "the follower does not wait")
+    assert follower.node.loop.wait_ms(state.now_ns) > 0
+    scene.leader.node.raft.transfer_leader(follower.node.raft.id)
+    scene.until(lambda: state.is_leader, "the follower does not lead")
+    assert scene.get(b"k", at=follower) == VALUE
+    assert follower.node.stores.kv.compaction is not None
+
+
+@pytest.mark.parametrize(("quota_bytes", "compactions", "puts"), [
+    (QUOTA_BYTES, 3, 1), (QUOTA_BYTES, 1, 8), (-1, 3, 8),
+])  # fmt: skip
+def test_slow_compactions_alone_delay_no_entry(
+    quota_bytes: int, compactions: int, puts: int
+) -> None:
+    scene = ClusterScene(
+        segment_bytes=8 * MIB,
+        quota_bytes=quota_bytes,
+        compaction_rows=1,
+        compaction_pause_ns=60 * NS_PER_S,
+    )
+    follower = scene.followers[0]
+    for _ in range(compactions):
+        write_and_compact(scene, 1)
+    for _ in range(puts):
+        scene.put(b"k", VALUE, at=follower)
+    assert follower.node.stores.kv.compaction is not None
