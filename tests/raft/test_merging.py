@@ -1,6 +1,9 @@
 """Merged outgoing messages have the same effect as separate ones."""
 
 import random
+from dataclasses import replace
+
+import pytest
 
 from corum.raft import (
     Config,
@@ -89,3 +92,12 @@ def test_merging_does_not_change_the_followers_state() -> None:
         assert logs[0].last_index == logs[1].last_index
         answers = [each.raft.after_append for each in (one, other)]
         assert merged(answers[0]) == merged(answers[1])
+
+
+@pytest.mark.parametrize(
+    ("kind", "change"),
+    [("APP_RESP", {"index": 4}), ("APP_RESP", {"sender": 3}), ("APP", {"commit": 4})],
+)
+def test_an_older_message_or_another_senders_replaces_nothing(kind: str, change: dict) -> None:
+    first = Message(MessageType[kind], to=2, sender=1, term=1, index=5, commit=5)
+    assert merged([first, replace(first, **change)]) == [first, replace(first, **change)]
