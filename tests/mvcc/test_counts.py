@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from contextlib import nullcontext, suppress
+from itertools import product
 
 import pytest
 from hypothesis import given
@@ -115,3 +116,60 @@ def test_a_past_count_costs_as_much_as_the_changes_since(
         write.end()
     with nullcontext() if is_cheap else pytest.raises(OverBudget):
         assert store.reads.count(b"\0", None, 2, budget) == 400
+
+
+@pytest.mark.parametrize("is_fresh", [False, True])
+def test_every_range_has_its_count_and_an_upper_bound_of_whole_segments(is_fresh: bool) -> None:
+    keys, counts = Keys(*map(name, range(0, 60, 2))), KeyCounts(LIMITS)
+    for low, high in product(range(0, 64, 7), [*range(0, 64, 6), None]):
+        counts = KeyCounts(LIMITS) if is_fresh else counts
+        start, end = name(low), None if high is None else name(high)
+        inside = len([key for key in keys.keys if start <= key < (end or b"z")])
+        assert keys.count(counts, start, end) == inside
+        slack = 2 * LIMITS.segment_rows if counts else len(keys.keys)
+        assert inside <= counts.at_most(start, end, len(keys.keys)) <= inside + slack
+        keys.change(counts, [name(low + 1), name(low + 15)], 1)
+        keys.change(counts, [name(low + 1), name(low + 15)], -1)
+
+
+@pytest.mark.parametrize(("count", "is_split"), [(7, False), (8, True)])
+def test_a_segment_is_split_from_twice_its_size_on(count: int, is_split: bool) -> None:
+    keys, counts = Keys(*map(name, range(count))), KeyCounts(LIMITS)
+    assert (keys.count(counts, b"0", b"z"), bool(counts)) == (count, is_split)
+
+
+def test_a_count_scans_nothing_at_an_end_that_an_earlier_count_had() -> None:
+    keys, counts = Keys(*map(name, range(40))), KeyCounts(LIMITS)
+    for end in (b"10", b"30"):
+        keys.count(counts, b"", end)
+    for start, end, count in ((b"10", b"30", 20), (b"30", None, 10), (b"", b"10", 10)):
+        keys.walked = 0
+        assert (keys.count(counts, start, end), keys.walked) == (count, 0)
+        assert counts.at_most(start, end, 40) == count
+
+
+@pytest.mark.parametrize("dead", [0, 10])
+def test_the_number_of_segments_is_bounded_by_the_rows(dead: int) -> None:
+    keys, counts = Keys(*map(name, range(12))), KeyCounts(LIMITS)
+    keys.count(counts, b"", b"z")
+    for number in range(50):
+        counts.count(b"", b"05-%02d" % number, keys.walk, live=12, dead=dead, budget=0)
+    assert len(counts._fences) == LIMITS.spare_segments + 4 * (12 + dead) // LIMITS.segment_rows
+
+
+def test_segments_that_deletions_have_emptied_are_joined_before_the_next_split() -> None:
+    keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
+    keys.count(counts, b"05", None)
+    keys.change(counts, [name(number) for number in range(90) if number not in (1, 30, 60)], -1)
+    keys.change(counts, [b"99-%d" % number for number in range(9)], 1)
+    assert (keys.count(counts, b"99-1", None), keys.count(counts, b"02", b"61")) == (8, 2)
+    assert 5 <= len(counts._fences) <= 8
+
+
+@pytest.mark.parametrize(("budget", "calls"), [(1, 5), (7, 3), (8, 2), (20, 1)])
+def test_each_call_splits_off_one_segment_more_than_its_budget(budget: int, calls: int) -> None:
+    keys, counts = Keys(*map(name, range(22))), KeyCounts(LIMITS)
+    for _ in range(calls - 1):
+        with pytest.raises(Uncounted):
+            keys.count(counts, b"01", b"z", budget)
+    assert keys.count(counts, b"01", b"z", budget) == 21

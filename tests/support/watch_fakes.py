@@ -28,6 +28,8 @@ class FakeStore:
     def __init__(self) -> None:
         self.revision = 1
         self.compacted = 0
+        self.retains = 0
+        """The number of compacted revisions that can still be read."""
         self.long: set[int] = set()
         """Revisions that must be read in parts."""
         self.history: list[tuple[int, bytes, bytes | None]] = []
@@ -35,7 +37,7 @@ class FakeStore:
 
     @property
     def retained(self) -> int:
-        return self.compacted
+        return self.compacted - self.retains
 
     def transact(self, *writes: tuple[bytes, bytes | None]) -> list:
         """Apply changes at one revision. As in etcd, deleting an absent key has no effect."""
@@ -55,7 +57,7 @@ class FakeStore:
         return changes
 
     def changes_since(self, revision: int, limit: int) -> list:
-        assert revision >= self.compacted, "read of compacted history"
+        assert revision >= self.retained, "read of compacted history"
         found: list = []
         for change in self.history:
             if change[0] < revision:
@@ -70,7 +72,7 @@ class FakeStore:
         return found
 
     def changes_of(self, revision: int, position: bytes, limit: int) -> tuple[list, bytes]:
-        assert revision >= self.compacted, "read of compacted history"
+        assert revision >= self.retained, "read of compacted history"
         at = int(position or 0)
         part = [change for change in self.history if change[0] == revision][at : at + limit]
         return part, b"%d" % (at + limit) if len(part) == limit else b""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -68,3 +69,43 @@ def test_a_prefix_end_skips_trailing_0xff() -> None:
     assert prefix_end(b"ab") == b"ac"
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff") == b""
+
+
+def test_ranges_of_each_kind_are_found_until_each_is_discarded() -> None:
+    """Longer prefixes come first, and several have the same length."""
+    ranges = [(key, prefix_end(key)) for key in (b"abc", b"ab", b"ba", b"bb", b"a")]
+    ranges += [(b"a", b""), (b"b", b""), (b"c", b""), (b"ab", None), (b"a", b"bb")]
+    probes = [b"", b"a", b"ab", b"abc", b"ac", b"b", b"ba", b"bb", b"c"]
+    for order in (ranges, ranges[::-1], ranges[1::2] + ranges[::2]):
+        index = RangeIndex()
+        groups = {span: index.group(*span) for span in ranges}
+        for gone in order:
+            found = index.match([(2, probe, None) for probe in probes])
+            assert found == {
+                group: [at for at, probe in enumerate(probes) if holds(*span, probe)]
+                for span, group in groups.items()
+            }
+            index.discard(groups.pop(gone))
+        assert not index._lengths
+
+
+class CountingKey(bytes):
+    comparisons = 0
+
+    def __lt__(self, other: bytes) -> bool:
+        self.comparisons += 1
+        return bytes(self) < other
+
+    def __ge__(self, other: bytes) -> bool:
+        return not self < other
+
+
+@pytest.mark.interpreted
+def test_a_lookup_among_a_thousand_intervals_makes_few_comparisons() -> None:
+    index = RangeIndex()
+    for number in Random(1).sample(range(1_000), 1_000):
+        index.group(b"%04d" % number, b"%04d" % (number + 2))
+    for number in (1, 500, 999):
+        key = CountingKey(b"%04d" % number)
+        assert len(index.covering(key)) == 2
+        assert key.comparisons < 150

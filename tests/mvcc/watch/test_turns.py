@@ -191,3 +191,13 @@ def test_filtered_events_do_not_count_towards_a_short_step() -> None:
     hub.create(0, b"k", start_revision=1, no_put=True)
     assert not hub.sync_slice()
     assert not hub.slow_count
+
+
+def test_a_large_response_is_not_taken_for_the_previous_one() -> None:
+    store = FakeStore()
+    hub = WatchHub(store, header)
+    hub.open(1, 0, 1)
+    hub.create(1, b"k")
+    for revision in (2, 3):
+        ((_, response),) = hub.notify(revision, store.transact((b"k", bytes(300_000))))
+        assert decode(response).revision == revision
