@@ -17,7 +17,7 @@ from chaos.members import Member
 from chaos.setups import ELECTION_TIMEOUT_S, TESTED
 from corum.client import results
 from corum.client.errors import ClientError
-from corum.daemon import notes, repairs
+from corum.daemon import notes
 from corum.wal import DataDir
 from support.servers import Program
 
@@ -177,7 +177,7 @@ def damage(cluster: Cluster, rng: Random) -> None:
     cluster.note(f"  damage the {kind} of {member.name}")
     data = DataDir(member.data_dir)
     faults.shut_down(cluster, member)
-    record = data.path / repairs.RECORD
+    record = data.path / notes.REPAIRS
     record.unlink(missing_ok=True)  # or the fourth rejoin would wait
     if kind != "database in use":
         _alter(max(data.wal.glob("*.wal")) if kind == "log" else data.backend, rng)

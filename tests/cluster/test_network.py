@@ -11,8 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from corum.cluster.network import Network
-from corum.cluster.owners import GONE, owner
+from corum.cluster.network import GONE, Network, owner
 from corum.cluster.process import ClusterError, free_listener, port_of
 from support.waiting import until
 

@@ -11,7 +11,7 @@ import pytest
 from corum.backend import BackendCorrupt
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.daemon import failures, repairs
+from corum.daemon import faults, storage
 from corum.mvcc.store import Store
 from corum.pb.codec.key_values import decode_kv
 from corum.wal import DataDir
@@ -50,7 +50,7 @@ def test_writes_that_a_crash_has_kept_from_the_index_outlive_the_repair(data: Da
         assert backend.own_pending
     data.backend.write_bytes(data.backend.read_bytes().replace(b"disk alters", b"disk Alters", 1))
 
-    assert repairs.check_for_start(data, quiet) is None
+    assert storage.check_for_start(data, quiet) is None
     with closing(LmdbBackend(data.backend)) as backend:
         pairs = map(decode_kv, Store(backend).range(b"a", b"z").kvs)
         assert [pair.value for pair in pairs] == [b"small", b"new", b"new"]
@@ -71,9 +71,9 @@ def test_an_altered_value_whose_checksum_is_nearly_the_same_stays_damaged(data: 
     assert zlib.crc32(altered) ^ zlib.crc32(LARGE) == 0x55
     data.backend.write_bytes(data.backend.read_bytes().replace(LARGE, altered))
 
-    assert repairs.check_for_start(data, quiet) is not None
+    assert storage.check_for_start(data, quiet) is not None
 
 
-@pytest.mark.parametrize("error", [BackendCorrupt(Path("db"), "a page"), failures.NoOtherCopy("")])
+@pytest.mark.parametrize("error", [BackendCorrupt(Path("db"), "a page"), faults.NoOtherCopy("")])
 def test_the_remedy_for_a_member_that_cannot_start_names_the_salvage(error: Exception) -> None:
-    assert "etcdutl salvage" in failures.fields(error)["remedy"]
+    assert "etcdutl salvage" in faults.fields(error)["remedy"]

@@ -11,8 +11,9 @@ import sys
 
 import pytest
 
-from corum.v2store import Event, Request, Store, V2Error, apply, capture, deep_json, recover
+from corum.v2store import Event, Request, Store, V2Error, apply, capture, recover
 from corum.v2store import tree as trees
+from corum.v2store.snapshot import load_deep_json
 
 NOW = 1_800_000_000_000_000_000
 DEPTH = 3_000
@@ -51,7 +52,7 @@ def test_a_recursive_get_shows_all_levels() -> None:
     """In order, every node with its path; the JSON is well formed."""
     store = deep_store()
     shown = store.get("/1", recursive=True, ordered=True, now_ns=NOW).to_json("/1")
-    node = deep_json.loads(shown.encode())["node"]
+    node = load_deep_json(shown.encode())["node"]
     path = ""
     for depth in range(1, DEPTH + 1):
         path += "/x"
@@ -187,9 +188,9 @@ def test_deeply_nested_json_is_parsed(text: str) -> None:
         expected = json.loads(text)
     except ValueError:
         with pytest.raises(ValueError, match=r"line \d+ column \d+"):
-            deep_json.loads(b"[0," * 2_000 + text.encode() + b"]" * 2_000)
+            load_deep_json(b"[0," * 2_000 + text.encode() + b"]" * 2_000)
         return
-    found = deep_json.loads(b" [0," * 2_000 + text.encode() + b"]\n" * 2_000)
+    found = load_deep_json(b" [0," * 2_000 + text.encode() + b"]\n" * 2_000)
     for _ in range(2_000):
         zero, found = found
         assert zero == 0

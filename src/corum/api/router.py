@@ -10,7 +10,7 @@ from corum._transport import Peer
 from corum.api.grpc.dispatch import Calls, Handler
 from corum.common.values import TransportEvent
 from corum.server.services.interface import Services
-from corum.telemetry import handshakes
+from corum.telemetry.logger import log_failed_handshake
 
 PEER_KINDS: Final = (
     *(_transport.HTTP_OPEN, _transport.HTTP_CHUNK, _transport.HTTP_END),
@@ -154,7 +154,7 @@ class Router:
 
     def _handshake_failed(self, event: TransportEvent) -> None:
         port = "peer" if event[1] in self._port.listeners else "client"
-        handshakes.log_failure(self._logger, port, event)
+        log_failed_handshake(self._logger, port, event)
 
     def _synced(self, event: TransportEvent) -> None:
         _, token, error, took_ns = event

@@ -134,7 +134,7 @@ def _become_etcd(
     from corum import config as configuration
     from corum.backend import BackendError
     from corum.cli import etcd
-    from corum.daemon import failures, faults, service_manager, tls
+    from corum.daemon import faults, service_manager, tls
     from corum.daemon.rejoin.waiting import prepare
     from corum.membership.bootstrap import BootstrapError
     from corum.telemetry import logs
@@ -154,7 +154,7 @@ def _become_etcd(
                 config, connection, given, restore, repair_only=repair_only, connect=network
             )
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
-        logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
+        logs.get("member-run").fatal("failed to start etcd", **faults.fields(error))
         return 1
     promotes &= "auto-promote" not in config.given
     login = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("ETCDCTL_")}

@@ -20,8 +20,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from corum.cluster.network import Network
-from corum.cluster.owners import can_tell
+from corum.cluster.network import Network, can_tell
 from corum.cluster.process import ClusterError, Json, LocalMember, free_listener, own_etcd, port_of
 from corum.cluster.reaper import Reaper
 from corum.common.values import JsonObject

@@ -2,7 +2,7 @@
 
 Every member advertises the address of a *relay* in this process, which forwards TCP to the member's
 real port. All members use the same address for a peer, so a relay's port does not identify the
-caller; the relay asks the kernel which process owns the other socket (`owners`). This works for any
+caller; the relay asks the kernel which process owns the other socket (`owner`). This works for any
 etcd, with TLS too, and without root.
 
 A cut direction stalls without losing data: bytes and closes wait in buffers, and connection
@@ -14,11 +14,14 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, TypeVar, cast
 
-from corum.cluster.owners import GONE, owner
+from corum.common import system
 
+Address = tuple[str, int]
+GONE: Final = 0
+"""The socket is closed already, so its process is unknown."""
 T = TypeVar("T")
 LOOPBACK: Final = "127.0.0.1"
 CONNECTIONS_MAX: Final = 128
@@ -26,6 +29,23 @@ CONNECTIONS_MAX: Final = 128
 UNANSWERED_BYTES_MAX: Final = 1 << 16
 """How much to read from a caller before its target is connected. Reading detects a disconnect."""
 CALL_TIMEOUT_S: Final = 10.0
+
+
+def can_tell() -> bool:
+    """Whether `owner` works on this system."""
+    return bool(system.read_proc("net/sockstat"))
+
+
+def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
+    """Return which of `pids` owns the IPv4 TCP socket from `near` to `far`.
+
+    Returns GONE if the socket is closed, and None if another process owns it or there is no /proc.
+    """
+    inode = system.tcp_inode(near, far)
+    if inode is None:
+        return None
+    found = next((pid for pid in pids if inode and system.holds_socket(pid, inode)), None)
+    return found or (None if system.tcp_inode(near, far) == inode != 0 else GONE)
 
 
 class Network:

@@ -7,9 +7,9 @@ and `embed` starts a member inside another program. The rest, by subject:
 - settings: `settings`, `tls`, `descriptors`
 - network: `sockets`, `listeners`, `peer_port`, `host_names`, `blocking_http`
 - threads and systemd: `jobs`, `scheduler`, `service_manager`
-- files: `storage` (opens them), `boot`, `log_files`, `memory_log`, `received_databases`
+- files: `storage` (opens and checks them), `boot`, `log_files`, `memory_log`, `received_databases`
 - the first start: `initial_members`, `joining`, `discovery`, `discovery_v3`, `dns_srv`
-- later starts: `start_checks`, `other_cluster`, `rivals`, `forcing`, `successor_file`, `notes`
-- failures and damage: `failures`, `faults`, `repairs`, `salvage`
+- later starts: `start_checks`, `rivals`, `forcing`, `successor_file`, `notes`
+- failures and damage: `faults`, `salvage`
 - `corum member run` and `corum recover`: `rejoin`, `recovery`, `standing`
 """

@@ -17,7 +17,7 @@ from corum.api.http.routes import HttpRouter
 from corum.api.router import Router
 from corum.backend.backend import Backend, BackendCorrupt
 from corum.common.values import NS_PER_MS, NS_PER_S, value
-from corum.daemon import failures
+from corum.daemon import faults
 from corum.daemon.boot import Booted
 from corum.daemon.initial_members import check_version
 from corum.daemon.life_cycle import REMOVED, LifeCycle
@@ -229,5 +229,5 @@ class Host(ABC, Generic[T]):
         self.jobs.start(partial(received.release, snapshot.index), lambda _: None)
 
     def fatal(self, message: str, error: BaseException) -> None:
-        self.logger("fatal", message, **failures.fields(error))
+        self.logger("fatal", message, **faults.fields(error))
         self.failure = error

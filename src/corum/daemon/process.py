@@ -22,12 +22,11 @@ from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
 from corum.daemon import (
     descriptors,
-    failures,
     faults,
     forcing,
-    other_cluster,
     rivals,
     service_manager,
+    start_checks,
     successor_file,
     tls,
 )
@@ -93,7 +92,7 @@ class Daemon:
             if self.config.memory_mlock:
                 _lock_memory()
         except (tls.TlsError, BootstrapError, OSError) as error:
-            _log.fatal("failed to start etcd", **failures.fields(error))
+            _log.fatal("failed to start etcd", **faults.fields(error))
             return 1
         return self._be_member(settings)
 
@@ -137,8 +136,8 @@ class Daemon:
             self._advise(error)
             is_discovery = isinstance(error, BootstrapError) and not isinstance(error, Replaced)
             message = "discovery failed" if is_discovery else "failed to start etcd"
-            _log.fatal(message, **failures.fields(error))
-            if isinstance(error, failures.DAMAGE + failures.DATA_LOST):
+            _log.fatal(message, **faults.fields(error))
+            if isinstance(error, faults.DAMAGE + faults.DATA_LOST):
                 faults.restart()
             return 1
         status = self._serve(settings)
@@ -146,7 +145,7 @@ class Daemon:
         if isinstance(failure, Replaced):
             with suppress(OSError):  # the next start hears of the successor again
                 successor_file.write(self._data, failure.successor)
-        if (failures.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
+        if (faults.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
             faults.restart()
         return status
 
@@ -156,11 +155,11 @@ class Daemon:
             self.runtime.stop()
         try:
             self.runtime.run()
-        except failures.DATA_LOST as error:
-            _log.fatal("this member has lost its data", **failures.fields(error))
+        except faults.DATA_LOST as error:
+            _log.fatal("this member has lost its data", **faults.fields(error))
             return 1
-        except failures.DAMAGE as error:
-            _log.fatal(failures.DAMAGED, **failures.fields(error))
+        except faults.DAMAGE as error:
+            _log.fatal(faults.DAMAGED, **faults.fields(error))
             return 1
         # caused by a bug, or by impossible data from a disk or peer: stopping is safer than
         # continuing
@@ -205,14 +204,14 @@ class Daemon:
         stored = node.members
         marks = (schema.RESTORED_FROM, schema.REPLACES)
         is_restored = any(backend.get(schema.META, mark) for mark in marks)
-        difference = other_cluster.conflict(stored, self.config, is_restored=is_restored)
+        difference = start_checks.conflict(stored, self.config, is_restored=is_restored)
         if difference:
             _log.warn(
                 "the data directory belongs to another cluster than the flags name; going on with "
                 "its own. For a new cluster give another --data-dir",
                 conflict=difference,
                 data_dir=self.config.data_dir,
-                members=other_cluster.described(stored),
+                members=start_checks.described(stored),
             )
 
     def _advise(self, error: Exception) -> None:

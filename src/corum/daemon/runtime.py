@@ -21,7 +21,7 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import versions
-from corum.daemon import boot, descriptors, failures, notes, repairs
+from corum.daemon import boot, descriptors, faults, notes
 from corum.daemon.host import Host, Stored
 from corum.daemon.initial_members import first_list, members_again
 from corum.daemon.jobs import Jobs
@@ -107,7 +107,7 @@ class Runtime(Host[_transport.Transport]):
                 pre_vote=self._flags.pre_vote,
             )
         except BaseException as error:
-            if isinstance(error, failures.DAMAGE):
+            if isinstance(error, faults.DAMAGE):
                 self._note(error)
             self.close()
             raise
@@ -137,7 +137,7 @@ class Runtime(Host[_transport.Transport]):
         backend, booted, received = open_data(data, settings, first, self._logger, self._cleanup)
         assert booted.wal is not None
         self._databases = received
-        repairs.publish(data, metrics)
+        notes.publish_repairs(data, metrics)
         log = LogFiles(
             booted.wal,
             SnapshotFiles(data.snap, metrics.disk.observe_snapshot),
@@ -280,8 +280,8 @@ class Runtime(Host[_transport.Transport]):
 
     def _note(self, failure: BaseException | None) -> None:
         """Tell the next start about a failure, if it concerns the data."""
-        if self._data is not None and failures.may_be_damage(failure):
-            note = notes.LOST if isinstance(failure, failures.DATA_LOST) else notes.DAMAGED
+        if self._data is not None and faults.may_be_damage(failure):
+            note = notes.LOST if isinstance(failure, faults.DATA_LOST) else notes.DAMAGED
             note.write(self._data, failure)
 
     def stop(self) -> None:

@@ -1,18 +1,18 @@
-"""Optional checks that a starting member makes with the others, before it applies, serves or votes.
+"""The checks of a starting member: with its flags, and optionally with the other members.
 
-Unreachable members are ignored.
+The latter run before it applies, serves or votes. Unreachable members are ignored.
 """
 
 from __future__ import annotations
 
 import time
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from corum import _transport
 from corum.daemon.blocking_http import ask_all
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError
-from corum.membership.members import Member, Members
+from corum.membership.members import Member, Members, cluster_id, member_id
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.store import Store
 from corum.server.upkeep.corruption import PATH, hash_timeout_ms, parse, question
@@ -24,6 +24,10 @@ from corum.server.writes.skipped_entries import (
 )
 from corum.telemetry.logger import Logger
 
+if TYPE_CHECKING:
+    from corum.config import Config
+
+
 SKIP_TIMEOUT_MS: Final = 2_000
 """A short timeout, because members that start at the same time cannot answer each other yet."""
 _REFUSALS: Final = {
@@ -31,6 +35,41 @@ _REFUSALS: Final = {
     "compacted": "cannot fetch hash from remote peer; local member is behind",
     "cluster ID mismatch": "cluster ID mismatch",
 }
+
+
+def conflict(stored: Members, config: Config, *, is_restored: bool = False) -> str:
+    """Return the first difference between the flags and the data directory, or "".
+
+    A member with data ignores the bootstrap flags. That is right for a restart, but confusing if
+    the directory is left over from another cluster.
+
+    Default flag values are ignored, except --name in a cluster of several members. Membership
+    changes over time, so member lists conflict only if they share no peer URL. A cluster that
+    `is_restored` from a backup store has a token of its own.
+    """
+    if len(stored) == 0:  # it has not received the member list yet
+        return ""
+    me = stored.me
+    is_named = "name" in config.given or len(stored) > 1
+    if is_named and me is not None and me.name and me.name != config.name:
+        return f"--name is {config.name}, and the data are those of {me.name}"
+    if "initial-cluster" not in config.given:
+        return ""
+    there = {url for member in stored for url in member.peer_urls}
+    named = {url for urls in config.members.values() for url in urls}
+    if there.isdisjoint(named):
+        return "none of the members in --initial-cluster is in the cluster of the data"
+    if "initial-cluster-token" in config.given and there == named and not is_restored:
+        token = config.initial_cluster_token
+        ids = [member_id(urls, token) for urls in config.members.values()]
+        if cluster_id(ids) != stored.cluster:
+            return f"the cluster of the data was not made with --initial-cluster-token {token}"
+    return ""
+
+
+def described(stored: Members) -> str:
+    """Format the members as an --initial-cluster value."""
+    return ",".join(f"{member.name}={url}" for member in stored for url in member.peer_urls)
 
 
 def check_skipped_entries(

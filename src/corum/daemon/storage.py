@@ -10,13 +10,17 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, cast
 
+from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.daemon import boot, notes, repairs
+from corum.backend.saved import is_bbolt
+from corum.daemon import boot, notes
 from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import FirstList
+from corum.mvcc.index import INDEXED_KEY
+from corum.mvcc.revision import stored_key
 from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir
@@ -37,7 +41,7 @@ def open_data(
     boot.remove_leftovers(data)
     received = Received(data)
     is_suspect = first is None and notes.DAMAGED.read(data)
-    damage = repairs.check_for_start(data, logger) if is_suspect else None
+    damage = check_for_start(data, logger) if is_suspect else None
     if first is None:
         received.take_over_etcd(logger)
     backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
@@ -48,7 +52,7 @@ def open_data(
             data, backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
         )
         if damage is None:
-            repairs.found_intact(data, logger)
+            found_intact(data, logger)
         # Delete received backends that the log does not record, or that are already installed.
         received.forget()
         if flags.bootstrap_defrag_threshold_megabytes:
@@ -112,3 +116,77 @@ def with_files(
         v2_learners=notes.v2_learners(data),
         save_v2_learners=partial(notes.save_v2_learners, data),
     )
+
+
+def check_database(data: DataDir, logger: Logger) -> None:
+    """Read all of the database in a locked directory, and rebuild it if only its index or
+    compacted revisions are damaged. Raises BackendError, BboltError, OSError."""
+    from corum.backend.lmdb_read import check_database as check_file
+    from corum.datadir.database import check_rows, repair_index
+
+    if not data.backend.exists() or not data.backend.stat().st_size or is_bbolt(data.backend):
+        if data.bbolt.exists() and data.bbolt.stat().st_size:
+            check_rows(data.bbolt)  # the start imports it
+        return  # the log shows whether there should be a database
+    try:
+        check_file(data.backend)
+    except BackendCorrupt as error:
+        if error.is_index_only:
+            logger("warn", "the index is damaged: rebuilding it", error=str(error))
+            repair_index(data)
+        elif _drops_damage(data):
+            logger(
+                "warn",
+                "rebuilt the database: the damage hit nothing that is needed",
+                error=str(error),
+            )
+        else:
+            raise
+        notes.record_repair(data, "index", str(error))
+        notes.DAMAGED.remove(data)
+
+
+def _drops_damage(data: DataDir) -> bool:
+    from corum.datadir.database import drop_harmless_damage
+
+    try:
+        return drop_harmless_damage(data)
+    except BackendError:  # the file is beyond this repair, or the disk has no space for it
+        return False
+
+
+def check_for_start(data: DataDir, logger: Logger) -> BackendCorrupt | None:
+    """Like `check_database`, but returns damage in a table, with which a member can still run."""
+    try:
+        check_database(data, logger)
+    except BackendCorrupt as error:
+        if error.path != data.backend or not is_usable(data):
+            raise
+        return BackendCorrupt(error.path, error.cause)
+    return None
+
+
+def is_usable(data: DataDir) -> bool:
+    """Whether all of the database that a start reads is intact. Raises OSError."""
+    from corum.backend.lmdb_checksums import Checksums
+
+    try:
+        file = Checksums(data.backend)
+        file.load(file.meta)
+        file.check_free_list()
+        file.check_all_but(schema.KEY, schema.CURRENT, schema.HISTORY, schema.DEAD)
+        keys = file.table(schema.KEY)
+        keys.last()
+        indexed = schema.from_u64(file.table(schema.INDEX_META).get(INDEXED_KEY))
+        keys.values(stored_key(indexed + 1, 0), None, keys.entries() + 1)
+    except BackendCorrupt:
+        return False
+    return True
+
+
+def found_intact(data: DataDir, logger: Logger) -> None:
+    """Delete the note of damage, if any, after database and log have passed. Raises OSError."""
+    if sign := notes.DAMAGED.read(data):
+        logger("warn", "the last failure was not caused by the files on disk", error=sign)
+        notes.DAMAGED.remove(data)
+        notes.record_repair(data, "check", sign)

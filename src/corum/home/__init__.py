@@ -8,6 +8,6 @@ Decision 17 has the design. Read in this order:
    so tests can interrupt them anywhere. `machine` gives them a real machine.
 3. `manager`: reads and changes the roster in the cluster. `access` and `rotation` are its users.
 4. `running`: starts a member from a home. `companions` run beside it: the backup agent, and the
-   `steward`, which on a voter does the `duties`. `checkup` adds to doctor's findings.
+   `steward`, which on a voter admits other machines. `checkup` adds to doctor's findings.
 5. `recovering`: the home's part in `corum recover`.
 """

@@ -1,11 +1,14 @@
-"""Keeps a home in step with the cluster's roster, and its certificates fresh."""
+"""Keeps a home in step with the cluster's roster, and its certificates fresh.
+
+On a voter it also answers the other machines' requests. Several stewards may do that at once.
+"""
 
 from __future__ import annotations
 
 import os
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +18,7 @@ from corum.client.options import Options
 from corum.client.results import KeyValue
 from corum.client.sockets import connect_error
 from corum.daemon.rejoin.admin import Blocked
-from corum.home import certificates, contents, duties, keys, layout
+from corum.home import admissions, certificates, contents, keys, layout
 from corum.home.layout import Home, Refused
 from corum.home.manager import (
     ClientMailbox,
@@ -25,7 +28,18 @@ from corum.home.manager import (
     temporary_login,
     verified,
 )
-from corum.home.roster import KEY, PREFIX, Machine, Roster, Secrets, applied_key
+from corum.home.roster import (
+    KEY,
+    PREFIX,
+    Invited,
+    Machine,
+    Roster,
+    Secrets,
+    applied_key,
+    opened,
+    request_key,
+)
+from corum.home.steps import REFUSAL, TAKEN
 from corum.telemetry import logs
 
 ROUND_S: Final = 0.5
@@ -37,6 +51,63 @@ REMIND_S: Final = 600.0
 REPAIR_LOGIN_S: Final = 300.0
 
 _log = logs.get("steward")
+
+
+def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s: float) -> None:
+    """Answer the requests among the `stored` keys, and bring roster and users up to date.
+
+    Raises Blocked, Refused, ClientError.
+    """
+    settled = {one.user for one in roster.machines if applied_key(one.user) in stored}
+    for asker in (*roster.invited, *roster.machines):
+        request = stored.get(request_key(asker.user), TAKEN)
+        if request != TAKEN and not request.startswith(REFUSAL):
+            if isinstance(asker, Invited):
+                _admit(manager, asker.user, request, now_s)
+            else:
+                _change_members(manager, asker, request)
+    members = manager.client.members()
+    manager.change(lambda new, secrets: admissions.tend(new, secrets, members, settled, now_s))
+    manager.match_users()
+
+
+def _admit(manager: Manager, user: str, request: bytes, now_s: float) -> None:
+    members = manager.client.members()
+
+    def edit(roster: Roster, secrets: Secrets) -> None:
+        for invited in roster.invited:
+            if invited.user == user and not invited.is_used and now_s < invited.expires_s:
+                is_up = not connect_error(invited.place.peer_url)
+                admissions.admit(roster, invited, request, members, is_up=is_up)
+                admissions.tend(roster, secrets, members, (), now_s)
+                _log.info("admitting a machine", name=invited.place.name)
+
+    try:
+        manager.change(edit)
+    except Refused as error:
+        manager.swap(request_key(user), request, REFUSAL + str(error).encode())
+
+
+def _change_members(manager: Manager, machine: Machine, request: bytes) -> None:
+    """Remove the stopped member at the machine's own peer URL, or add a learner there."""
+    key, client, place = request_key(machine.user), manager.client, machine.place
+    if not manager.swap(key, request, TAKEN):  # a request acts at most once
+        return
+    try:
+        asked = opened("rejoin", request, [machine.keys["peer"]])
+        old = admissions.member_at(client.members(), place)
+        if asked.get("remove") != (old.member_id if old else 0):
+            raise Blocked(f"the request is not for the member at {place.peer_url}")
+        if old is None:
+            added = client.add_member([place.peer_url], learner=True).member_id
+            _log.info("added a learner", name=place.name, member_id=f"{added:x}")
+        elif connect_error(place.client_url):
+            client.remove_member(old.member_id)
+            _log.info("removed a member that rejoins", name=place.name)
+        else:
+            raise Blocked(f"a member still runs at {place.client_url}")
+    except (ValueError, Blocked, ClientError) as error:
+        manager.swap(key, TAKEN, REFUSAL + str(error).encode())
 
 
 class Steward:
@@ -122,7 +193,7 @@ class Steward:
         if verified(stored.get(KEY), roster) is None:
             self._publish(manager, stored.get(KEY))
         elif not self._adopt(stored[KEY]):
-            duties.attend(manager, roster, stored, now_s)
+            attend(manager, roster, stored, now_s)
             self._confirm(client, roster, machine)
             self._seen = state
 

@@ -1,8 +1,10 @@
-"""The interface through which every part of the server logs."""
+"""The interface through which every part of the server logs, and a line that all ports share."""
 
 from __future__ import annotations
 
 from typing import Protocol
+
+from corum.common.values import TransportEvent
 
 
 class Logger(Protocol):
@@ -13,3 +15,18 @@ class Logger(Protocol):
 
 def no_log(level: str, message: str, /, **fields: object) -> None:
     """A `Logger` that writes nothing."""
+
+
+def log_failed_handshake(logger: Logger, port: str, event: TransportEvent) -> None:
+    """Log a `HANDSHAKE_FAILED` event as etcd does; `port` is "client" or "peer".
+
+    The transport reports a limited burst of failures, and then a few each second.
+    """
+    _, _, peer, reason, suppressed = event
+    fields = {"remote-addr": peer.address, "server-name": peer.server_name or "", "error": reason}
+    if suppressed:
+        fields["others-not-logged"] = suppressed
+    # A probe that only opens the port is no reason for a warning.
+    logger(
+        "debug" if reason == "EOF" else "warn", f"rejected connection on {port} endpoint", **fields
+    )

@@ -6,12 +6,13 @@ then run in a worker thread. Waiters are not saved.
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator
 from json.encoder import encode_basestring
-from typing import Final
+from typing import Any, Final, TypeAlias
 
 from corum.common.values import JsonObject
-from corum.v2store import deep_json
 from corum.v2store.events import Event, load_event
 from corum.v2store.gojson import escape_rest, format_time, parse_time
 from corum.v2store.history import EventHistory
@@ -22,6 +23,10 @@ from corum.v2store.tree import Directory, File, Node, Tree, join, name_sort_key
 CURRENT_VERSION: Final = 2
 PIECE_CHARACTERS: Final = 64 * 1024
 """The JSON is built in strings of about this size."""
+_BLANK: Final = re.compile(r"[ \t\n\r]*")
+_scalar: Final = json.JSONDecoder().raw_decode
+_Container: TypeAlias = JsonObject | list[Any]
+_CLOSING: Final = {"{": "}", "[": "]"}
 
 
 class Captured:
@@ -103,7 +108,7 @@ def recover(store: Store, data: bytes) -> None:
     All waiters are removed: the events in between are unknown, so their clients start over.
     """
     try:
-        saved = deep_json.loads(data)
+        saved = load_deep_json(data)
         history = _load_history(saved["WatcherHub"]["EventHistory"])
         tree = _load_tree(saved["Root"])
         stats = Stats(saved["Stats"])
@@ -182,3 +187,77 @@ def _load_history(saved: JsonObject) -> EventHistory:
     history.start_index = saved["StartIndex"]
     history.last_index = saved["LastIndex"]
     return history
+
+
+def load_deep_json(data: bytes) -> Any:
+    """Parse JSON of any depth. Raises ValueError if it is invalid.
+
+    The standard parser stops at the recursion limit, and each part of a path nests two levels.
+    """
+    try:
+        return json.loads(data)
+    except RecursionError:
+        return _loads_deep(data.decode())
+
+
+def _loads_deep(text: str) -> Any:
+    """Parse without recursion, about ten times slower. The standard scanner reads the scalars."""
+    top: list[Any] = []
+    inside: _Container = top
+    name = ""
+    above: list[tuple[_Container, str]] = []
+    """The enclosing containers, each with its closing character."""
+    at = _skip_whitespace(text, 0)
+    while True:
+        opening = text[at : at + 1]
+        closing = _CLOSING.get(opening)
+        if closing is None:
+            scalar, at = _scalar(text, at)
+            _put(inside, name, scalar)
+        else:
+            within: _Container = {} if opening == "{" else []
+            _put(inside, name, within)
+            above.append((inside, closing))
+            inside = within
+            at = _skip_whitespace(text, at + 1)
+            if text[at : at + 1] != closing:
+                if opening == "{":
+                    name, at = _name(text, at)
+                continue
+        at = _skip_whitespace(text, at)
+        while above and text[at : at + 1] == above[-1][1]:
+            inside = above.pop()[0]
+            at = _skip_whitespace(text, at + 1)
+        if not above:
+            if at < len(text):
+                raise json.JSONDecodeError("Extra data", text, at)
+            return top[0]
+        if text[at : at + 1] != ",":
+            raise json.JSONDecodeError("Expecting ',' delimiter", text, at)
+        at = _skip_whitespace(text, at + 1)
+        if above[-1][1] == "}":
+            name, at = _name(text, at)
+
+
+def _put(inside: _Container, name: str, found: object) -> None:
+    if isinstance(inside, dict):
+        inside[name] = found
+    else:
+        inside.append(found)
+
+
+def _skip_whitespace(text: str, at: int) -> int:
+    """Return the offset after any whitespace at `at`."""
+    match = _BLANK.match(text, at)
+    return match.end() if match else at
+
+
+def _name(text: str, at: int) -> tuple[str, int]:
+    """Parse an object's next field name; return it and the offset of its value."""
+    if text[at : at + 1] != '"':
+        raise json.JSONDecodeError("Expecting property name", text, at)
+    name, at = _scalar(text, at)
+    at = _skip_whitespace(text, at)
+    if text[at : at + 1] != ":":
+        raise json.JSONDecodeError("Expecting ':' delimiter", text, at)
+    return name, _skip_whitespace(text, at + 1)

@@ -11,7 +11,7 @@ import pytest
 
 import corum
 from corum.common.values import MemberId
-from corum.daemon import boot, notes, repairs
+from corum.daemon import boot, notes
 from corum.daemon.rejoin import stored
 from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.datadir.database import check_files
@@ -104,7 +104,7 @@ def test_a_damaged_index_is_rebuilt_in_place(data: DataDir) -> None:
         if b"key148" in page and b"vvvv" not in page:
             overwrite(data.backend, at + page.index(b"key148"), 1)
     assert examine(data).state == "good"
-    assert repairs.read(data)["index"].total == 1
+    assert notes.repairs(data)["index"].total == 1
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
         assert client.get("key148")
 
@@ -132,7 +132,7 @@ def test_a_note_alone_discards_nothing(data: DataDir) -> None:
     notes.DAMAGED.write(data, "crashed with SIGSEGV")
     assert examine(data).state == "good"
     assert not notes.DAMAGED.read(data)
-    assert repairs.read(data)["check"].detail == "crashed with SIGSEGV"
+    assert notes.repairs(data)["check"].detail == "crashed with SIGSEGV"
 
 
 def test_the_members_are_known_from_data_that_was_set_aside(data: DataDir) -> None:
@@ -172,7 +172,7 @@ def test_the_fourth_rejoin_within_an_hour_waits(data: DataDir) -> None:
         assert not local(data).rejoins_too_often()
         local(data).count_rejoin("crc mismatch")
     assert local(data).rejoins_too_often()
-    assert not repairs.is_too_often(tuple(s - 3_600 for s in repairs.read(data)["rejoin"].times_s))
+    assert not notes.is_too_often(tuple(s - 3_600 for s in notes.repairs(data)["rejoin"].times_s))
 
 
 def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> None:

@@ -3,20 +3,69 @@
 from __future__ import annotations
 
 import logging
+import os
+import re
+import signal
+import subprocess
+import tempfile
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from corum.apps.confd import commands, files
-from corum.apps.confd.commands import CommandError
+from corum.apps.confd import files
 from corum.apps.confd.files import FileError
-from corum.apps.confd.gotemplate import TemplateError
+from corum.apps.confd.gotemplate import Template, TemplateError
+from corum.apps.confd.gotemplate.values import Map
 from corum.apps.confd.rendering import Output, Renderer, path_of
 from corum.apps.confd.resources import Resource
 from corum.apps.confd.sources import Snapshot
 
+OUTPUT_MAX: Final = 10_000
+"""Bytes of a failed command's output that are reported."""
 log: Final = logging.getLogger("corum.confd")
+
+
+class CommandError(Exception):
+    """A command failed; `str()` ends with its output."""
+
+
+def _check_command(command: str, src: Path, dest: Path) -> str:
+    """Render a check_cmd as a template, in which `{{.src}}` is the staged file."""
+    return Template("check_cmd", command, {}).render(Map(src=str(src), dest=str(dest)))
+
+
+def _reload_command(command: str, src: Path, dest: Path) -> str:
+    """Fill in `{{.src}}` and `{{.dest}}` of a reload_cmd, and leave the rest to the shell."""
+    names = {"src": str(src), "dest": str(dest)}
+    return re.sub(r"\{\{\s*\.(src|dest)\s*\}\}", lambda found: names[found[1]], command)
+
+
+def _run_in_shell(command: str, timeout_ns: int) -> None:
+    """Run a command. Raises CommandError unless it exits with 0 in time.
+
+    The output goes to a file, because a daemon started by the command could keep a pipe open
+    forever.
+    """
+    with tempfile.TemporaryFile() as output:
+        process = subprocess.Popen(
+            ["/bin/sh", "-c", command],
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+        )
+        try:
+            status = process.wait(timeout_ns / 1e9)
+            problem = f"ended with status {status}" if status else ""
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+            problem = f"took longer than {timeout_ns / 1e9:g} s and was killed"
+        if problem:
+            output.seek(0)
+            printed = output.read(OUTPUT_MAX).decode(errors="replace").strip()
+            raise CommandError(f"`{command}` {problem}" + (f": {printed}" if printed else ""))
 
 
 @dataclass(slots=True, frozen=True)
@@ -101,19 +150,17 @@ class Reconciler:
                     path.unlink(missing_ok=True)
 
     def _check(self, resource: Resource, staged: Path, dest: Path) -> None:
-        command = commands.check_text(resource.check_cmd, staged, dest)
+        command = _check_command(resource.check_cmd, staged, dest)
         log.debug("Running %s", command)
         try:
-            commands.run(command, resource.check_timeout_ns)
+            _run_in_shell(command, resource.check_timeout_ns)
         except CommandError as error:
             raise CommandError(f"Config check failed, {dest} stays as it was: {error}") from None
 
     def _schedule_reload(self, resource: Resource, outputs: Sequence[Output]) -> None:
         if resource.reload_cmd and not self._behaviour.sync_only:
             dest = outputs[0].dest if outputs else path_of(resource.dest)
-            self._pending_reloads[resource.name] = commands.reload_text(
-                resource.reload_cmd, dest, dest
-            )
+            self._pending_reloads[resource.name] = _reload_command(resource.reload_cmd, dest, dest)
 
     def _reload(self, resources: Sequence[Resource]) -> list[str]:
         """Run the reload commands of these resources. Returns the names of those whose command
@@ -125,7 +172,7 @@ class Reconciler:
             owing = [one for one in resources if self._pending_reloads.get(one.name) == command]
             log.debug("Running %s", command)
             try:
-                commands.run(command, max(one.reload_timeout_ns for one in owing))
+                _run_in_shell(command, max(one.reload_timeout_ns for one in owing))
             except (CommandError, OSError) as error:
                 log.error("%s", error)
                 failed += [one.name for one in owing]

@@ -12,7 +12,7 @@ from corum.backend import BackendError, schema
 from corum.backend.saved import index_in, is_bbolt
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import value
-from corum.daemon import boot, failures, forcing, notes, repairs, successor_file
+from corum.daemon import boot, faults, forcing, notes, storage, successor_file
 from corum.daemon.received_databases import whole_of
 from corum.daemon.rejoin import stored
 from corum.datadir.force_new_cluster import members_after
@@ -69,7 +69,7 @@ class LocalData:
         try:
             damage = self._check_database()
             found = self._read()
-        except failures.DAMAGE as error:
+        except faults.DAMAGE as error:
             return Examined("damaged", str(error))
         except OSError as error:
             if error.errno not in UNREADABLE:
@@ -82,7 +82,7 @@ class LocalData:
                 replace(found, damage=str(damage)) if is_good else Examined("damaged", str(damage))
             )
         if found.state == "good":
-            repairs.found_intact(self.dir, self._logger)
+            storage.found_intact(self.dir, self._logger)
         return found
 
     def _check_database(self) -> BackendError | None:
@@ -91,7 +91,7 @@ class LocalData:
             data.backend.exists() and data.backend.stat().st_size <= stored.ALWAYS_CHECKED_BYTES
         )
         if is_small or notes.DAMAGED.read(data):
-            return repairs.check_for_start(data, self._logger)
+            return storage.check_for_start(data, self._logger)
         return None
 
     def _read(self) -> Examined:
@@ -176,7 +176,7 @@ class LocalData:
 
     def newest_write(self, cluster: int) -> int:
         """Return the index of the last write of keys in a readable log of `cluster`, or 0."""
-        with suppress(*failures.DAMAGE, OSError, ValueError):
+        with suppress(*faults.DAMAGE, OSError, ValueError):
             log = read_log(self.dir).replay
             if decode_metadata(log.metadata)[1] == cluster:
                 writes = (one for one in reversed(log.entries) if _is_any_of(one, _KEY_WRITES))
@@ -213,17 +213,17 @@ class LocalData:
         forcing.note_start(self.dir, has_flag=True)
 
     def rejoins_too_often(self) -> bool:
-        return repairs.is_too_often(repairs.read(self.dir)["rejoin"].times_s)
+        return notes.is_too_often(notes.repairs(self.dir)["rejoin"].times_s)
 
     def count_rejoin(self, cause: str) -> None:
         """Record a rejoin. After a recovery it is no repair, and says nothing about the disk."""
         if successor_file.path(self.dir).exists():
             notes.RETURNED.write(self.dir, "after a recovery")
         else:
-            repairs.record(self.dir, "rejoin", cause)
+            notes.record_repair(self.dir, "rejoin", cause)
 
     def has_rejoined(self) -> bool:
-        return bool(repairs.read(self.dir)["rejoin"].total or notes.RETURNED.read(self.dir))
+        return bool(notes.repairs(self.dir)["rejoin"].total or notes.RETURNED.read(self.dir))
 
     def agreement(self, name: str) -> str | None:
         """Return the text of an agreement to found a cluster, if it exists."""
@@ -250,7 +250,7 @@ def _applied_index(data: DataDir) -> int:
     """Return the index of the database that a start would use: the newer of the two."""
     own = index_in(data.backend) if data.backend.exists() and data.backend.stat().st_size else 0
     if data.has_other_database():
-        with suppress(*failures.DAMAGE if own else ()):
+        with suppress(*faults.DAMAGE if own else ()):
             return max(own, index_in(data.bbolt))
     return own
 

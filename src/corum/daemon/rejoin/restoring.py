@@ -29,7 +29,7 @@ from corum.common import progress
 from corum.common.files import write_file
 from corum.common.values import value
 from corum.config import Config
-from corum.daemon import repairs
+from corum.daemon import notes
 from corum.daemon.rejoin.admin import Blocked
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import LocalData
@@ -95,7 +95,7 @@ class Restoring(Founding):
         remedy = "remove the options of the restore"
         if has_quorum:
             reason = "a cluster has a quorum"
-        elif repairs.read(self._data.dir)["restore"].detail == f"{cluster:x}":
+        elif notes.repairs(self._data.dir)["restore"].detail == f"{cluster:x}":
             reason = "this member has been restored, and has good data"
         else:
             reason = "this member has data that may be newer than the backup"
@@ -171,7 +171,7 @@ class Restoring(Founding):
         if is_relative(self._request.time) and saved.revision > points.BUMP:
             reason = "a relative --time may be left from the restore that founded the cluster"
             self._require_discarded(newest, reason, "Write a date, or remove it")
-        if earlier := repairs.read(self._data.dir)["restore"].detail:
+        if earlier := notes.repairs(self._data.dir)["restore"].detail:
             self._require_discarded(earlier, "this member has been restored before, as the cluster")
         if newer := self._newer_data(saved):
             own = f"{cluster:x}" if (cluster := self._data.cluster_id()) else earlier or newest
@@ -232,7 +232,7 @@ class Restoring(Founding):
             raise BootstrapError(f"{self._snapshot} is damaged: {error}") from None
         if data.has_files():
             self._logger("warn", "set the old files aside", path=data.set_aside("replaced"))
-        if repairs.read(data.dir)["restore"].detail != f"{first.cluster:x}":
-            repairs.record(data.dir, "restore", f"{first.cluster:x}")
+        if notes.repairs(data.dir)["restore"].detail != f"{first.cluster:x}":
+            notes.record_repair(data.dir, "restore", f"{first.cluster:x}")
         write_member(data.dir, first, self._snapshot, self._bump)
         self._logger("info", "restored the backup", cluster_id=f"{first.cluster:x}")

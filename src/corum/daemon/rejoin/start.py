@@ -17,19 +17,21 @@ from typing import Final
 
 from corum.common.values import ClusterId, MemberId
 from corum.config import Config
-from corum.daemon import failures, repairs
+from corum.daemon import faults, notes
 from corum.daemon.joining import Running
 from corum.daemon.rejoin import old_identity
 from corum.daemon.rejoin.admin import NO_PLACE, Blocked, NoLogin, View
-from corum.daemon.rejoin.answers import (
+from corum.daemon.rejoin.beacon import (
     Answers,
+    Beacon,
+    State,
+    Waiting,
     has_run,
     is_left_out,
     is_void,
     majority_runs,
     running,
 )
-from corum.daemon.rejoin.beacon import Beacon, State, Waiting
 from corum.daemon.rejoin.flags import Flags
 from corum.daemon.rejoin.founding import Founding
 from corum.daemon.rejoin.local_data import Examined, LocalData
@@ -184,7 +186,7 @@ class Start:
         if self._may_found:
             return self._found(answers, beacon)
         if self._unusable and self._is_sole_voter:
-            raise failures.NoOtherCopy(self._unusable)
+            raise faults.NoOtherCopy(self._unusable)
         self._require_silent_are_down(answers)
         why = f", because {objection}" if (objection := self._flags.objection()) else ""
         raise Blocked(f"no other member runs, and this one may only join{why}. {IF_MOST_ARE_LOST}")
@@ -341,8 +343,8 @@ class Start:
             raise Blocked(NO_PLACE)
         if self._unusable and data.rejoins_too_often():
             raise Blocked(
-                f"this member has rejoined {repairs.TIMES_MAX} times within an hour: replace its "
-                f"disk, or delete the file `{repairs.RECORD}` in its data directory"
+                f"this member has rejoined {notes.TIMES_MAX} times within an hour: replace its "
+                f"disk, or delete the file `{notes.REPAIRS}` in its data directory"
             )
         if self._may_found:
             self._founding.declined(view.cluster_id, has_quorum=True)

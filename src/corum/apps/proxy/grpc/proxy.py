@@ -33,8 +33,7 @@ from corum.client.retry import never_sent
 from corum.common.values import NS_PER_MS, TransportEvent, value
 from corum.pb import rpc
 from corum.server.core.callers import Meta
-from corum.telemetry import handshakes
-from corum.telemetry.logger import Logger
+from corum.telemetry.logger import Logger, log_failed_handshake
 
 EVENTS_MAX: Final = 4_096
 IDLE_MS: Final = 1_000
@@ -141,7 +140,7 @@ class GrpcProxy:
             _transport.WRITABLE: self._writable,
             _transport.HTTP: lambda event: http.request(event[1], event[3], event[4]),
             _transport.RESPONSE_CHUNK: lambda event: http.chunk(event[1], event[2]),
-            _transport.HANDSHAKE_FAILED: partial(handshakes.log_failure, parts.logger, "client"),
+            _transport.HANDSHAKE_FAILED: partial(log_failed_handshake, parts.logger, "client"),
         }
         self._send_max = settings.send_max_bytes or sys.maxsize
         self._sync_ns = 0

@@ -25,8 +25,8 @@ from corum.common.files import make_directories, write_file
 from corum.common.values import NS_PER_MS, TransportEvent
 from corum.config import Config
 from corum.config.urls import parse_cluster
-from corum.telemetry import handshakes, process_metrics
-from corum.telemetry.logger import Logger
+from corum.telemetry import process_metrics
+from corum.telemetry.logger import Logger, log_failed_handshake
 
 EVENTS_MAX: Final = 1_024
 ASK_MS: Final = 2_000
@@ -297,7 +297,7 @@ class ProxyRuntime:
             _transport.RESPONSE_HEAD: self._head,
             _transport.RESPONSE_CHUNK: self._chunk,
             _transport.RESPONSE_END: self._end,
-            _transport.HANDSHAKE_FAILED: partial(handshakes.log_failure, self._logger, "client"),
+            _transport.HANDSHAKE_FAILED: partial(log_failed_handshake, self._logger, "client"),
         }
         with self._transport:
             while not self._stop_wanted:
