@@ -101,6 +101,39 @@ def test_records_in_a_torn_value_prove_no_sync_where_no_frame_can_begin() -> Non
     assert proofs <= 1
 
 
+def after_a_hole(term: int, first: int, entry_term: int) -> Fault | None:
+    """The fault of a log that has entry 20 of term 3, then a hole, then three writes.
+
+    These may be synced writes, or the value of a write whose head is lost: the bytes are the same.
+    """
+    data = records.encode_crc(0) + records.encode_batch(None, entries(20, 20, 3), 0)[0]
+    data, crc = data.ljust(1_024, b"\0"), 0
+    for index in range(first, first + 3):
+        new = entries(index, index, entry_term)
+        frames, crc = records.encode_batch(HardState(term, 1, 0), new, crc)
+        data += frames
+    return fault_of(data.ljust(2_048, b"\0"))
+
+
+@pytest.mark.parametrize(("term", "first"), [(3, 1), (3, 18), (2, 5), (2, 500)])
+def test_records_that_are_older_than_the_log_prove_no_sync(term: int, first: int) -> None:
+    """A client has stored a copy of this log, for example."""
+    assert after_a_hole(term, first, term) is None
+
+
+@pytest.mark.parametrize(
+    ("term", "first", "entry_term"),
+    [(3, 19, 3), (3, 9_000, 3), (4, 5, 4), (4, 5, 2)],
+    ids=["appended", "after a snapshot", "replaced", "replaced by entries of an older term"],
+)
+def test_records_that_may_continue_the_log_prove_a_sync(
+    term: int, first: int, entry_term: int
+) -> None:
+    found = after_a_hole(term, first, entry_term)
+    assert found is not None
+    assert not found.torn
+
+
 def test_only_the_last_segment_can_be_torn() -> None:
     """In an earlier segment, the same bytes count as corruption."""
     data = image()

@@ -18,7 +18,13 @@ from typing import Final
 
 from corum._transport import crc32c, log_frames, log_records
 from corum.pb.codec.log import crc_record, decode_record, record_head, record_kind
-from corum.pb.codec.raft import encode_entry, encode_hard_state, entry_heads
+from corum.pb.codec.raft import (
+    decode_entry,
+    decode_hard_state,
+    encode_entry,
+    encode_hard_state,
+    entry_heads,
+)
 from corum.pb.codec.raft_values import Entry, HardState
 from corum.pb.wire import Malformed
 
@@ -153,7 +159,7 @@ def _decode_on(found: Segment, is_last: bool, is_synced: bool) -> Segment:
         fault = Fault(found.end, "wal: length field of a record is gone", torn)
     elif fault is not None and fault.torn:
         fault.torn = is_last and not _is_flipped(image, fault.offset, found.crc)
-    if is_synced and (fault is None or fault.torn) and _has_synced_write(image, found.end):
+    if is_synced and (fault is None or fault.torn) and _has_synced_write(found):
         fault = Fault(found.end, "wal: a record is missing, and synced records follow it")
     found.fault = fault
     return found
@@ -177,12 +183,13 @@ def _read_on(found: Segment) -> Fault | None:
         found.end, found.crc = end, claimed
 
 
-def _has_synced_write(image: bytes, after: int) -> bool:
-    """Whether a write that ends behind the offset `after` was synced, and with it all earlier ones.
+def _has_synced_write(found: Segment) -> bool:
+    """Whether a write that ends behind `found.end` was synced, and with it all earlier ones.
 
     A write with entries is synced before the next one begins, and a hard state or snapshot record
     ends its write. So an entry, such a record and any further record prove a sync.
     """
+    image, after = found.image, found.end
     while True:
         frame, end = _next_entry(image, after)
         if frame is None:
@@ -190,9 +197,29 @@ def _has_synced_write(image: bytes, after: int) -> bool:
         rest = Segment(image, frame[2])
         rest.end = end
         _read_on(rest)
-        if rest.notes and max(rest.entries[-1:] + rest.notes[-1:]) > rest.notes[0]:
+        goes_on = bool(rest.notes) and max(rest.entries[-1:] + rest.notes[-1:]) > rest.notes[0]
+        if goes_on and not _is_older(rest, found):
             return True
         after = rest.end
+
+
+def _is_older(rest: Segment, found: Segment) -> bool:
+    """Whether `rest` cannot have been written after `found`, so that it is a part of some value.
+
+    A hard state's term is at least that of every earlier entry. If it equals an entry's term, that
+    entry's leader sent all entries between the two, and their indexes are higher.
+    """
+    states = [offset for offset in rest.notes if rest.kind(offset) == STATE]
+    entries = [offset for offset in rest.entries if states and offset < states[-1]]
+    if not entries or not found.entries:
+        return False
+    try:
+        last = decode_entry(found.frame(found.entries[-1])[3])
+        term = decode_hard_state(rest.frame(states[-1])[3]).term
+        index = decode_entry(rest.frame(entries[-1])[3]).index
+    except ValueError:
+        return False
+    return term < last.term or (term == last.term and index <= last.index)
 
 
 def _next_entry(image: bytes, at: int) -> tuple[Frame | None, int]:
