@@ -32,9 +32,21 @@ def go(*words: str) -> str:
     return subprocess.check_output([tools.need("go"), *words], cwd=module, text=True).strip()
 
 
-def listed(heading: str) -> set[str]:
+def section(heading: str) -> str:
     page = (Path(__file__).with_name("e2e") / "README.md").read_text()
-    return set(re.findall(r"`(Test\w+)`", page.split(f"## {heading}\n")[1].split("\n#")[0]))
+    return page.split(f"## {heading}\n")[1].split("\n#")[0]
+
+
+def listed(heading: str) -> set[str]:
+    return set(re.findall(r"`(Test\w+)`", section(heading)))
+
+
+def was_too_slow(name: str) -> bool:
+    """Whether a test's output has a message that its row allows."""
+    output = (OUT / f"{name}.log").read_text(errors="replace")
+    rows = [row for row in section(TIMED).splitlines() if f"`{name}`" in row]
+    messages = [message for row in rows for message in re.findall(r'"(.+?)"', row)]
+    return any(message in output for message in messages)
 
 
 def run(source: Path, name: str) -> str:
@@ -75,4 +87,4 @@ def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
         results[name] = run(source, name)
     with capsys.disabled():
         print(f"\n{PACKAGE}: {dict(Counter(results.values()))}; run twice: {repeated}")
-    assert failed(results) - listed(TIMED) == listed(EXPECTED)
+    assert {name for name in failed(results) if not was_too_slow(name)} == listed(EXPECTED)
