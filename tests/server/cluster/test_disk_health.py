@@ -1,0 +1,162 @@
+"""When a leader hands over because of its disk, or because its quorum is blocked."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from corum import errors
+from corum.server.cluster.disk_health import SLOW_PAUSE_MAX_NS, SLOW_PAUSE_NS, DiskHealth
+from support.stage import ME, SECOND, Stage, taken
+
+pytestmark = pytest.mark.interpreted
+TICK = SECOND // 10
+
+
+class Leader(Stage):
+    """All members have all ten entries. The successor is the candidate with the lowest id."""
+
+    def __init__(self, voters: int = 3) -> None:
+        super().__init__(voters, wal_path="/wal")
+        raft, ids = self.raft, range(1, voters + 1)
+        raft.is_leader = raft.takes_proposals = True
+        raft.voters, raft.peers = ids, ids[1:]
+        raft.log = SimpleNamespace(last_index=10, committed=10)
+        fit = {"match": 10, "recent_active": True, "silent_ticks": 0}
+        raft.progress = {one: SimpleNamespace(**fit) for one in ids}
+        self.log, commits = (SimpleNamespace(in_flight=False, finished_total=0) for _ in range(2))
+        self.race = SimpleNamespace(is_lost=False)
+        self.handover = SimpleNamespace(successor=lambda ids: min(ids, default=0), start=Mock())
+        self.part = DiskHealth(self, commits, self.race, self.handover)
+
+    def run(self, ticks: int, every_ns: int = TICK) -> list[tuple[int, int]]:
+        """Return each handover as (number of its tick, successor)."""
+        found = []
+        for number in range(1, ticks + 1):
+            self.tick(self.part, self.state.now_ns + every_ns)
+            if self.handover.start.called:
+                ((successor, self.ended),) = taken(self.handover.start)
+                found.append((number, successor))
+        return found
+
+
+def test_a_hanging_log_tries_each_follower_in_turn_with_pauses() -> None:
+    leader = Leader()
+    leader.log.in_flight = True
+    assert leader.run(45) == [(11, 2), (26, 3), (42, 2)]
+    assert leader.said()[1] == "transferring leadership because the disk is stalled"
+    assert leader.metrics.disk.leader_transfers_total.labels("wal", "stalled").value == 3
+    leader.ended(None)
+    leader.ended(errors.TIMEOUT())
+    leader.log.in_flight = False
+    assert leader.run(20) == []
+    assert leader.said() == ["leadership transfer failed", "stalled disk write ended"]
+    assert leader.fields == {"disk": "wal", "path": "/wal", "took": "4.5s"}
+    leader.log.in_flight = True
+    assert leader.run(11) == [(11, 2)], "a new stall begins with the best follower"
+
+
+def test_both_disks_have_metrics_from_the_start() -> None:
+    assert set(Leader().metrics.disk.stalled.children) == {("wal", "/wal"), ("backend", "")}
+
+
+@pytest.mark.parametrize("obstacle", ["is_leader", "takes_proposals", "two voters"])
+def test_only_a_leader_of_three_hands_over_and_not_twice_at_once(obstacle: str) -> None:
+    leader = Leader(2 if obstacle == "two voters" else 3)
+    setattr(leader.raft, obstacle, False)
+    leader.log.in_flight = True
+    assert leader.run(25) == []
+
+
+@pytest.mark.parametrize("voters", [3, 4])
+@pytest.mark.parametrize("flaw", [{"match": 9}, {"recent_active": False}])
+def test_without_a_quorum_of_prompt_followers_a_handover_waits_twice_as_long(
+    flaw: dict, voters: int
+) -> None:
+    leader = Leader(voters)
+    vars(leader.raft.progress[2]).update(flaw)
+    leader.log.in_flight = True
+    assert leader.run(30) == [(21, 3)]
+
+
+def test_a_follower_is_unfit_for_two_timeouts_after_an_entry_took_half_of_one() -> None:
+    for ticks, wait in ((5, 1), (6, 21)):
+        leader = Leader()
+        leader.run(10)
+        leader.raft.log.last_index = leader.raft.progress[3].match = 11
+        leader.run(ticks)
+        leader.raft.progress[2].match, leader.race.is_lost = 11, True
+        assert leader.run(30) == [(wait, 2)]
+
+
+def test_a_new_leader_judges_its_followers_only_after_half_a_timeout() -> None:
+    leader = Leader()
+    leader.raft.progress[2].match = 9
+    leader.run(10)
+    leader.raft.is_leader, leader.raft.progress[2].match = False, 10
+    leader.run(1)
+    leader.raft.is_leader = leader.race.is_lost = True
+    assert leader.run(10) == [(6, 2)]
+    assert leader.said() == ["transferring leadership because the disk is slow"]
+
+
+def test_the_pause_after_a_slow_disk_doubles_up_to_an_hour_and_is_forgotten_after_one() -> None:
+    leader = Leader()
+    leader.run(10)
+    leader.race.is_lost = True
+    assert leader.run(1)
+
+    def pauses(pause_ns: int) -> bool:
+        return not leader.run(1, pause_ns - 1) and bool(leader.run(1, 1))
+
+    assert all(pauses(min(SLOW_PAUSE_NS << times, SLOW_PAUSE_MAX_NS)) for times in range(9))
+    assert leader.run(1, 2 * SLOW_PAUSE_MAX_NS)
+    assert pauses(SLOW_PAUSE_MAX_NS)
+    assert leader.run(1, 2 * SLOW_PAUSE_MAX_NS + 1)
+    assert pauses(SLOW_PAUSE_NS)
+
+
+def blocked(voters: int, silent_ticks: int = 11, lagging: int = 0) -> Leader:
+    """The leader has synced an entry that is not committed. Member 2 does not answer."""
+    leader = Leader(voters)
+    leader.run(10)
+    vars(leader.raft.progress[2]).update(silent_ticks=silent_ticks, recent_active=False)
+    for member in range(3, 3 + lagging):
+        leader.raft.progress[member].recent_active = False
+    leader.raft.progress[ME].match = 11
+    return leader
+
+
+@pytest.mark.parametrize(
+    ("voters", "silent_ticks", "lagging", "successor"),
+    [(3, 11, 0, 3), (3, 10, 0, 0), (5, 10, 0, 0), (5, 11, 1, 4), (5, 11, 2, 0), (4, 11, 1, 0)],
+)
+def test_a_blocked_leader_leaves_if_prompt_and_silent_members_could_form_a_quorum(
+    voters: int, silent_ticks: int, lagging: int, successor: int
+) -> None:
+    leader = blocked(voters, silent_ticks, lagging)
+    assert leader.run(20) == [(11, successor)] * bool(successor)
+    assert len(leader.said()) == bool(successor)
+    assert leader.run(1, SLOW_PAUSE_NS - 9 * TICK) == [(1, successor)] * bool(successor)
+
+
+@pytest.mark.parametrize("relief", ["commit", "election"])
+def test_a_commit_or_an_election_restarts_the_wait_for_a_quorum(relief: str) -> None:
+    leader = blocked(3)
+    leader.run(9)
+    leader.raft.progress[ME].match = 12
+    leader.raft.log.committed += relief == "commit"
+    leader.raft.is_leader = relief != "election"
+    leader.run(1)
+    leader.raft.is_leader = True
+    assert leader.run(20) == [(11, 3)]
+
+
+def test_an_idle_leader_is_not_blocked_and_one_without_a_successor_stays() -> None:
+    leader = blocked(3)
+    leader.raft.progress[ME].match = 10
+    assert leader.run(20) == []
+    leader.raft.progress[ME].match, leader.handover.successor = 11, lambda ids: 0
+    assert leader.run(20) == []

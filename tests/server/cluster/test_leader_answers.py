@@ -1,0 +1,153 @@
+"""How a follower reads its leader's answers, and which error a call gets when none comes."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from corum import errors
+from corum.common.values import NS_PER_MS
+from corum.pb import leasepb, rpc
+from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.core import operations as op
+from corum.server.timeouts import Timeouts
+from support.stage import ME, SECOND, Stage, taken
+
+pytestmark = pytest.mark.interpreted
+LOST, FAILOVER = errors.TIMEOUT_DUE_TO_CONNECTION_LOST, errors.TIMEOUT_DUE_TO_LEADER_FAIL
+ASKED_NS = 10 * SECOND
+
+
+def follower() -> tuple[Stage, LeaderQueries]:
+    stage = Stage().set(is_leader=False, leader=2)
+    return stage, LeaderQueries(stage.state, stage, stage.config)
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "outcome"),
+    [
+        (200, b"", type(None)),
+        (404, b"", errors.MEMBER_NOT_FOUND),
+        (412, b"can only promote a learner member", errors.MEMBER_NOT_LEARNER),
+        (412, b"a learner member which is in sync with leader", errors.LEARNER_NOT_READY),
+        (403, f"{errors.INVALID_AUTH_TOKEN.text}\n".encode(), errors.INVALID_AUTH_TOKEN),
+        (403, b"\xff", errors.AUTH_PERMISSION_DENIED),
+    ],
+)
+def test_the_answer_to_a_promotion_becomes_etcds_error(
+    status: int, body: bytes, outcome: type
+) -> None:
+    (stage, queries), results = follower(), []
+    queries.promote(9, results.append, Mock(), None)
+    for response in ((500, b""), (status, body)):
+        stage.tick(queries, 0)
+        stage.set(term=stage.state.term + 1).tick(queries, 0)
+        (post,) = stage.peers.answer(response)
+    stage.tick(queries, 0)
+    assert ([type(one) for one in results], stage.peers.posts) == ([outcome], [])
+    assert (post.member, post.path, len(post.headers)) == (2, "/members/promote/9", 1)
+
+
+def test_a_ttl_comes_without_the_leaders_header_and_is_minus_one_for_an_unknown_lease() -> None:
+    (stage, queries), results = follower(), []
+    found = rpc.LeaseTimeToLiveResponse(header=rpc.ResponseHeader(member_id=2), ID=5, TTL=9)
+    body = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=found).SerializeToString()
+    for lease in (5, 6):
+        queries.time_to_live(rpc.LeaseTimeToLiveRequest(ID=lease), results.append, Mock())
+    stage.peers.answer((200, body), (404, b""))
+    stage.tick(queries, 0)
+    assert results == [rpc.LeaseTimeToLiveResponse(ID=at, TTL=ttl) for at, ttl in ((5, 9), (6, -1))]
+    assert stage.peers.posts == []
+
+
+@pytest.mark.parametrize(("leader", "error"), [(2, errors.TIMEOUT), (0, errors.NO_LEADER)])
+def test_a_query_is_repeated_with_the_time_that_it_has_left(leader: int, error: type) -> None:
+    (stage, queries), results = follower(), []
+    queries.promote(9, results.append, Mock(), None)
+    for now_ms, timeout_ms in ((0, 5_000), (3_000, 4_000), (6_999, 1)):
+        stage.tick(queries, now_ms * NS_PER_MS)
+        assert stage.peers.answer((0, b""))[0].timeout_ms == timeout_ms
+    stage.set(leader=leader).tick(queries, 7 * SECOND)
+    assert [type(one) for one in results] == [error]
+
+
+def timed_out(stage: Stage, operation: int = op.PUT, *, was_proposed: bool = True) -> type:
+    """Return the class of the error for one of the member's own proposals."""
+    parts, answer = Mock(never_proposed=set() if was_proposed else {1}), Mock()
+    deadline_ns = ASKED_NS + stage.config.timeout_ns
+    waiter = SimpleNamespace(request_id=1, call=None, operation=operation, deadline_ns=deadline_ns)
+    waiter.answer, parts.overdue.return_value = answer, [waiter]
+    reads: Any = SimpleNamespace(overdue=lambda _: [], retry=lambda _: None)
+    stage.tick(Timeouts(stage, parts, reads), deadline_ns)
+    ((_, error),) = taken(answer)
+    return type(error)
+
+
+@pytest.mark.parametrize(
+    ("elected_after_ns", "error"),
+    [(0, errors.TIMEOUT), (1, FAILOVER), (2 * SECOND - 1, FAILOVER), (2 * SECOND, errors.TIMEOUT)],
+)
+def test_a_timeout_blames_an_election_that_ended_soon_after_the_request(
+    elected_after_ns: int, error: type
+) -> None:
+    assert timed_out(Stage(1).set(leader_since_ns=ASKED_NS + elected_after_ns)) is error
+
+
+@pytest.mark.parametrize(
+    ("voters", "leader", "since", "error"),
+    [
+        (3, ME, {2: ASKED_NS}, errors.TIMEOUT),
+        (3, ME, {2: 1}, errors.TIMEOUT),
+        (3, ME, {2: ASKED_NS + 1}, LOST),
+        (4, ME, {ME: 1, 2: 1}, LOST),
+        (3, 2, {2: ASKED_NS}, errors.TIMEOUT),
+        (3, 2, {2: 1}, errors.TIMEOUT),
+        (3, 2, {2: ASKED_NS + 1, 3: 1}, LOST),
+        (3, 2, {3: 1}, LOST),
+        (3, 0, {}, errors.TIMEOUT),
+    ],
+)
+def test_a_timeout_blames_a_connection_that_did_not_last(
+    voters: int, leader: int, since: dict[int, int], error: type
+) -> None:
+    stage = Stage(voters).set(leader=leader, is_leader=leader == ME)
+    stage.peers.since = since
+    assert timed_out(stage) is error
+
+
+@pytest.mark.parametrize(
+    ("operation", "leader", "error"),
+    [
+        (op.PUT, 0, errors.DEADLINE_PASSED),
+        (op.PUT, 3, errors.DEADLINE_PASSED),
+        (op.PUT, 2, LOST),
+        (op.V2_REQUEST, 0, errors.TIMEOUT),
+        (0, 0, errors.TIMEOUT),
+    ],
+)
+def test_only_a_v3_request_that_was_never_proposed_ends_with_its_deadline(
+    operation: int, leader: int, error: type
+) -> None:
+    stage = Stage().set(leader=leader, is_leader=False)
+    stage.peers.since[3] = 1
+    assert timed_out(stage, operation, was_proposed=False) is error
+
+
+@pytest.mark.parametrize(("leader", "stale_ns"), [(2, 9 * SECOND), (0, None)])
+def test_reads_fail_when_late_or_older_than_an_election_and_are_otherwise_repeated(
+    leader: int, stale_ns: int | None
+) -> None:
+    stage, reads = Stage().set(leader=leader), Mock()
+    stage.raft = Mock()
+    reads.requeue.return_value, reads.overdue.return_value = [(0, 7, 0, 0)], [(0, 8, 0, 0)]
+    timeouts = Timeouts(stage, SimpleNamespace(overdue=lambda _: []), reads)
+    stage.tick(timeouts, ASKED_NS)
+    timeouts.leader_changed()
+    assert stage.failures() == [(8, errors.TIMEOUT.text), (7, errors.LEADER_CHANGED.text)]
+    assert (taken(reads.requeue), taken(stage.raft.read_index)) == (
+        [(stale_ns,)],
+        [(reads.retry(),)],
+    )

@@ -1,0 +1,169 @@
+"""What a member proposes about itself and the cluster's version, and how that is applied."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from corum import errors
+from corum.backend import schema
+from corum.backend.memory_backend import MemoryBackend
+from corum.membership.bootstrap import FIRST_TERM
+from corum.pb import membershippb, rpc
+from corum.server.cluster.cluster_info import VERSION_PATH, ClusterInfo
+from corum.server.cluster.cluster_version import RETRY_NS, VERSIONS_WAIT_NS, Versions
+from corum.server.core import operations as op
+from support.stage import ME, SECOND, Stage, taken
+
+pytestmark = pytest.mark.interpreted
+PUBLISH, VERSION = op.CLUSTER_MEMBER_ATTR_SET, op.CLUSTER_VERSION_SET
+
+
+class Proposing(Stage):
+    def __init__(self, voters: int = 3, **options: Any) -> None:
+        super().__init__(voters, **options)
+        self.part = Versions(self, self)
+
+    def proposed(self, now_ns: int) -> list[Any]:
+        """Run a turn. Return the versions that it proposes, or else the operations."""
+        self.step(self.part, now_ns)
+        self.last = taken(self.add_own)
+        return [one[2].ver if one[0] == VERSION else one[0] for one in self.last]
+
+
+def test_a_member_publishes_every_two_seconds_until_that_is_applied() -> None:
+    stage = Proposing().set(published=False, is_leader=False, leader=2)
+    assert [stage.proposed(at) for at in (0, RETRY_NS - 1, RETRY_NS)] == [[PUBLISH], [], [PUBLISH]]
+    answer = stage.last[0][3]
+    answer(None, errors.TIMEOUT())
+    stage.part.leader_changed()
+    assert (stage.part.task.due_ns, stage.proposed(RETRY_NS)) == (0, [PUBLISH])
+    answer(None, b"")
+    assert (stage.state.published, stage.published.call_count) == (True, 1)
+    assert (stage.proposed(9 * SECOND), stage.part.task.follows_entries) == ([], True)
+
+
+@pytest.mark.parametrize(
+    ("voters", "facts", "publishes"),
+    [
+        (3, {"applied_term": FIRST_TERM}, False),
+        (1, {"applied_term": FIRST_TERM}, True),
+        (3, {"leader": 0}, False),
+        (3, {"stopping": True}, False),
+    ],
+)
+def test_publishing_needs_an_entry_of_a_leader(voters: int, facts: dict, publishes: bool) -> None:
+    stage = Proposing(voters).set(published=False, is_leader=False, **facts)
+    assert stage.proposed(0) == [PUBLISH] * publishes
+
+
+@pytest.mark.parametrize("others", [None, ["3.7.0", "unknown"]])
+@pytest.mark.parametrize("known", [None, "3.5.0"])
+def test_a_new_cluster_takes_the_oldest_version_after_waiting_for_its_members(
+    others: list[str] | None, known: str | None
+) -> None:
+    stage = Proposing().set(leader_since_ns=SECOND)
+    stage.peers.versions, stage.members.version = others, known
+    assert stage.proposed(SECOND + VERSIONS_WAIT_NS - 1) == []
+    stage.part.members_known()
+    assert (stage.part.task.due_ns == 0) == (not known)
+    assert stage.proposed(SECOND + VERSIONS_WAIT_NS) == ["3.0.0"] * (not known)
+
+
+@pytest.mark.parametrize(
+    ("known", "target", "others", "proposed"),
+    [
+        (None, None, ["3.6.4", "3.7.0"], ["3.6.0"]),
+        ("3.5.0", None, ["3.6.4", "3.7.0"], ["3.6.0"]),
+        ("3.6.0", None, ["3.5.1", "3.7.0"], []),
+        ("3.7.0", "3.6.0", ["3.7.0", "3.7.0"], ["3.6.0"]),
+        ("3.7.0", "3.6.0", ["3.6.0", "3.7.0"], ["3.6.0"]),
+        ("3.7.0", "3.6.0", ["3.5.0", "3.7.0"], []),
+        ("3.6.0", "3.6.0", ["3.6.0", "3.6.0"], []),
+        ("3.7.0", "3.7.0", ["3.7.0", "3.8.0"], []),
+        ("3.7.0", "3.7.0", ["3.7.0", "3.7.3"], [op.DOWNGRADE_INFO_SET]),
+        (None, "3.6.0", ["3.7.0", "3.7.0"], ["3.7.0"]),
+    ],
+)
+def test_the_leader_derives_the_version_from_all_members_and_the_downgrade(
+    known: str | None, target: str | None, others: list[str], proposed: list
+) -> None:
+    stage = Proposing()
+    stage.members.version, stage.members.downgrade_target = known, target
+    stage.peers.versions = others
+    assert [stage.proposed(at) for at in (0, RETRY_NS - 1, RETRY_NS)] == [proposed, [], proposed]
+    ends = op.DOWNGRADE_INFO_SET in proposed
+    assert stage.said() == ["the cluster has been downgraded"] * 2 * ends
+
+
+@pytest.mark.parametrize(
+    ("voters", "known", "target", "is_due"),
+    [(1, "3.7.0", None, 0), (2, "3.7.0", None, 1), (1, "3.6.0", None, 1), (1, "3.7.0", "3.6.0", 1)],
+)
+def test_a_lone_leader_with_its_own_version_has_nothing_to_look_at(
+    voters: int, known: str, target: str | None, is_due: int
+) -> None:
+    stage = Proposing(voters)
+    stage.members.version, stage.members.downgrade_target = known, target
+    stage.peers.versions = None
+    assert stage.part.due(0) == is_due
+    assert bool(stage.proposed(0)) == (is_due and voters == 1)
+
+
+def test_a_downgrade_reports_an_unknown_action_and_a_lost_proposal() -> None:
+    stage, results = Proposing(), []
+    stage.part.downgrade(rpc.DowngradeRequest(action=rpc.DowngradeRequest.CANCEL), results.append)
+    stage.members.version = "3.7.0"
+    for action in (7, rpc.DowngradeRequest.ENABLE):
+        stage.part.downgrade(rpc.DowngradeRequest(action=action, version="3.6"), results.append)
+    stage.add_own.call_args.args[3](None, errors.TIMEOUT())
+    assert [type(one) for one in results] == [str, errors.UNKNOWN_METHOD, errors.TIMEOUT]
+
+
+def applying(**options: Any) -> tuple[Stage, ClusterInfo]:
+    stage = Stage(**options)
+    stage.backend = MemoryBackend()
+    return stage, ClusterInfo(stage, stage.told)
+
+
+def test_the_storage_version_exists_from_3_6_on_and_each_version_is_logged() -> None:
+    stage, info = applying()
+    info.operations[op.DOWNGRADE_INFO_SET](
+        membershippb.DowngradeInfoSetRequest(enabled=True, ver="3.5.0")
+    )
+    for version, stored in (("3.6.0", b"3.6.0"), ("3.5.0", None)):
+        assert info.operations[VERSION](membershippb.ClusterVersionSetRequest(ver=version)) == b""
+        assert stage.backend.get(schema.META, schema.STORAGE_VERSION) == stored
+        assert stage.backend.get(schema.CLUSTER, b"clusterVersion") == version.encode()
+        assert taken(stage.version_set) == [(version,)]
+    assert stage.said() == [
+        "set initial cluster version",
+        "updated cluster version",
+        "The server is ready to downgrade",
+    ]
+
+
+def test_a_malformed_version_changes_nothing_in_any_form() -> None:
+    stage, info = applying()
+    version = membershippb.ClusterVersionSetRequest(ver="3.6")
+    downgrade = membershippb.DowngradeInfoSetRequest(enabled=True, ver="3.6")
+    for operation, request in ((VERSION, version), (op.DOWNGRADE_INFO_SET, downgrade)):
+        assert isinstance(
+            info.operations[operation](request), errors.WRONG_DOWNGRADE_VERSION_FORMAT
+        )
+        info.mirror(operation, request)
+    info.apply_v2(VERSION_PATH, "3.6", repeats=False)
+    assert (stage.backend.pending_operations, stage.told.mock_calls) == (0, [])
+
+
+def test_etcd_3_5_sets_versions_and_names_through_the_v2_store() -> None:
+    stage, info = applying()
+    stage.members.by_id[0x1F] = stage.members.by_id[ME]
+    info.apply_v2(VERSION_PATH, "3.5.0", repeats=False)
+    info.apply_v2(VERSION_PATH, "3.4.0", repeats=True)
+    info.apply_v2("/0/members/1f/attributes", '{"name":"a","clientURLs":["u"]}', repeats=False)
+    info.apply_v2("/0/members/1f/attributes", "no JSON", repeats=False)
+    info.apply_v2("/0/members/1f/raftAttributes", '{"name":"b"}', repeats=False)
+    me = stage.members.me
+    assert (stage.members.version, me.name, me.client_urls) == ("3.5.0", "a", ["u"])

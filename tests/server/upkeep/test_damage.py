@@ -1,0 +1,155 @@
+"""A damaged member reports it, and leaves only if the others can do without it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from corum import errors
+from corum.backend import BackendCorrupt
+from corum.pb import rpc
+from corum.server.upkeep import damage
+from corum.server.upkeep.damage import HANDOVER_PAUSE_NS, Damage
+from corum.server.upkeep.log_renewal import PROPOSE_PAUSE_NS, LogRenewal
+from corum.wal import WalCorrupt
+from support.stage import SECOND, Stage, taken
+
+pytestmark = pytest.mark.interpreted
+INTACT, DAMAGED, ABSENT = (200, b'"intact"'), (200, b'"damaged"'), (200, b'"absent"')
+ERROR = BackendCorrupt(Path("db"), "a page is damaged")
+
+
+def damaged(voters: int = 3, successor: int = 0) -> tuple[Stage, Damage, Mock]:
+    stage, handover = Stage(voters), Mock()
+    handover.successor.return_value = successor
+    stage.backend.damage = ERROR
+    stage.rng = SimpleNamespace(randrange=max)
+    return stage, Damage(stage, handover), handover
+
+
+@pytest.mark.parametrize(
+    ("answers", "leaves"),
+    [
+        ([INTACT, INTACT], True),
+        ([INTACT, DAMAGED], True),
+        ([(404, b""), DAMAGED], True),
+        ([DAMAGED, DAMAGED], False),
+        ([INTACT, ABSENT], False),
+        ([INTACT, (500, b'"intact"')], False),
+        ([INTACT, (0, b"")], False),
+        ([INTACT], False),
+        ([INTACT, INTACT, ABSENT], False),
+        ([INTACT, DAMAGED, DAMAGED, ABSENT], True),
+    ],
+)
+def test_a_member_leaves_if_a_quorum_with_intact_data_stays(answers: list, leaves: bool) -> None:
+    stage, part, _ = damaged(1 + len(answers))
+    stage.tick(part, 0, 10 * SECOND)
+    assert (part.health(0), part.stays) == ("absent", False), "nobody may count on it meanwhile"
+    stage.peers.answer(*answers)
+    assert taken(stage.fatal) == [(damage.LEAVES, ERROR)] * leaves
+    assert (part.health(0), part.stays) == (("absent", False) if leaves else ("damaged", True))
+
+
+def test_the_others_are_asked_again_for_the_index_of_the_previous_round() -> None:
+    stage, part, _ = damaged()
+    asked = []
+    for now_ns, index in ((0, 10), (2 * SECOND, 20), (4 * SECOND, 30)):
+        stage.set(applied_index=index).tick(part, now_ns)
+        post, _ = stage.peers.answer(ABSENT, ABSENT)
+        asked.append(dict(post.headers)[damage.APPLIED_HEADER])
+        stage.tick(part, now_ns + 2 * SECOND - 1)
+        assert stage.peers.posts == []
+    assert asked == ["10", "10", "20"]
+    assert (post.member, post.verb, post.timeout_ms) == (2, "GET", 1_000)
+
+
+def test_a_leader_first_hands_over_to_an_intact_member_but_seldom() -> None:
+    stage, part, handover = damaged(successor=3)
+    for now_ns, starts in ((0, 1), (HANDOVER_PAUSE_NS - 3 * SECOND, 0), (HANDOVER_PAUSE_NS, 1)):
+        stage.tick(part, now_ns)
+        stage.said()
+        stage.peers.answer(ABSENT, INTACT)
+        assert [target for target, _ in taken(handover.start)] == [3] * starts
+        assert stage.said() == ["transferring leadership because the data is damaged"] * starts
+    assert taken(handover.successor) == [([3],)] * 2
+
+
+@pytest.mark.parametrize("in_log", [False, True])
+def test_damage_and_its_end_are_each_reported_once(in_log: bool) -> None:
+    stage, part, _ = damaged(1)
+    error = OSError("a record is damaged") if in_log else ERROR
+    stage.backend.damage, part.in_log = (None, error) if in_log else (error, None)
+    gauge = stage.metrics.repairs.damaged
+    stage.tick(part, 0, 1)
+    assert (stage.said(), gauge.value, part.stays) == ([damage.GOES_ON], 1, True)
+    assert stage.fields["remedy"] == (damage.IN_LOG if in_log else damage.IN_DATABASE)
+    assert (taken(stage.note_damage), stage.peers.posts) == ([(error,)], [])
+    stage.backend.damage = part.in_log = None
+    stage.tick(part, 2, 3)
+    assert (stage.said(), gauge.value, part.stays) == (["the damage is gone"], 0, False)
+
+
+@pytest.mark.parametrize(
+    ("facts", "health"),
+    [
+        ({}, "intact"),
+        ({"applied_index": 9}, "absent"),
+        ({"leader": 0}, "absent"),
+        ({"log_full": True}, "absent"),
+        ({"backend_full": True}, "absent"),
+    ],
+)
+def test_only_a_member_that_can_acknowledge_entries_offers_help(facts: dict, health: str) -> None:
+    stage = Stage().set(**facts)
+    part = Damage(stage, Mock())
+    assert (part.health(10), part.stays) == (health, False)
+
+
+@pytest.mark.parametrize(("voters", "code"), [(1, errors.DATA_LOSS), (2, errors.UNAVAILABLE)])
+def test_clients_are_told_to_try_elsewhere_only_if_there_is_another_member(
+    voters: int, code: int
+) -> None:
+    stage = Stage(voters)
+    stage.tick(Damage(stage, Mock()), 0)
+    stage.out.error(7, ERROR)
+    assert stage.out.failures == [(7, code, errors.DAMAGED_TEXT)]
+
+
+def renewal(*first_indexes: int) -> tuple[Stage, LogRenewal, Mock]:
+    """The mock stands for the damage, the snapshots and the proposals."""
+    error = WalCorrupt.__new__(WalCorrupt)
+    error.path = Path("damaged.wal")
+    stage = Stage(leave_segment=Mock(side_effect=first_indexes))
+    parts = Mock(in_log=error, stays=True, newest_index=15)
+    return stage, LogRenewal(stage, parts, parts, parts), parts
+
+
+@pytest.mark.parametrize(("first", "wanted"), [(12, 16), (20, 20)])
+def test_a_damaged_segment_is_needless_after_a_new_snapshot_beyond_it(
+    first: int, wanted: int
+) -> None:
+    stage, part, parts = renewal(0, first)
+    stage.tick(part, 0, 0)
+    assert taken(parts.request) == [(wanted,)]
+    stage.tick(part, 0, PROPOSE_PAUSE_NS - 1)
+    assert [request for _, _, request in taken(parts.add_own)] == [rpc.AlarmRequest()]
+    stage.tick(part, PROPOSE_PAUSE_NS)
+    stage.set(applied_index=wanted).tick(part, 2 * PROPOSE_PAUSE_NS)
+    assert (len(taken(parts.add_own)), parts.in_log is None) == (1, False)
+    parts.newest_index = wanted
+    stage.tick(part, 3 * PROPOSE_PAUSE_NS)
+    assert parts.in_log is None
+
+
+@pytest.mark.parametrize("change", [{"stays": False}, {"in_log": OSError()}])
+def test_the_log_is_renewed_only_while_the_member_stays_with_a_bad_record(change: dict) -> None:
+    stage, part, parts = renewal(20, 30)
+    before = {name: getattr(parts, name) for name in change}
+    for facts in (before, change, before):
+        parts.configure_mock(**facts)
+        stage.tick(part, 0)
+    assert (taken(parts.request), taken(parts.add_own)) == ([(20,), (30,)], [])

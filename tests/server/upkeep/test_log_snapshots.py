@@ -1,0 +1,199 @@
+"""Which entries a snapshot drops from memory, and which it keeps for members that catch up."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from corum import v2store
+from corum.backend.thresholds import Thresholds
+from corum.raft import ConfState, Entry, MemoryStorage, Message, MessageType, RaftError, Snapshot
+from corum.raft.progress import ProgressState
+from corum.server.upkeep.log_snapshots import RETRY_NS, Snapshotting
+from corum.server.upkeep.snapshot_install import Installation
+from support.stage import SECOND, Stage, taken
+
+pytestmark = pytest.mark.interpreted
+VOTERS = ConfState((1, 2, 3))
+
+
+class Snapshots(Stage):
+    """A leader with 100 entries, whose terms equal their indexes. It keeps 20 for followers."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**{"snapshot_catchup_entries": 20} | options)
+        self.storage = MemoryStorage()
+        self.storage.append([Entry(index, index, data=bytes(1_000)) for index in range(1, 101)])
+        self.follower = SimpleNamespace(state=ProgressState.REPLICATE, match=0)
+        self.raft.status = lambda: SimpleNamespace(progress={2: self.follower})
+        self.backend.size, self.log.ready = 0, True
+        self.parts = Mock(storage=self.storage, newest_index=0)
+        self.parts.when_durable.side_effect = lambda then: then()
+        self.snapshots.record.side_effect = lambda snapshot, done: done()
+        self.part = Snapshotting(self, v2store.Store(), self.parts, self.parts, self.parts)
+        self.set(conf_state=VOTERS)
+
+    def apply(self, index: int) -> int:
+        """Run the turns after this entry, and return the index of the newest snapshot."""
+        self.set(applied_index=index, applied_term=index).step(self.part)
+        for _ in range(5):
+            self.jobs.run()
+            if self.part.task.is_ready:
+                self.step(self.part)
+        assert not self.part.task.is_ready
+        return self.part.newest_index
+
+    def snapshot(self, index: int) -> int:
+        """Take a snapshot, and return the first index that is left in memory."""
+        self.part.request(index)
+        assert self.part.task.is_ready
+        assert (self.apply(index - 1) < index - 1, self.apply(index)) == (True, index)
+        return self.storage.first_index()
+
+    def archived(self) -> list[int]:
+        """Return the indexes of the entries that can be read back, after checking their terms."""
+        found = [index for index in range(1, 101) if self.storage.archive(index, 1)]
+        self.jobs.run()
+        for index in found[:1]:
+            assert self.storage.archive(index, 1)[0] == index - 1
+        return found
+
+
+def test_a_snapshot_is_logged_step_by_step_and_follows_the_commit_index() -> None:
+    stage = Snapshots(snapshot_count=30)
+    assert [stage.apply(index) for index in (30, 31, 61, 62)] == [0, 31, 31, 62]
+    assert stage.said() == ["triggering snapshot", "saved snapshot", "compacted Raft logs"] * 2
+    assert (stage.fields, stage.parts.flush_state.call_count) == ({"compact-index": 42}, 2)
+
+
+@pytest.mark.parametrize(
+    ("match", "is_reachable", "first"), [(85, True, 86), (85, False, 88), (0, True, 71)]
+)
+def test_large_entries_are_kept_only_for_a_reachable_follower(
+    match: int, is_reachable: bool, first: int
+) -> None:
+    stage = Snapshots(thresholds=Thresholds(catch_up_bytes_max=3_500))
+    stage.follower.match, stage.peers.since[2] = match, int(is_reachable)
+    assert stage.snapshot(90) == first
+
+
+@pytest.mark.parametrize("end", ["catches up", "disconnects"])
+def test_dropped_entries_are_archived_while_a_member_catches_up_from_a_snapshot(end: str) -> None:
+    stage = Snapshots()
+    assert (stage.snapshot(30), stage.archived()) == (11, [])
+    stage.follower.state, stage.peers.since[2] = ProgressState.SNAPSHOT, 1
+    assert (stage.snapshot(40), stage.archived()) == (21, [*range(11, 21)])
+    stage.follower.state, stage.follower.match = ProgressState.REPLICATE, 19
+    stage.step(stage.part, SECOND)
+    assert (stage.snapshot(50), stage.archived()) == (31, [*range(11, 31)])
+    stage.follower.match = 29
+    stage.step(stage.part, 2 * SECOND)
+    stage.follower.match, stage.peers.since[2] = (30, 1) if end == "catches up" else (29, 0)
+    stage.step(stage.part, 2 * SECOND + stage.config.tick_ns - 1)
+    assert stage.archived()
+    stage.step(stage.part, 2 * SECOND + stage.config.tick_ns)
+    assert stage.archived() == []
+
+
+def test_a_member_that_got_its_snapshot_before_a_compaction_is_remembered() -> None:
+    stage = Snapshots()
+    stage.follower.state, stage.peers.since[2], stage.part.being_sent = ProgressState.SNAPSHOT, 1, 1
+    stage.step(stage.part)
+    stage.follower.state, stage.part.being_sent = ProgressState.REPLICATE, 0
+    assert (stage.snapshot(21), stage.archived()) == (2, [1])
+
+
+@pytest.mark.parametrize("skipped", [11, 40])
+def test_a_skipped_entry_is_dropped_at_once_and_never_archived(skipped: int) -> None:
+    stage = Snapshots()
+    stage.follower.state = ProgressState.SNAPSHOT
+    stage.snapshot(30)
+    stage.parts.newest_index = skipped
+    assert stage.apply(max(30, skipped)) == max(30, skipped)
+    assert (stage.storage.first_index(), stage.archived()) == (skipped + 1, [])
+    assert stage.apply(50) < 50
+    assert (stage.snapshot(70), stage.archived()) == (51, [*range(skipped + 1, 51)])
+
+
+def test_large_entries_cause_a_snapshot_only_after_one_more_is_applied() -> None:
+    stage = Snapshots(thresholds=Thresholds(log_bytes_max=200_000))
+    assert stage.apply(10) == 0
+    stage.storage.append([Entry(101, 101, data=bytes(200_000))])
+    assert (stage.apply(0), stage.said(), stage.apply(10), stage.apply(20)) == (0, [], 10, 10)
+    stage.storage.append([Entry(102, 102, data=bytes(300_000))])
+    assert stage.apply(30) == 30
+
+
+def test_a_failed_save_is_repeated_after_a_pause() -> None:
+    stage = Snapshots(snapshot_count=5)
+    stage.snapshots.save.side_effect = [OSError("no space"), None]
+    for stage.state.now_ns, newest in ((7, 0), (RETRY_NS + 6, 0), (RETRY_NS + 7, 10)):
+        assert stage.apply(10) == newest
+
+
+@pytest.mark.parametrize("moment", ["saved", "rotated", "recorded"])
+def test_a_snapshot_from_the_leader_makes_an_unfinished_one_needless(moment: str) -> None:
+    stage = Snapshots(snapshot_count=5)
+    stage.log.ready, stage.snapshots.record.side_effect = False, None
+
+    def passes(now: str) -> None:
+        if now == moment:
+            stage.storage.create_snapshot(10, VOTERS, b"the leader's")
+
+    stage.step(stage.part)
+    passes("saved")
+    stage.jobs.run()
+    stage.step(stage.part)
+    assert (stage.part.task.is_ready, stage.snapshots.record.called) == (moment != "saved", False)
+    passes("rotated")
+    stage.log.ready = True
+    stage.step(stage.part)
+    passes("recorded")
+    records = taken(stage.snapshots.record)
+    for _, done in records:
+        done()
+    assert (len(records), stage.storage.snapshot().data) == (moment == "recorded", b"the leader's")
+    stage.snapshots.record.side_effect = lambda snapshot, done: done()
+    assert stage.apply(20) == 20
+
+
+def installing() -> tuple[Stage, Installation, Mock]:
+    """The mock stands for Raft and all parts."""
+    stage, parts = Stage(), Mock(resting=True, paused=False, **{"defragmentation.active": False})
+    stage.raft = stage.state = parts
+    parts.has_unsaved_snapshot = True
+    return stage, Installation(stage, *[parts] * 6), parts
+
+
+@pytest.mark.parametrize("busy", ["resting", "defragmentation.active"])
+def test_raft_gets_a_snapshot_only_while_the_backend_rests_and_may_refuse_it(busy: str) -> None:
+    (_, part, parts), results, refusal = installing(), [], RaftError("an earlier term")
+    parts.configure_mock(**{busy: busy != "resting"})
+    part.offer(Message(MessageType.SNAP), results.append)
+    assert (results, part.task.is_ready) == ([], True)
+    parts.configure_mock(**{busy: busy == "resting", "step.side_effect": refusal})
+    parts.has_unsaved_snapshot = False
+    part.task.run(0)
+    part.task.run(0)
+    assert (results, parts.paused, part.task.is_ready) == ([refusal], False, False)
+
+
+def test_an_installation_reaches_every_part_and_holds_the_next_one_back() -> None:
+    (stage, part, parts), results, snapshot = installing(), [], Snapshot(9, 2, VOTERS, b"v2")
+    for _ in range(2):
+        part.offer(Message(MessageType.SNAP), results.append)
+    part.keep(snapshot)
+    assert (results, parts.paused, stage.snapshots.save_and_record.called) == ([None], True, True)
+    parts.reset_mock()
+    part.install(snapshot)
+    assert {name for name, _, _ in parts.mock_calls} == {
+        *("reload", "restore", "restored", "recover", "leader_changed"),
+        *("compactions.restarted", "watch.restored", "listeners.restored"),
+    }
+    assert (stage.install.called, stage.members_changed.called, parts.paused) == (True, True, False)
+    assert stage.said() == ["applying snapshot", "applied snapshot"]
+    part.task.run(0)
+    assert results == [None, None]

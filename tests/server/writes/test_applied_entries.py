@@ -1,0 +1,174 @@
+"""Rare and faulty entries, and what applying entries reports."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from corum import errors
+from corum.backend import schema
+from corum.backend.memory_backend import MemoryBackend
+from corum.backend.thresholds import Thresholds
+from corum.pb import raft_internal, rpc
+from corum.raft import Entry, EntryType
+from corum.server.core import operations as op
+from corum.server.core.entries import UnknownRequest
+from corum.server.writes import skipped_entries as skipping
+from corum.server.writes.skipped_entries import AlreadyApplied, SkippedEntries, name_of
+from support.lone_node import Lone
+from support.stage import SECOND
+
+pytestmark = pytest.mark.interpreted
+
+
+def entry_of(index: int, **request: Any) -> Entry:
+    data = raft_internal.InternalRaftRequest(header={"ID": index}, **request).SerializeToString()
+    return Entry(2, index, EntryType.NORMAL, data)
+
+
+def put_at(index: int) -> Entry:
+    return entry_of(index, put={"key": b"k%d" % index})
+
+
+def test_a_skipped_entry_is_recorded_once_and_stays_skipped_without_the_flag() -> None:
+    backend, entries = MemoryBackend(), [put_at(5), put_at(7)]
+    first, second = names = [name_of(entry) for entry in entries]
+    skipped = SkippedEntries(backend, names, 4)
+    assert (skipped.last_index, skipped.newest_index, skipped.unrecorded) == (7, 0, names)
+    assert not skipped.skips(Entry(2, 5, EntryType.NORMAL, b"other data"))
+    assert not skipped.skips(Entry(2, 5, EntryType.CONF_CHANGE, entries[0].data))
+    assert skipped.skips(entries[0])
+    assert (skipped.newest_index, skipped.unrecorded) == (5, [second])
+    assert all(map(skipped.skips, entries[::-1]))
+    assert (skipped.newest_index, skipped.position(9)) == (7, {"applied": 9, "skipped": names})
+    for applied, newest in ((4, 0), (5, 5), (9, 7)):
+        restarted = SkippedEntries(backend, [first], applied)
+        assert (restarted.newest_index, restarted.skips(entries[1])) == (newest, True)
+
+
+def test_an_entry_that_any_member_has_applied_cannot_be_skipped() -> None:
+    name = name_of(put_at(5))
+    with pytest.raises(AlreadyApplied, match=f"{name}: this member has applied"):
+        SkippedEntries(MemoryBackend(), [name], 5)
+    for applied, skipped, has_applied in ((4, [], False), (5, [], True), (5, [name], False)):
+        body = json.dumps({"applied": applied, "skipped": skipped}).encode()
+        assert skipping.has_applied(200, body, name) == has_applied
+    assert skipping.has_applied(404, b"", name), "Go etcd would have exited"
+
+
+@pytest.mark.parametrize(
+    ("entry", "error", "kind", "remedy"),
+    [
+        (put_at(5), KeyError(), "put", f"--unsafe-skip-entry={name_of(put_at(5))}"),
+        (put_at(5), UnknownRequest(), "unknown", "newest version"),
+        (Entry(2, 5, EntryType.CONF_CHANGE), KeyError(), "member change", "snapshot restore"),
+    ],
+)
+def test_a_failed_entry_is_logged_with_its_remedy(
+    entry: Entry, error: Exception, kind: str, remedy: str
+) -> None:
+    fields: Any = skipping.failure_fields(entry, error)
+    assert (fields["index"], fields["type"], remedy in fields["remedy"]) == (5, kind, True)
+
+
+@pytest.mark.parametrize("error", [KeyError("a bug"), OSError("the disk")])
+def test_an_entry_that_raises_ends_the_member_and_is_blamed_unless_the_disk_failed(
+    error: Exception,
+) -> None:
+    member = Lone(skip_entries=(name_of(put_at(50)),))
+    committed = member.node.committed_entries
+    committed.operations[op.PUT] = Mock(side_effect=error)
+    committed.apply([put_at(50)])
+    with pytest.raises(type(error)):
+        committed.apply([put_at(51)])
+    assert ("failed to apply an entry" in member.lines) == isinstance(error, KeyError)
+    assert member.node.state.applied_index == 50
+
+
+def test_a_turn_applies_a_slice_and_notes_the_leases_of_the_entries_that_wait() -> None:
+    member = Lone(thresholds=Thresholds(apply_slice_keys=2))
+    committed, state = member.node.committed_entries, member.node.state
+    checkpoint = {"checkpoints": [{"ID": 8}]}
+    assert not committed.add(
+        [put_at(50), put_at(51), entry_of(52, lease_grant={"ID": 7, "TTL": 9})]
+    )
+    assert not committed.add([entry_of(53, lease_checkpoint=checkpoint), put_at(54), Entry(2, 55)])
+    assert (state.applied_index, state.previewed_index) == (51, 55)
+    assert state.lease_entries == {7: 52, 8: 53}
+    assert (committed.resume(), state.applied_index) == (False, 53)
+    committed.abandon(errors.STOPPED())
+    assert (committed.resume(), state.applied_index, state.previewed_index) == (True, 53, 0)
+    committed.apply([put_at(index) for index in range(60, 65)])
+    assert state.applied_index == 64
+
+
+def test_a_requests_duration_counts_from_its_arrival_and_failures_count_apart() -> None:
+    member = Lone()
+    server, operations = member.metrics.server, member.node.committed_entries.operations
+
+    def slow(request: Any) -> Any:
+        member.now_ns += SECOND
+        return b"" if request.ID else errors.LEASE_NOT_FOUND()
+
+    operations[op.LEASE_REVOKE] = slow
+    for _ in range(2):
+        member.turn(1_000)
+        for lease in (1, 0):
+            member.node.proposals.add(op.LEASE_REVOKE, b"", rpc.LeaseRevokeRequest(ID=lease), 7)
+            member.node.state.now_ns += SECOND
+        member.turn(3_000)
+    for success in ("true", "false"):
+        applied = server.apply_duration_seconds.labels("v3", "LeaseRevoke", success)
+        assert (sum(applied.counts), applied.sum) == (2, pytest.approx(2))
+    assert server.request_duration_seconds.labels("LeaseRevoke", "true").sum == pytest.approx(20)
+    assert member.node.slowness.slow_applies_total == 2
+
+
+def test_a_range_in_the_log_is_answered_like_any_other() -> None:
+    member = Lone()
+    member.propose(op.PUT, rpc.PutRequest(key=b"k", value=b"v"))
+    found, future = (
+        member.propose(op.RANGE, rpc.RangeRequest(key=b"k", revision=at)) for at in (2, 3)
+    )
+    assert rpc.RangeResponse.FromString(member.transport.replies[found]).kvs[0].value == b"v"
+    assert member.transport.failures[future][1] == errors.FUTURE_REV.text
+
+
+def test_an_alarm_request_answers_with_the_alarms_that_it_concerns() -> None:
+    member, request = Lone(), rpc.AlarmRequest
+    for action, whose, kind, listed, line in [
+        (request.ACTIVATE, 5, rpc.NONE, [], "alarm disarmed"),
+        (request.ACTIVATE, 5, rpc.CORRUPT, [5], "alarm raised"),
+        (request.GET, 6, rpc.NONE, [5], None),
+        (request.GET, 5, rpc.NOSPACE, [], None),
+        (9, 5, rpc.CORRUPT, [], None),
+        (request.DEACTIVATE, 5, rpc.CORRUPT, [5], "alarm disarmed"),
+    ]:
+        member.lines.clear()
+        call = member.propose(op.ALARM, request(action=action, memberID=whose, alarm=kind))
+        alarms = rpc.AlarmResponse.FromString(member.transport.replies[call]).alarms
+        assert ([one.memberID for one in alarms], member.lines) == (listed, [line] * bool(line))
+
+
+def test_leases_are_stored_counted_and_loaded_again_with_their_keys() -> None:
+    member = Lone()
+    stores, applier = member.node.stores, member.node.applier
+    for lease in (1, 2, 2):
+        member.propose(op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=lease, TTL=60))
+    member.propose(op.PUT, rpc.PutRequest(key=b"k", lease=2))
+    member.propose(op.LEASE_REVOKE, rpc.LeaseRevokeRequest(ID=1))
+    assert (applier.granted_total, applier.revoked_total) == (2, 1)
+    assert (member.metrics.leases.ttl_total.sum, len(list(member.backend.range(schema.LEASE)))) == (
+        120,
+        1,
+    )
+    member.turn(2_000)
+    members = member.node.members
+    members.by_id[5], members.removed = members.me, {6}
+    stores.lessor.revoke(2)
+    stores.reload()
+    assert (list(members.by_id), members.removed) == ([members.local], set())
+    assert list(stores.lessor.attached(2)) == [b"k"]
