@@ -41,7 +41,6 @@ class TurnLoop:
         self._after_raft = after_raft
         self._applied_index = context.state.applied_index
         """As of the last turn."""
-        self._has_late_proposals = False
 
     def begin(self, now_ns: int) -> None:
         """Begin a turn at the monotonic time `now_ns`."""
@@ -56,8 +55,8 @@ class TurnLoop:
         context = reads.begin_round(now_ns)
         if context is not None:
             self._raft.read_index(context)
+        proposals.has_new = False
         self._driver.pump(proposals)
-        queued = len(proposals.queued)
         if state.previewed_index > state.applied_index:
             reads.overtake(state.previewed_index)
         self._ranges.step()
@@ -65,11 +64,11 @@ class TurnLoop:
         self._after_raft.run(now_ns, state.applied_index != applied)
         for call in self._out.flush(self._transport):
             self._streams.of(call).blocked()
-        self._has_late_proposals = len(proposals.queued) > queued
 
     def wait_ms(self, now_ns: int) -> int:
         """Return how long the loop may sleep if no event arrives."""
-        if self._has_late_proposals or self._driver.wants_turn or self._ranges.wants_turn:
+        is_late = self._proposals.has_new or not self._out.is_empty  # after the batch or the flush
+        if is_late or self._driver.wants_turn or self._ranges.wants_turn:
             return 0
         next_ns = self._after_raft.next_ns(self._before_raft.next_ns(self._reads.next_ns(NEVER)))
         return max(0, -(-(next_ns - now_ns) // NS_PER_MS))

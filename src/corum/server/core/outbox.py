@@ -91,6 +91,10 @@ class Outbox:
         """The status of a call that meets damaged data; see `upkeep.damage`."""
         self._observers: list[Callable[[Outbox], None]] = []
 
+    @property
+    def is_empty(self) -> bool:
+        return not (self.answers or self.messages or self.failures or self.pages)
+
     def subscribe(self, observer: Callable[[Outbox], None]) -> None:
         """Pass every answer to `observer` before it is sent."""
         self._observers.append(observer)

@@ -105,6 +105,8 @@ class Proposals:
         self._signature = signature
         self._compatibility = compatibility
         self.queued: list[Entry] = []
+        self.has_new = False
+        """Set when an entry is queued; the loop resets it before each batch."""
         self.never_proposed: set[int] = set()
         """Ids from the last `overdue` call that timed out before they were proposed."""
         self.held = False
@@ -162,8 +164,13 @@ class Proposals:
         deadline_ns = self._clock.now_ns + self.timeout_ns
         waiter = Waiter(request_id, call, op, request, answer, deadline_ns)
         self.waiting[request_id] = waiter
-        self.queued.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
+        self.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
         return request_id
+
+    def append(self, entry: Entry) -> None:
+        """Queue an entry whose waiter is registered."""
+        self.queued.append(entry)
+        self.has_new = True
 
     def add_own(
         self, op: int, message: bytes, request: Request, answer: Answer | None = None
@@ -191,7 +198,7 @@ class Proposals:
     ) -> None:
         """Queue a prebuilt entry, such as a configuration change."""
         self.wait(request_id, call, 0, request, answer)
-        self.queued.append(entry)
+        self.append(entry)
 
     def wait(
         self,

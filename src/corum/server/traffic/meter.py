@@ -211,7 +211,7 @@ class Meter:
             self._messages.restart()
 
     def _answered(self, out: Outbox) -> None:
-        if not (out.answers or out.messages or out.failures or out.pages):
+        if out.is_empty:
             return
         self._advance(self._clock.clock_ns())
         calls = self._calls

@@ -75,7 +75,7 @@ class V2:
         request_id, header = proposals.ids.next()
         data = encode(request, id_field(header))
         waiter = proposals.wait(request_id, call, V2_REQUEST, request, answer)
-        proposals.queued.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
+        proposals.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
 
     def apply(self, request: Request) -> Event | V2Error | errors.EtcdError | bytes:
         """Apply a committed v2 request. etcd 3.5 also sends member attributes and versions this
