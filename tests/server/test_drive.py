@@ -27,11 +27,13 @@ from corum.server.core.operations import LEASE_REVOKE
 from corum.server.core.proposals import ENTRY_OVERHEAD, FORWARDED_BYTES_MAX, Proposals
 from corum.server.core.request_ids import RequestIds
 from corum.server.core.state import NodeState
+from corum.server.core.tasks import NEVER
 from corum.server.drive import AHEAD_BYTES_MAX, BACKLOG_MAX, Driver
 from support.lone_node import HandClock
 
 TERM = 5
 ME, LEADER, THIRD = 1, 2, 3
+COMMIT_WAIT_NS = 100
 
 
 class HandLog(MemoryLog):
@@ -111,6 +113,7 @@ class Bench:
             machine,
             machine,
             machine.read_confirmed,
+            COMMIT_WAIT_NS,
         )
         self.proposals = proposals(HandClock())
 
@@ -278,7 +281,7 @@ def test_entries_that_arrive_during_a_write_are_batched() -> None:
 
 
 def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
-    """It goes to the page cache at the next tick, unless a write takes it along.
+    """It goes to the page cache after a while, unless a write takes it along.
 
     No response is sent, because the leader already knows this member's log.
     """
@@ -287,8 +290,13 @@ def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
     bench.synced()
     bench.turn(replace(bench.append(3, 0), commit=2))
     assert bench.log.commits() == [1]
-    bench.driver.tick(0)
+    bench.state.now_ns += COMMIT_WAIT_NS - 1
     bench.turn()
+    assert bench.log.commits() == [1]
+    bench.state.now_ns += 1
+    assert bench.driver.due_ns == bench.state.now_ns
+    bench.turn()
+    assert bench.driver.due_ns == NEVER
     assert not bench.log.open
     assert bench.log.commits() == [1, 2]
     assert answered(bench) == [3]

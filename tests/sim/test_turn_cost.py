@@ -59,6 +59,18 @@ def test_each_member_writes_its_log_once(calls: Counter[tuple[str, str]]) -> Non
     assert 3 <= per_put(calls, "Wal.save") < 3.3
 
 
+def test_ten_writes_a_second_need_no_extra_write_of_the_commit_index() -> None:
+    scene = ClusterScene(segment_bytes=MIB)
+    for machine in scene.cluster.machines:
+        machine.sync_ns = NS_PER_MS
+    scene.world.delay = lambda typical_ns: typical_ns
+    log = scene.leader.node.context.ports.log
+    before = log.finished_total
+    answers = scene.puts([scene.leader], every_ms=90, for_ms=900)
+    scene.wait(0.9)
+    assert log.finished_total - before == len(answers) == 10
+
+
 def test_few_calls_leave_the_compiled_modules(calls: Counter[tuple[str, str]]) -> None:
     """If this fails, compile the modules at the top of the list, or call them less often."""
     compiled, simulator = compiled_sources(), str(PACKAGE / "sim")

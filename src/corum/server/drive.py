@@ -38,6 +38,7 @@ from corum.server.core.commit_race import CommitRace
 from corum.server.core.ports import Ports
 from corum.server.core.proposals import Forwarded, Proposals
 from corum.server.core.state import NodeState
+from corum.server.core.tasks import NEVER
 
 LONE_ENTRIES_MAX: Final = 1
 """The largest batch, in entries, that the loop writes itself instead of using the log thread."""
@@ -106,6 +107,7 @@ class Driver:
         snapshots: Installs,
         leadership: Follows,
         read_confirmed: Callable[[bytes, int], None],
+        commit_wait_ns: int,
     ) -> None:
         """`read_confirmed` is `Reads.confirmed`."""
         self.raft = raft
@@ -135,8 +137,11 @@ class Driver:
         self._unsaved: HardState | None = None
         """The latest hard state, if it is not written yet.
 
-        A new commit index waits for the next write or tick (decision 3).
+        A new commit index waits for the next write, but at most `commit_wait_ns` (decision 3).
         """
+        self._commit_wait_ns = commit_wait_ns
+        self.due_ns = NEVER
+        """The end of that wait, when `pump` must run."""
         self._is_commit_due = False
         self._conf_state = state.conf_state
         """The members as of the last `pump`."""
@@ -178,10 +183,6 @@ class Driver:
         if not self._in_flight:
             self._write_waiting()
 
-    def tick(self, now_ns: int) -> None:
-        """Have a deferred commit index written."""
-        self._is_commit_due = self._unsaved is not None
-
     def flush_state(self) -> None:
         """Write any deferred commit index. It must precede a snapshot record in the log."""
         self._write_waiting()
@@ -205,8 +206,8 @@ class Driver:
             self._resume()
         while self._applying and self._state.replaying and not self._silent:
             self._resume()  # the start needs the members, and no client is served yet
-        if self._state.conf_state is not self._conf_state:
-            self._conf_state = self._state.conf_state
+        if self._state.conf_state is not self._conf_state or self._state.now_ns >= self.due_ns:
+            self._conf_state, self.due_ns = self._state.conf_state, NEVER
             self._is_commit_due = self._unsaved is not None
         if self._is_commit_due and (raft.peers or not self._was_alone):
             self._note_commit()
@@ -349,6 +350,8 @@ class Driver:
         state = hard_state_of(message)
         if state is not None:
             self._unsaved = state
+            if not self._was_alone or self.raft.peers:
+                self.due_ns = min(self.due_ns, self._state.now_ns + self._commit_wait_ns)
         if message.snapshot is not None:
             assert state is not None, "a snapshot is committed, which its state has to say"
             self.abandon(errors.TIMEOUT())
@@ -382,17 +385,22 @@ class Driver:
         """Write a new commit index without a sync while the log is idle. Nothing waits for it.
 
         The last surviving member cannot learn the commit index from a peer. It needs the index to
-        know that the other members were removed, so a change of members does not wait for a tick.
+        know that the other members were removed, so a change of members does not wait.
         """
         if self._in_flight or not self._log.idle or self._vote_unsaved or self._silent:
             return
         if not self.raft.peers:
             self._write([], here=True)
             return
-        state, self._unsaved, self._is_commit_due = self._unsaved, None, False
-        self._was_alone = False
+        state = self._take_unsaved()
         self._token += 1
         self._log.write(self._token, state, [], False)
+
+    def _take_unsaved(self) -> HardState | None:
+        state, self._unsaved = self._unsaved, None
+        self._is_commit_due, self.due_ns = False, NEVER
+        self._was_alone = not self.raft.peers
+        return state
 
     def _write_waiting(self) -> None:
         if self._waiting:
@@ -404,8 +412,7 @@ class Driver:
         """Write `group` and the latest hard state together; synchronously if `here` is set."""
         entries = [entry for message in group for entry in message.entries]
         sync = bool(group) or self._vote_unsaved
-        state, self._unsaved, self._is_commit_due = self._unsaved, None, False
-        self._was_alone = not self.raft.peers
+        state = self._take_unsaved()
         if state is not None:
             self._promised = (state.term, state.vote)
         self._token += 1

@@ -145,6 +145,7 @@ class Node:
             self.installation,
             self.leadership,
             self.reads.confirmed,
+            context.config.tick_ns,
         )
         skipped = self.committed_entries.skipped
         self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)
@@ -206,7 +207,6 @@ class Node:
             self.ranges,  # ages the clients' accounts
             FirstElection(context),  # shortens the wait after a start
             self.disk,  # repeats writes that did not fit
-            self.driver,  # writes a deferred commit index
             self._timeouts,  # fails late writes and reads
             self.leases,  # after `timeouts`, so that a failed read does not hold the lease clock
             cluster.leader_queries,  # repeats questions to the leader

@@ -8,7 +8,7 @@ from corum.server.admission import Admission
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
-from corum.server.core.tasks import NEVER, Agenda
+from corum.server.core.tasks import Agenda
 from corum.server.drive import Driver
 from corum.server.reads.ranges import Ranges
 
@@ -70,7 +70,8 @@ class TurnLoop:
         is_late = self._proposals.has_new or not self._out.is_empty  # after the batch or the flush
         if is_late or self._driver.wants_turn or self._ranges.wants_turn:
             return 0
-        next_ns = self._after_raft.next_ns(self._before_raft.next_ns(self._reads.next_ns(NEVER)))
+        next_ns = self._reads.next_ns(self._driver.due_ns)
+        next_ns = self._after_raft.next_ns(self._before_raft.next_ns(next_ns))
         return max(0, -(-(next_ns - now_ns) // NS_PER_MS))
 
     def stop(self) -> None:
