@@ -56,7 +56,7 @@ def per_put(calls: Counter[tuple[str, str]], function: str) -> float:
 
 
 def test_each_member_writes_its_log_once(calls: Counter[tuple[str, str]]) -> None:
-    assert 3 <= per_put(calls, "Wal.save") < 3.3
+    assert 3 <= per_put(calls, "SimWriter.submit") < 3.3
 
 
 def test_ten_writes_a_second_need_no_extra_write_of_the_commit_index() -> None:
@@ -83,7 +83,7 @@ def test_few_calls_leave_the_compiled_modules(calls: Counter[tuple[str, str]]) -
             and path not in compiled
         }
     )
-    assert 0 < interpreted.total() / PUTS < 56, interpreted.most_common(20)
+    assert 0 < interpreted.total() / PUTS < 38, interpreted.most_common(20)
 
 
 def test_a_power_cut_loses_no_write_whose_commit_is_recorded_nowhere() -> None:

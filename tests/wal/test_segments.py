@@ -533,7 +533,7 @@ def test_zeroing_ahead_never_overwrites_records(directory: Path) -> None:
     """Zeros are written only after the prepared writes, whichever of the two runs first."""
     size = 4 * preallocation.SLICE_BYTES
     wal = create(directory, size)
-    write = wal.save(None, entries(1, 3, data=b"q" * 200_000), must_sync=True)
+    write = wal.save(None, entries(1, 3, data=b"q" * 150_000), must_sync=True)
     assert wal.housekeeping_due
     assert wal.housekeep()
     perform(write)
@@ -544,8 +544,22 @@ def test_zeroing_ahead_never_overwrites_records(directory: Path) -> None:
     save(wal, entries(5, 5))
     wal.close()
     assert not wal.housekeep()
-    assert read(directory).entries == entries(1, 3, data=b"q" * 200_000) + entries(4, 5)
+    assert read(directory).entries == entries(1, 3, data=b"q" * 150_000) + entries(4, 5)
     assert (directory / FIRST).stat().st_size == size
+
+
+def test_zeroing_pauses_while_writes_are_large(directory: Path) -> None:
+    wal = create(directory, 16 * preallocation.SLICE_BYTES)
+    for index in range(1, 21):
+        save(wal, entries(index, index, data=b"q" * 2 * preallocation.LARGE_WRITE_BYTES))
+    assert not wal.housekeeping_due
+    assert not wal.housekeep()
+    for index in range(21, 41):
+        save(wal, entries(index, index))
+    assert wal.housekeeping_due
+    assert wal.housekeep()
+    wal.close()
+    assert len(read(directory).entries) == 40
 
 
 def test_leftover_of_a_cut_is_removed(directory: Path) -> None:

@@ -4,6 +4,9 @@ Syncing a write into pages that were written before takes about 30 % less time t
 are only reserved (230 against 330 µs for 8 kB, ext4), because the file's extents do not change. But
 writing 64 MB of zeros at start-up would make the start too slow. So a segment is reserved at once
 and zeroed a few MiB ahead of the log, in slices, by a worker.
+
+The zeros save a fixed time per sync, and cost as much as the same amount of records. So none are
+written while the log's writes are large: 60 kB take 253 µs with their zeros, and 171 without.
 """
 
 from __future__ import annotations
@@ -12,6 +15,8 @@ import os
 from pathlib import Path
 from threading import Lock
 from typing import Final
+
+from mypy_extensions import mypyc_attr
 
 from corum.common.system import sync_data
 from corum.common.values import KIB, MIB
@@ -25,9 +30,14 @@ AHEAD_BYTES: Final = 8 * MIB
 SLICE_BYTES: Final = 256 * KIB
 """Bytes written and synced at a time. A sync of the log may have to wait for one such slice."""
 
-_ZEROS: Final = bytes(SLICE_BYTES)
+LARGE_WRITE_BYTES: Final = 32 * KIB
+"""Zeroing pauses while the recent writes have at least this size on average."""
+
+_RECENT_WRITES: Final = 16
+_ZEROS: Final = memoryview(bytes(SLICE_BYTES))
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator subclasses this
 class ZeroAhead:
     """Zeroes a file from `start` towards `end`, staying ahead of the log's writes.
 
@@ -43,20 +53,24 @@ class ZeroAhead:
         self._end = end
         self._position = start
         self._log = start
+        self._write_bytes = 0
+        """The moving average of the writes' sizes."""
         self._lock = Lock()
         self._closed = False
 
     @property
     def due(self) -> bool:
-        """Whether less than half of `AHEAD_BYTES` is zeroed ahead of the log."""
+        """Whether less than half of `AHEAD_BYTES` is zeroed ahead of small writes."""
         return (
-            self._position < self._end
+            self._write_bytes < LARGE_WRITE_BYTES
+            and self._position < self._end
             and self._position - self._log < AHEAD_BYTES // 2
             and not self._closed
         )
 
     def passed(self, offset: int) -> None:
         """Record that the log is about to write up to `offset`, so that zeroing skips that part."""
+        self._write_bytes += (offset - self._log - self._write_bytes) // _RECENT_WRITES
         self._log = offset
         # `_position` only grows, so a stale value can cause an unnecessary lock, but no data loss.
         if offset > self._position:
@@ -68,7 +82,7 @@ class ZeroAhead:
         with self._lock:
             wanted = min(self._end, self._log + AHEAD_BYTES) - self._position
             size = min(SLICE_BYTES, wanted)
-            if size <= 0 or self._closed:
+            if size <= 0 or self._closed or self._write_bytes >= LARGE_WRITE_BYTES:
                 return False
             os.pwrite(self._fd, _ZEROS[:size], self._position)
             self._position += size

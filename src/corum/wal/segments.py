@@ -24,11 +24,14 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from mypy_extensions import mypyc_attr
 
 from corum.common import system
 from corum.common.files import sync_directory
 from corum.common.system import reserve
+from corum.common.values import value
 from corum.pb.codec.log import WalSnapshot, encode_wal_snapshot
 from corum.pb.codec.raft import encode_hard_state
 from corum.pb.codec.raft_values import Entry, HardState
@@ -44,7 +47,8 @@ SEGMENT_BYTES: Final = 64_000_000
 _NO_STATE: Final = HardState()
 
 
-class Write(NamedTuple):
+@value
+class Write:
     """Bytes to write at the current offset of `fd`, which stays open until the next cut is done.
 
     The caller must complete the writes in the order in which they were prepared, before it does
@@ -58,6 +62,7 @@ class Write(NamedTuple):
     """The file offset after this write."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator subclasses this
 class Wal:
     """The log of one member; owned by one thread, except `housekeep` and `Cut.run`."""
 
@@ -343,6 +348,7 @@ class Wal:
         self._held.clear()
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator subclasses this
 class Cut:
     """A worker's job that finishes the current segment and creates the next one."""
 
@@ -430,7 +436,8 @@ def write_all(fd: int, data: bytes) -> None:
     """Write all of `data` at the descriptor's offset. On OSError, part of it may be written."""
     left = memoryview(data)
     while left:
-        left = left[os.write(fd, left) :]
+        written = os.write(fd, left)
+        left = left[written:]
 
 
 def _reopen_tail(fd: int, end: int, segment_bytes: int) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol, cast
+from typing import Final, Protocol
 
 from corum._transport import LOG_SYNCED, SyncFailed
 from corum.common.values import TransportEvent
@@ -18,6 +18,7 @@ from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.environment.world import World
 from corum.wal import records
 from corum.wal.errors import SnapshotNotFound, WalCorrupt, WalFilesMissing, WalTorn
+from corum.wal.preallocation import ZeroAhead
 from corum.wal.replay import Replay, SegmentName, _Reader, segment_path, snapshots_in
 from corum.wal.segments import Cut, Wal
 
@@ -61,10 +62,14 @@ class Machine(Protocol):
         ...
 
 
-class _NoZeros:
+class _NoZeros(ZeroAhead):
     """A stub that disables zeroing ahead of the log, which a simulated disk does not need."""
 
-    due = False
+    def __init__(self) -> None: ...
+
+    @property
+    def due(self) -> bool:
+        return False
 
     def passed(self, offset: int) -> None: ...
     def run(self) -> bool:
@@ -99,7 +104,7 @@ class SimWal(Wal):
         self._hard_state = HardState()
         self._last_index = 0
         self._cut = None
-        self._ahead = cast(Any, _NoZeros())
+        self._ahead = _NoZeros()
 
     def begin_cut(self) -> Cut:
         """Begin a segment cut on the simulated disk."""
