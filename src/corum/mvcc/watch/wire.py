@@ -66,11 +66,10 @@ class EventBatch:
     def bodies(self, hits: Sequence[int], form: int) -> list[Body]:
         """Encode the response bodies for the changes at `hits`. Filters may leave none."""
         hits = self._wanted(hits, form)
-        encode = self._encode_with_previous if form & PREV_KV else self._encode
         if len(hits) == 1:
-            return [[encode(hits[0])]]
-        events = [encode(at) for at in hits]
-        size = sum(map(len, events))
+            return [[self._event(hits[0], form)]]
+        events = [self._event(at, form) for at in hits]
+        size = size_of([events])
         if size <= self._thresholds.response_bytes:
             if size == 0:
                 return []
@@ -83,19 +82,17 @@ class EventBatch:
 
     def cut(self, hits: Sequence[int], start: int, form: int, size_bytes: int) -> int:
         """Return the end of the whole revisions from `hits[start]` on that send `size_bytes`."""
-        encode = self._encode_with_previous if form & PREV_KV else self._encode
         for at in range(start, len(hits)):
             if size_bytes > 0:
                 if self._wanted([hits[at]], form):
-                    size_bytes -= len(encode(hits[at]))
+                    size_bytes -= len(self._event(hits[at], form))
             elif self._changes[hits[at]][0] != self._changes[hits[at - 1]][0]:
                 return at
         return len(hits)
 
     def encode_fragments(self, hits: Sequence[int], form: int) -> list[bytes]:
         """Encode a part of one revision for `bodies_of`. Each piece fits into a fragment."""
-        encode = self._encode_with_previous if form & PREV_KV else self._encode
-        events = [encode(at) for at in self._wanted(hits, form)]
+        events = [self._event(at, form) for at in self._wanted(hits, form)]
         return [b"".join(part) for part in _packed(events, self._fragment_bytes)] if events else []
 
     def bodies_of(self, events: list[bytes], form: int) -> list[Body]:
@@ -112,6 +109,9 @@ class EventBatch:
             return hits
         changes, unwanted = self._changes, (NO_DELETE, NO_PUT)
         return [at for at in hits if not form & unwanted[changes[at][2] is not None]]
+
+    def _event(self, at: int, form: int) -> bytes:
+        return self._encode_with_previous(at) if form & PREV_KV else self._encode(at)
 
     def _encode(self, at: int) -> bytes:
         event = self._plain[at]
