@@ -533,7 +533,7 @@ def test_zeroing_ahead_never_overwrites_records(directory: Path) -> None:
     """Zeros are written only after the prepared writes, whichever of the two runs first."""
     size = 4 * preallocation.SLICE_BYTES
     wal = create(directory, size)
-    write = wal.save(None, entries(1, 3, data=b"q" * 150_000), must_sync=True)
+    write = wal.save(None, entries(1, 3, data=b"q" * 100_000), must_sync=True)
     assert wal.housekeeping_due
     assert wal.housekeep()
     perform(write)
@@ -544,7 +544,7 @@ def test_zeroing_ahead_never_overwrites_records(directory: Path) -> None:
     save(wal, entries(5, 5))
     wal.close()
     assert not wal.housekeep()
-    assert read(directory).entries == entries(1, 3, data=b"q" * 150_000) + entries(4, 5)
+    assert read(directory).entries == entries(1, 3, data=b"q" * 100_000) + entries(4, 5)
     assert (directory / FIRST).stat().st_size == size
 
 
@@ -560,6 +560,20 @@ def test_zeroing_pauses_while_writes_are_large(directory: Path) -> None:
     assert wal.housekeep()
     wal.close()
     assert len(read(directory).entries) == 40
+
+
+@pytest.mark.interpreted
+def test_a_small_write_does_not_wait_for_zeroing_that_has_just_begun(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "log").touch()
+    ahead = preallocation.ZeroAhead(tmp_path / "log", 0, 4 * preallocation.SLICE_BYTES)
+    offsets: list[int] = []
+    monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: offsets.append(offset))
+    ahead.passed(1_000)
+    assert ahead.run()
+    ahead.close()
+    assert offsets[0] >= 1_000 + preallocation.LARGE_WRITE_BYTES
 
 
 def test_leftover_of_a_cut_is_removed(directory: Path) -> None:

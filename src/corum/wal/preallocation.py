@@ -3,7 +3,7 @@
 Syncing a write into pages that were written before takes about 30 % less time than into pages that
 are only reserved (230 against 330 µs for 8 kB, ext4), because the file's extents do not change. But
 writing 64 MB of zeros at start-up would make the start too slow. So a segment is reserved at once
-and zeroed a few MiB ahead of the log, in slices, by a worker.
+and zeroed a little ahead of the log, in slices, by a worker.
 
 The zeros save a fixed time per sync, and cost as much as the same amount of records. So none are
 written while the log's writes are large: 60 kB take 253 µs with their zeros, and 171 without.
@@ -24,13 +24,13 @@ from corum.common.values import KIB, MIB
 FIRST_BYTES: Final = 256 * KIB
 """Bytes that are zeroed when a segment is opened, for its first writes."""
 
-AHEAD_BYTES: Final = 8 * MIB
+AHEAD_BYTES: Final = 2 * MIB
 """How far ahead of the log zeros are written."""
 
 SLICE_BYTES: Final = 256 * KIB
 """Bytes written and synced at a time. A sync of the log may have to wait for one such slice."""
 
-LARGE_WRITE_BYTES: Final = 32 * KIB
+LARGE_WRITE_BYTES: Final = 24 * KIB
 """Zeroing pauses while the recent writes have at least this size on average."""
 
 _RECENT_WRITES: Final = 16
@@ -80,6 +80,8 @@ class ZeroAhead:
     def run(self) -> bool:
         """Zero and sync one slice; False when all is done for now. Raises OSError (ENOSPC, EIO)."""
         with self._lock:
+            # Leave a gap, or the log's next write would wait for the lock, and so for the disk.
+            self._position = max(self._position, self._log + FIRST_BYTES)
             wanted = min(self._end, self._log + AHEAD_BYTES) - self._position
             size = min(SLICE_BYTES, wanted)
             if size <= 0 or self._closed or self._write_bytes >= LARGE_WRITE_BYTES:

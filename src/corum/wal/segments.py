@@ -333,7 +333,7 @@ class Wal:
     def housekeep(self) -> bool:
         """Zero one slice of disk space (about 1 ms), in a worker. Returns False when done for now.
 
-        Zeros are kept a few MiB ahead of the log, so ask `housekeeping_due` again after each write.
+        Zeros are kept a little ahead of the log, so ask `housekeeping_due` again after each write.
         It may run concurrently with other methods, but in only one thread at a time. Raises
         OSError. If space ran out, the log still works without zeroing; an I/O error will also fail
         the log's next sync.
