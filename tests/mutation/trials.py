@@ -36,6 +36,8 @@ HANG_CPU_S, HANG_WALL_S, HANG_FACTOR = 2, 15, 4
 """A test hangs if it takes this long, plus this many times what it took in the survey."""
 NEAR_FACTOR = 10
 """A test whose path names the mutated module goes before others that are this much quicker."""
+CLOCK_TICK_S = 0.004
+"""While a timer runs, CPU time advances in such steps, so a quick test may seem to cost nothing."""
 
 Row = dict[str, Any]
 
@@ -146,7 +148,8 @@ def _in_order(mutant: Mutant, reached: Reached) -> list[Test]:
         function = test.name.partition("[")[0]
         similar[function] += 1
         nearness = sum(part in test.name for part in near)
-        costs[test] = test.cpu_s * similar[function] / NEAR_FACTOR**nearness / focus[test]
+        cost_s = (test.cpu_s + CLOCK_TICK_S) * similar[function]
+        costs[test] = cost_s / NEAR_FACTOR**nearness / focus[test]
     return sorted(tests, key=costs.__getitem__)
 
 

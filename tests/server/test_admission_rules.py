@@ -256,3 +256,16 @@ def test_a_lock_reports_a_bad_token_with_the_code_unknown_and_waits_for_an_early
         with pytest.raises(errors.EtcdError) as refused:
             policy("Lock").permission(authorizer, GRPC, None)
         assert (refused.value.code, refused.value.text) == (code, errors.INVALID_AUTH_TOKEN.text)
+
+
+def test_the_quota_is_measured_once_a_turn_and_a_put_asks_nobody_while_all_is_well() -> None:
+    stage = Admitting()
+    stage.parts.enabled, stage.part.readiness = False, Mock(waiting=0)
+    for turns in (1, 2):
+        stage.part.admit(policy("Put"), b"", GRPC)
+        assert stage.parts.free_bytes.call_count == turns
+        assert (stage.write("put"), stage.parts.free_bytes.call_count) == (b"", turns)
+        stage.step(stage.part)
+    assert stage.part.readiness.mock_calls == []
+    stage.set(published=False).step(stage.part)
+    assert stage.part.readiness.resume.called, "the time of a stalled start counts from here"

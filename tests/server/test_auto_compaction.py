@@ -64,3 +64,10 @@ def test_a_new_member_does_not_compact_before_its_retention_has_passed() -> None
     for _ in range(10):
         member.turn(500)
     assert member.node.stores.kv.compacted == -1
+
+
+def test_a_period_has_ten_samples_and_the_first_revision_can_be_compacted() -> None:
+    policy = Periodic(10)
+    assert [policy.due(now_ns, now_ns + 1, leads=now_ns == 13) for now_ns in range(14)][-1] == 4
+    assert compactions(ByRevision(5), 5) == {5: 1}
+    assert compactions(ByRevision(6), 5) == {}

@@ -119,3 +119,15 @@ def test_a_grant_gets_the_sort_that_every_member_has(others, sorts_as_go):
     ends = range_ends(proposer, own)
     assert ends == range_ends(Lone().node, received)
     assert (ends != sorted(ends)) == sorts_as_go
+
+
+def test_the_limits_of_names_actions_and_ids_are_exact():
+    assert proposed(GO, op.AUTH_ROLE_ADD, rpc.AuthRoleAddRequest(name="r" * 32_768))
+    with pytest.raises(errors.INVALID_AUTH_MGMT):
+        proposed(GO, op.AUTH_ROLE_ADD, rpc.AuthRoleAddRequest(name="r" * 32_769))
+    for action in (rpc.AlarmRequest.GET, rpc.AlarmRequest.DEACTIVATE):
+        assert proposed(EARLIER, op.ALARM, rpc.AlarmRequest(action=action))
+    assert proposed(EARLIER, op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=0))
+    assert proposed(EARLIER, op.AUTH_USER_ADD, rpc.AuthUserAddRequest(hashedPassword="AAA="))
+    with pytest.raises(errors.EtcdError, match="upgrade it"):
+        proposed(EARLIER | {"x-corum-entries": "x"}, op.ALARM, rpc.AlarmRequest(action=-1))

@@ -25,6 +25,7 @@ from corum.raft import (
 from corum.server import drive
 from corum.server.core.proposals import Proposals
 from corum.server.core.request_ids import RequestIds
+from corum.server.core.tasks import NEVER
 from corum.server.drive import ENTRY_BYTES, SETTLE_NS, Driver
 from support.stage import ME, SECOND, Stage, taken
 
@@ -45,7 +46,7 @@ class Driving(Stage):
         self.raft.uncommitted_bytes = 0
         self.log, self.parts, self.storage = Mock(full=None), Mock(), MemoryStorage()
         self.proposals = Proposals(self.state, RequestIds(ME, 0), 1_000, SECOND)
-        self.driver = Driver(self.raft, self.storage, self.state, self, *[self.parts] * 4)
+        self.driver = Driver(self.raft, self.storage, self.state, self, *[self.parts] * 4, SECOND)
         self.last_index = 0
 
     def _ready(self) -> Any:
@@ -223,7 +224,7 @@ def test_a_commit_index_is_written_once_without_a_sync(occasion: str) -> None:
     stage = with_a_vote()
     for writes in (1, 0):
         if occasion == "tick":
-            stage.driver.tick(0)
+            stage.state.now_ns += SECOND
         elif occasion == "members":
             stage.set(conf_state=ConfState((ME, 2)))
         else:
@@ -238,7 +239,7 @@ def test_a_commit_index_is_written_once_without_a_sync(occasion: str) -> None:
 @pytest.mark.parametrize(("name", "busy"), [("idle", False), ("full", "no space")])
 def test_a_commit_index_waits_for_a_log_that_can_take_it(name: str, busy: object) -> None:
     stage = with_a_vote()
-    stage.driver.tick(0)
+    stage.state.now_ns += SECOND
     for fact, writes in ((busy, 0), (getattr(stage.log, name), 1)):
         setattr(stage.log, name, fact)
         stage.pump()
@@ -253,7 +254,7 @@ def test_a_lone_member_writes_a_commit_index_only_after_the_last_other_has_left(
     stage.raft.peers = ()
     for commit, writes in ((8, len(peers)), (9, 0)):
         stage.append(0, term=2, vote=2, commit=commit)
-        stage.driver.tick(0)
+        stage.state.now_ns += SECOND
         stage.pump()
         assert stage.written() == [("write_now", 8, 0, False)] * writes
 
@@ -291,3 +292,11 @@ def test_a_start_applies_its_whole_log_in_one_turn() -> None:
     stage.parts.resume = lambda: stage.set(applied_index=stage.state.applied_index + 1)
     stage.pump(committed(14))
     assert (stage.state.applied_index, stage.driver.wants_turn) == (14, False)
+
+
+def test_later_commit_indexes_do_not_postpone_the_write_of_the_first() -> None:
+    stage = with_a_vote()
+    stage.set(now_ns=2 * SECOND - 1).append(0, term=2, vote=2, commit=8)
+    assert (stage.written(), stage.driver.due_ns) == ([], 2 * SECOND)
+    stage.set(now_ns=2 * SECOND).pump()
+    assert (stage.written(), stage.driver.due_ns) == ([("write", 8, 0, False)], NEVER)

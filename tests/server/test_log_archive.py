@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from typing import Any
 
 import pytest
@@ -66,3 +67,22 @@ def test_too_many_entries_in_memory_or_on_the_disk_are_dropped(limit: str) -> No
             break
     assert 40 <= (first - 10) // 2 <= 50, "blocks of 800 to 1,000 bytes"
     assert (read(archive, first - 1), read(archive, first) is None) == (None, False)
+
+
+def test_damaged_entries_are_dropped_and_the_file_is_closed() -> None:
+    files = [BytesIO(), BytesIO()]
+    member = Lone(open_scratch_file=iter(files).__next__)
+    archive = LogArchive(member.node.context)
+    archive.add(109, entries(10, 2))
+    member.jobs.run()
+    files[0].seek(100)
+    files[0].write(b"x")
+    assert read(archive, 10) == read(archive, 10) == (0, [])
+    assert member.jobs.run() == 2, "one read, and the closing"
+    assert (read(archive, 10), DROPPED in member.lines, files[0].closed) == (None, True, True)
+    archive.add(119, entries(20, 2))
+    member.jobs.run()
+    assert read(archive, 20) == read(archive, 20) == (0, [])
+    assert (member.jobs.run(), read(archive, 21)) == (1, (120, [(121, 21)]))
+    archive.clear()
+    assert (member.jobs.run(), files[1].closed) == (1, True)

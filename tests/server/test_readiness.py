@@ -73,3 +73,18 @@ def test_held_calls_end_in_order_when_too_large_when_servable_or_at_a_stop() -> 
         ("small", errors.STOPPED),
     ]
     assert readiness.waiting == 0
+
+
+def test_the_oldest_call_ends_only_beyond_the_limits_which_an_end_frees(monkeypatch: Any) -> None:
+    monkeypatch.setattr(limits, "WAITING_MAX", 2)
+    (readiness, _), ended = starting(), []
+    for size_bytes, count in (
+        (0, 0),
+        (0, 0),
+        (limits.WAITING_BYTES_MAX, 1),
+        (0, 2),
+        (1, 3),
+        (1, 4),
+    ):
+        readiness.wait(False, size_bytes, ended.append)
+        assert len(ended) == count

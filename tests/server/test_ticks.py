@@ -57,3 +57,11 @@ def test_frequent_heartbeats_do_not_make_time_pass_faster() -> None:
         if now_ns >= ticks.next_ns:
             ticks.tick(now_ns)
     assert part.count <= 134
+
+
+def test_a_heartbeat_takes_the_tick_along_from_half_an_interval_before_it() -> None:
+    ticks, _ = follower()
+    ticks.tick(0)
+    for now_ns, next_ns in ((INTERVAL_NS // 2 - 1, INTERVAL_NS), (INTERVAL_NS // 2,) * 2):
+        ticks.join(now_ns)
+        assert (ticks.next_ns, ticks.task.due_ns == 0) == (next_ns, now_ns == next_ns)

@@ -9,7 +9,15 @@ from unittest.mock import Mock
 import pytest
 
 from corum import errors
-from corum.auth import NOBODY, AuthStore, CheckPasswords, HashPassword, Permission, unpack_hash
+from corum.auth import (
+    NOBODY,
+    AuthStore,
+    CheckPasswords,
+    HashPassword,
+    Permission,
+    pack_hash,
+    unpack_hash,
+)
 from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
 from corum.pb import rpc
@@ -185,3 +193,28 @@ def test_a_user_without_a_password_never_gets_one() -> None:
     change = rpc.AuthUserChangePasswordRequest(name="v", hashedPassword="not base64")
     assert stage.apply(op.AUTH_USER_CHANGE_PASSWORD, change) == b""
     assert not stage.users.has_password("v")
+
+
+def test_a_simple_token_has_a_random_part_and_a_deleted_user_gets_none() -> None:
+    stage = Authenticating()
+    stage.auth.authenticate(7, rpc.AuthenticateRequest(name="u", password="pw"), "a")
+    stage.jobs.run()
+    request = stage.parts.add.call_args.args[2]
+    assert len(request.simple_token) == 16
+    stage.users.user_delete("u")
+    assert isinstance(stage.apply(op.AUTHENTICATE, request), errors.EtcdError)
+
+
+def test_a_hash_in_the_entry_takes_precedence_over_a_plain_password() -> None:
+    stage = Authenticating()
+    request = rpc.AuthUserAddRequest(name="v", password="other", hashedPassword=pack_hash(HASH))
+    stage.apply(op.AUTH_USER_ADD, request)
+    assert stage.users.password_check("v", "pw").password_hash == HASH
+
+
+def test_without_authentication_no_reader_is_cancelled() -> None:
+    stage, cancelled = Authenticating(), []
+    stage.apply(op.AUTH_DISABLE)
+    stage.auth.readers.observers[4] = Observer("", b"k", b"", cancelled.append)
+    stage.auth.readers.check()
+    assert cancelled == []

@@ -14,7 +14,7 @@ from corum.common.values import LeaseId
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry
-from corum.server.auth.authorizer import Authorizer, mark, own_mark
+from corum.server.auth.authorizer import OWNERS_SPARE, Authorizer, mark, own_mark
 from corum.server.core.callers import Meta
 from corum.server.core.entries import decode
 from support.lone_node import as_applied
@@ -292,3 +292,43 @@ def test_a_refused_read_does_not_stop_the_next(users: Users) -> None:
 
 def test_entries_name_no_user_while_authentication_is_off() -> None:
     assert mark(NOBODY) == b""
+
+
+def test_a_lease_needs_write_permission_to_be_used_and_read_permission_to_be_listed(
+    users: Users,
+) -> None:
+    users.lessor.detach(b"x")
+    users.lessor.attach(YOURS, b"r1")
+    users.authorizer.all_leases(meta("u"))
+    for field, request in (
+        ("put", rpc.PutRequest(key=b"s", lease=YOURS)),
+        ("lease_revoke", rpc.LeaseRevokeRequest(ID=YOURS)),
+    ):
+        with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+            users.apply(users.entry(field, request, "u"))
+
+
+def test_a_read_of_one_key_needs_its_permission(users: Users) -> None:
+    served: list[bytes] = []
+    reads: Any = [
+        (lambda _, key, __: served.append(key), 1, key, meta("u")) for key in (b"r", b"x")
+    ]
+    users.authorizer.serve(reads)
+    assert (served, len(users.refused)) == ([b"r"], 1)
+
+
+def test_owners_outlast_many_ended_leases_but_not_their_own(users: Users) -> None:
+    def grant(lease: int, name: str | None) -> None:
+        users.apply(users.entry("lease_grant", rpc.LeaseGrantRequest(ID=lease), name))
+
+    grant(20, "root")
+    users.lessor.grant(LeaseId(20), 60, 0)
+    for ended in range(100, 100 + OWNERS_SPARE + 5):
+        grant(ended, "root")
+    grant(21, "root")
+    grant(21, None)
+    for lease in (21, 100):  # granted again, without a known owner
+        users.lessor.grant(LeaseId(lease), 60, 0)
+        users.authorizer.lease(meta("u"), lease)
+    with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+        users.authorizer.lease(meta("u"), 20)

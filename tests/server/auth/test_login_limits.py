@@ -60,14 +60,14 @@ def test_delayed_answers_leave_in_order_when_they_are_due() -> None:
 
 @pytest.mark.parametrize("relief", ["", "time", "login", "cached login"])
 def test_failures_are_forgotten_after_five_minutes_or_a_login(relief: str) -> None:
-    stage = Guessing()
+    stage = Guessing().set(now_ns=FORGET_NS)
     stage.is_prompt("a", "right" if relief == "cached login" else "wrong")
     for _ in range(3):
         stage.is_prompt("a")
     if "login" in relief:
         assert stage.is_prompt("a", "right")
-    stage.set(now_ns=FORGET_NS - (relief != "time"))
-    assert stage.is_prompt("a") == bool(relief)
+    stage.set(now_ns=2 * FORGET_NS - (relief != "time"))
+    assert [stage.is_prompt("a") for _ in range(4)] == [bool(relief)] * 3 + [False]
 
 
 def test_a_repeated_password_counts_again_after_a_login_or_when_it_is_forgotten(
@@ -125,3 +125,13 @@ def test_each_period_has_its_own_lines_and_then_one_for_the_rest() -> None:
         assert stage.said() == [INVALID] * LINES_MAX
         stage.tick(stage.part, began_ns + LINES_NS, began_ns + LINES_NS)
         assert (stage.said(), stage.fields.get("count", 0)) == ([MORE] * bool(excess), excess)
+
+
+def test_checks_of_equal_rank_go_in_order_and_a_failed_worker_is_not_cached() -> None:
+    stage = Guessing()
+    for user in "abcde":
+        stage.ask(user, "right", address=user)
+    stage.jobs.queue.popleft()[1](MemoryError())
+    stage.jobs.run()
+    stage.ask("a", "right", address="a")
+    assert ("".join(stage.answered), stage.jobs.run()) == ("abcde", 1)

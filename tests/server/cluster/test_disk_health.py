@@ -46,9 +46,13 @@ def test_a_hanging_log_tries_each_follower_in_turn_with_pauses() -> None:
     leader = Leader()
     leader.log.in_flight = True
     assert leader.run(45) == [(11, 2), (26, 3), (42, 2)]
-    assert leader.said()[1] == "transferring leadership because the disk is stalled"
+    assert leader.said()[:2] == [
+        "disk write is stalled",
+        "transferring leadership because the disk is stalled",
+    ]
     assert leader.metrics.disk.leader_transfers_total.labels("wal", "stalled").value == 3
     leader.ended(None)
+    assert leader.said() == []
     leader.ended(errors.TIMEOUT())
     leader.log.in_flight = False
     assert leader.run(20) == []
@@ -159,4 +163,17 @@ def test_an_idle_leader_is_not_blocked_and_one_without_a_successor_stays() -> No
     leader.raft.progress[ME].match = 10
     assert leader.run(20) == []
     leader.raft.progress[ME].match, leader.handover.successor = 11, lambda ids: 0
+    assert leader.run(20) == []
+
+
+def test_a_busy_log_whose_writes_end_is_never_stalled() -> None:
+    leader = Leader()
+    leader.log.in_flight = True
+    for leader.log.finished_total in range(5):
+        assert (leader.run(5), leader.said()) == ([], [])
+
+
+def test_a_leader_that_is_no_member_any_more_is_not_blocked() -> None:
+    leader = blocked(3)
+    del leader.raft.progress[ME]
     assert leader.run(20) == []

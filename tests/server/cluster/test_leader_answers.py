@@ -11,7 +11,7 @@ import pytest
 from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
-from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.cluster.leader_queries import CONNECTIONS_USUAL, LeaderQueries
 from corum.server.core import operations as op
 from corum.server.timeouts import Timeouts
 from support.stage import ME, SECOND, Stage, taken
@@ -151,3 +151,24 @@ def test_reads_fail_when_late_or_older_than_an_election_and_are_otherwise_repeat
         [(stale_ns,)],
         [(reads.retry(),)],
     )
+
+
+def test_only_queries_about_leases_that_went_to_an_earlier_leader_are_sent_again() -> None:
+    stage, queries = follower()
+    request = rpc.LeaseTimeToLiveRequest(ID=5)
+    queries.time_to_live(request, Mock(), Mock())
+    queries.promote(9, Mock(), Mock(), None)
+    stage.set(term=3, leader=3)
+    queries.time_to_live(request, Mock(), Mock())
+    stage.tick(queries, 0)
+    assert [post.member for post in stage.peers.posts] == [2, 2, 3, 3]
+
+
+@pytest.mark.parametrize("leader", [0, 2])
+def test_queries_that_wait_for_a_connection_cause_one_probe_of_the_leader(leader: int) -> None:
+    stage, queries = follower()
+    for _ in range(CONNECTIONS_USUAL + 1):
+        queries.promote(9, print, print, None)
+    stage.peers.posts.clear()
+    stage.set(leader=leader).tick(queries, SECOND, SECOND)
+    assert [post.path for post in stage.peers.posts] == ["/version"] * bool(leader)
