@@ -15,7 +15,7 @@ from corum.pb import rpc
 from corum.pb.codec.requests import plan_of, put_of, range_of
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
-from corum.server.reads.ranges import SMALL_KEYS
+from corum.server.reads.ranges import SLICE_NS, SMALL_KEYS
 from support.lone_node import Lone
 
 pytestmark = pytest.mark.interpreted
@@ -24,7 +24,9 @@ DAMAGE = BackendCorrupt(Path("db"), "a page is damaged")
 
 
 class Reading(Lone):
-    """Has `LARGE` keys of 4 kB, at revision 2. Each look at the clock takes a microsecond."""
+    """Has `LARGE` keys of 4 kB, at revision 2. Each look at the clock takes `step_ns`."""
+
+    step_ns = 1_000
 
     def __init__(self, **limits: int) -> None:
         super().__init__(thresholds=Thresholds(inline_keys_max=30, chunk_keys=10, **limits))
@@ -34,7 +36,7 @@ class Reading(Lone):
         self.ranges = self.node.ranges
 
     def clock_ns(self) -> int:
-        self.now_ns += 1_000
+        self.now_ns += self.step_ns
         return self.now_ns
 
     def ask(self, method: str, keys: int, call: int = CALL, **options: Any) -> None:
@@ -185,3 +187,14 @@ def test_a_large_transaction_compares_every_key_or_the_absence_of_any(
     member.turn(0, lambda: member.ranges.read_txn(CALL, plan_of(request), http_meta("", None)))
     answer = rpc.TxnResponse.FromString(member.transport.replies[CALL])
     assert (answer.succeeded, len(answer.responses)) == (succeeded, 2 - succeeded)
+
+
+def test_new_reads_share_one_slice_of_a_turn_and_later_ones_queue() -> None:
+    member = Reading()
+    member.step_ns = SLICE_NS // 2
+    request = range_of(rpc.RangeRequest(key=b"k", range_end=b"k%02d" % MEDIUM, keys_only=True))
+    for turn in range(2):
+        for call in range(3):
+            member.ranges.serve(3 * turn + call, request, http_meta("", call))
+        assert member.ranges.medium.waiting == 1
+        member.turn()

@@ -172,3 +172,58 @@ def test_leases_are_stored_counted_and_loaded_again_with_their_keys() -> None:
     stores.reload()
     assert (list(members.by_id), members.removed) == ([members.local], set())
     assert list(stores.lessor.attached(2)) == [b"k"]
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+@pytest.mark.parametrize("operation", [op.PUT, op.TXN])
+def test_an_answer_is_encoded_only_for_a_caller_at_this_member(
+    operation: int, is_own: bool
+) -> None:
+    member, results = Lone(), []
+    committed, put = member.node.committed_entries, rpc.PutRequest(key=b"k")
+    request = put if operation == op.PUT else rpc.TxnRequest(success=[{"request_put": put}])
+    apply = committed.operations[operation]
+    committed.operations[operation] = lambda asked: results.append(apply(asked)) or results[0]
+    if is_own:
+        member.propose(operation, request)
+    else:
+        committed.apply([entry_of(50, **{"put" if operation == op.PUT else "txn": request})])
+    assert ([bool(one) for one in results], member.node.stores.kv.revision) == ([is_own], 2)
+
+
+@pytest.mark.parametrize(
+    ("operation", "asked"),
+    [
+        (op.PUT, rpc.PutRequest(key=b"k", prev_kv=True)),
+        (op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"k", prev_kv=True)),
+        (op.TXN, rpc.TxnRequest(success=[{"request_put": {"key": b"k", "prev_kv": True}}])),
+    ],
+)
+def test_a_write_whose_answer_is_damaged_takes_effect_and_is_not_to_be_repeated(
+    operation: int, asked: Any
+) -> None:
+    member = Lone()
+    member.propose(op.PUT, rpc.PutRequest(key=b"k"))
+    store = member.node.stores.kv
+    begin = store.begin
+
+    def damaged(**options: Any) -> Any:
+        write = begin(**options)
+        write.is_answer_lost = True
+        return write
+
+    store.begin = damaged
+    call = member.propose(operation, asked)
+    assert member.transport.failures == {call: (errors.DATA_LOSS, errors.ANSWER_DAMAGED_TEXT)}
+    assert store.revision == 3
+
+
+def test_keys_of_transactions_count_towards_the_slice_and_a_compaction_ends_it() -> None:
+    member = Lone(thresholds=Thresholds(apply_slice_keys=6))
+    committed, state = member.node.committed_entries, member.node.state
+    puts = {"success": [{"request_put": {"key": key}} for key in (b"a", b"b")]}
+    entries = [entry_of(index, txn=puts) for index in (50, 51, 52)]
+    committed.add([*entries, entry_of(53, compaction={"revision": 2}), put_at(54)])
+    assert (state.applied_index, committed.resume(), state.applied_index) == (51, False, 53)
+    state.awaits_compaction = True
+    assert (committed.resume(), state.applied_index) == (False, 53)

@@ -138,3 +138,12 @@ def test_a_slow_backend_holds_proposals_and_only_a_stalled_one_drops_entries(
     stage.step(pressure)
     assert (pressure.drops_entries, proposals.held, pressure.task.is_ready) == (drops, holds, True)
     assert taken(proposals.check_leader) == [(False,)]
+
+
+def test_the_size_of_the_data_includes_the_batch_that_is_being_written() -> None:
+    stage = Committing()
+    stage.jobs.run()
+    stage.backend.size_in_use, stage.backend.pending_bytes.return_value = 1_000, 30
+    stage.step(stage.part, 2 * SECOND)
+    stage.backend.pending_bytes.return_value = 4
+    assert (stage.part.data_bytes(), stage.jobs.run(), stage.part.data_bytes()) == (1_034, 1, 1_004)
