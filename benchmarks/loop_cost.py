@@ -32,6 +32,7 @@ from corum.peer import codec
 from corum.raft import MessageType
 from corum.server.assembly import services_of
 from corum.server.core.compatibility import LEVEL_HEADER
+from corum.server.core.peering import NoPeers
 from corum.wal import records
 from support.lone_node import CALLER, Lone
 
@@ -46,6 +47,11 @@ class FramedLog(MemoryLog):
         return False
 
 
+class Reachable(NoPeers):
+    def active_since(self, member):
+        return 1
+
+
 class Member(Lone):
     def __init__(self, name: str, folder: str) -> None:
         first = boot.new_members(URLS, "token", name, URLS[name])
@@ -54,7 +60,7 @@ class Member(Lone):
             super().__init__(elect=False, log=FramedLog(), backend=backend)
         self.id, self.calls = first.local, Calls(services_of(self.node), self.metrics)
         self.transport.reply = self.transport.replies.update
-        self.peers.active_since = lambda member: 1
+        self.peers = Reachable()
         self.loop_ns = self.workers_ns = 0
         self.has_worked = False
         self.arrived = []
@@ -146,6 +152,7 @@ KINDS: dict[str, tuple[str, int, Callable[[int], object]]] = {
     "page-256B": ("Range", 6, lambda n: page(SMALL % (n % 90))),
     "page-4KiB": ("Range", 6, lambda n: page(LARGE % (n % 90))),
     "put": ("Put", BATCH, lambda n: rpc.PutRequest(key=SMALL % n, value=bytes(256))),
+    "lone-put": ("Put", 1, lambda n: rpc.PutRequest(key=SMALL % n, value=bytes(256))),
     "update": ("Txn", BATCH, lambda n: update(LARGE % (n % BATCH), bytes(4_096))),
 }
 """The method, the requests at a time, and a function that makes one for a random key number."""
