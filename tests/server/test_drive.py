@@ -104,17 +104,13 @@ class Bench:
         self.raft = RawNode(config, storage)
         self.state = NodeState(self.raft, storage.snapshot(), MemoryBackend())
         machine = self.machine
-        self.driver = Driver(
-            self.raft,
-            storage,
-            self.state,
-            SimpleNamespace(log=self.log, send=machine.send),
-            machine,
-            machine,
-            machine,
-            machine.read_confirmed,
-            COMMIT_WAIT_NS,
+        context = SimpleNamespace(
+            raft=self.raft,
+            state=self.state,
+            ports=SimpleNamespace(log=self.log, send=machine.send),
+            config=SimpleNamespace(tick_ns=COMMIT_WAIT_NS),
         )
+        self.driver = Driver(context, storage, machine, machine, machine, machine.read_confirmed)
         self.proposals = proposals(HandClock())
 
     def turn(self, *messages: Message) -> None:

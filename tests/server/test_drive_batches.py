@@ -46,7 +46,9 @@ class Driving(Stage):
         self.raft.uncommitted_bytes = 0
         self.log, self.parts, self.storage = Mock(full=None), Mock(), MemoryStorage()
         self.proposals = Proposals(self.state, RequestIds(ME, 0), 1_000, SECOND)
-        self.driver = Driver(self.raft, self.storage, self.state, self, *[self.parts] * 4, SECOND)
+        config = SimpleNamespace(tick_ns=SECOND)
+        context = SimpleNamespace(raft=self.raft, state=self.state, ports=self, config=config)
+        self.driver = Driver(context, self.storage, *[self.parts] * 4)
         self.last_index = 0
 
     def _ready(self) -> Any:

@@ -28,16 +28,14 @@ from corum.raft import (
     MessageType,
     ProposalDropped,
     RaftError,
-    RawNode,
     RoleChange,
     Snapshot,
     SoftState,
     merged,
 )
 from corum.server.core.commit_race import CommitRace
-from corum.server.core.ports import Ports
+from corum.server.core.context import NodeContext
 from corum.server.core.proposals import Forwarded, Proposals
-from corum.server.core.state import NodeState
 from corum.server.core.tasks import NEVER
 
 LONE_ENTRIES_MAX: Final = 1
@@ -99,17 +97,15 @@ class Driver:
 
     def __init__(
         self,
-        raft: RawNode,
+        context: NodeContext,
         storage: MemoryStorage,
-        state: NodeState,
-        ports: Ports,
         committed: Applies,
         snapshots: Installs,
         leadership: Follows,
         read_confirmed: Callable[[bytes, int], None],
-        commit_wait_ns: int,
     ) -> None:
         """`read_confirmed` is `Reads.confirmed`."""
+        raft, state, ports = context.raft, context.state, context.ports
         self.raft = raft
         self.storage = storage
         self._state = state
@@ -137,9 +133,9 @@ class Driver:
         self._unsaved: HardState | None = None
         """The latest hard state, if it is not written yet.
 
-        A new commit index waits for the next write, but at most `commit_wait_ns` (decision 3).
+        A new commit index waits for the next write, at most one heartbeat interval (decision 3).
         """
-        self._commit_wait_ns = commit_wait_ns
+        self._commit_wait_ns = context.config.tick_ns
         self.due_ns = NEVER
         """The end of that wait, when `pump` must run."""
         self._is_commit_due = False

@@ -137,15 +137,12 @@ class Node:
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions
         )
         self.driver = driver = Driver(
-            self.raft,
+            context,
             self.raft_storage,
-            self.state,
-            context.ports,
             self.committed_entries,
             self.installation,
             self.leadership,
             self.reads.confirmed,
-            context.config.tick_ns,
         )
         skipped = self.committed_entries.skipped
         self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)
