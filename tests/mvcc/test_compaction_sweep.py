@@ -9,13 +9,14 @@ import pytest
 from corum import errors
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
+from corum.backend.thresholds import Thresholds
 from corum.common import progress
-from corum.mvcc import held_view
+from corum.mvcc import held_view, index
 from corum.mvcc.compaction import Compaction, Deletions
 from corum.mvcc.held_view import HeldView
-from corum.mvcc.revision import main_of
+from corum.mvcc.revision import main_of, stored_key
 from corum.mvcc.store import Store
-from corum.mvcc.sweep import HISTORY_DISCOUNT
+from corum.mvcc.sweep import HISTORY_DISCOUNT, Sweep
 from corum.pb.codec.key_values import key_of
 
 from .model import Model, encoded
@@ -210,3 +211,67 @@ def test_a_held_view_yields_the_asked_revisions_in_chunks() -> None:
     held = HeldView(store_of(*"abcdefg", chunk_keys=2), 0)
     found = [[main_of(stored) for stored, _ in rows] for rows in held.revisions(3, 7)]
     assert found == [[3, 4], [5, 6], [7]]
+
+
+# ---- the index
+
+
+@pytest.mark.parametrize(("revision", "rows"), [(3, 1), (4, 0)])
+def test_the_history_row_of_a_deleted_key_goes_with_its_tombstone(revision: int, rows: int) -> None:
+    store = store_of("a", "-a", "b", "a")
+    store.compact(revision)
+    slices(store)
+    assert len(store.backend.range(schema.HISTORY)) == rows
+
+
+def test_a_compaction_has_the_index_committed_with_its_first_deletions() -> None:
+    store = write(commit(store_of("a")), "-a", "b")
+    store.compact(4)
+    slices(store)
+    store.backend.seal(2, 1)
+    assert store.backend.own_pending == 0
+
+
+def test_the_index_knows_the_last_replaced_revisions_without_the_history(monkeypatch: Any) -> None:
+    monkeypatch.setattr(index, "_REPLACED_MAX", 2)
+    store = store_of("a b c", "a b c")
+    for key, _ in store.backend.range(schema.HISTORY):
+        store.backend.delete(schema.HISTORY, key)
+    assert [store.kv_at(key, 2) is not None for key in (b"a", b"b", b"c")] == [False, False, True]
+
+
+# ---- the memory of a sweep
+
+
+def swept(groups: int, bytes_max: int) -> tuple[int, int]:
+    """Sweep two superseded puts in each group of 256 revisions. Return the passes and the finds."""
+    store = store_of()
+    for group in range(1, groups + 1):
+        store.reads.revision = 256 * group - 1
+        write(store, *[f"k{group}"] * 3)
+    limits = Thresholds(superseded_bytes_max=bytes_max)
+    sweep, names, found = Sweep(store.revision, stored_key(store.revision + 1, 0), limits), [], 0
+    while not sweep.done:
+        _, gone = sweep.read(
+            lambda name: names.append(name) or store.backend.bucket(name), 99, 9_999
+        )
+        found += len(gone)
+        assert len(names) < 500
+    return names.count(schema.HISTORY), found
+
+
+@pytest.mark.parametrize(
+    ("groups", "spare", "passes"),
+    [(1, -99, 1), (2, -1, 2), (8, 0, 1), (8, -1, 2), (8, -7 * 184, 3)],
+)
+def test_a_sweep_that_runs_out_of_memory_leaves_its_last_quarter_for_another_pass(
+    groups: int, spare: int, passes: int
+) -> None:
+    """A group costs 150 bytes, and each of its revisions 17."""
+    assert swept(groups, groups * 184 + spare) == (passes, 2 * groups)
+
+
+def test_a_slice_of_large_revisions_ends_early() -> None:
+    store = store_of(numbered(200, 1_000), numbered(200))
+    store.compact(3)
+    assert max(len(one.revisions) for one in slices(store, bytes_max=10_000)) <= 64

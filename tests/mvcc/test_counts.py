@@ -173,3 +173,25 @@ def test_each_call_splits_off_one_segment_more_than_its_budget(budget: int, call
         with pytest.raises(Uncounted):
             keys.count(counts, b"01", b"z", budget)
     assert keys.count(counts, b"01", b"z", budget) == 21
+
+
+def test_a_segment_that_has_grown_is_split_and_its_neighbours_stay() -> None:
+    for number in range(0, 24, 3):
+        keys, counts = Keys(*map(name, range(24))), KeyCounts(LIMITS)
+        keys.count(counts, b"01", None)
+        keys.change(counts, [b"%02d-%02d" % (number, more) for more in range(12)], 1)
+        start = b"%02d-01" % number
+        assert keys.count(counts, start, None) == 11 + 23 - number
+        for at, key in enumerate(keys.keys):
+            assert keys.count(counts, key, None) == len(keys.keys) - at
+
+
+def test_joined_segments_keep_their_keys() -> None:
+    limits = Thresholds(segment_rows=16, spare_segments=1)
+    keys, counts = Keys(*[b"%03d" % number for number in range(320)]), KeyCounts(limits)
+    keys.count(counts, b"001", None)
+    keys.change(counts, [b"%03d" % number for number in range(320) if number % 16], -1)
+    keys.change(counts, [b"999-%02d" % number for number in range(40)], 1)
+    assert keys.count(counts, b"999-01", None) == 39
+    assert len(counts._fences) < 10
+    assert [keys.count(counts, key, None) for key in keys.keys[:20]] == list(range(60, 40, -1))

@@ -45,3 +45,19 @@ def test_a_commit_writes_the_rows_in_chunks_after_earlier_writes_of_the_revision
     stones = [stored for stored, _ in plain.backend.range(schema.KEY)]
     assert store.buckets.key.get_many(stones) == plain.buckets.key.get_many(stones)
     assert rows_of(store) == rows_of(plain) == rows_of(commit(store))
+
+
+def test_a_deletion_hides_records_that_are_on_their_way_to_the_disk() -> None:
+    store = store_of(*BEFORE, large_deletion_keys=1)
+    store.backend.flush_own()
+    assert store.backend.seal(1, 1) is not None
+    one = store.begin()
+    assert one.delete_range(b"a", b"z").is_overlay
+    assert store.get(b"a") is None
+
+
+def test_a_record_that_is_written_already_gets_no_second_tombstone() -> None:
+    written = commit(store_of(*BEFORE, "-a -b")).backend.base(schema.CURRENT)
+    laid = LargeDeletion(4, 0, [b"a", b"b"]).over(schema.CURRENT, written)
+    assert laid.get(b"a") == written.get(b"a")
+    assert laid.range(b"", None, 0) == written.range(b"", None, 0)

@@ -215,3 +215,17 @@ def test_the_keys_of_a_deletion_are_sorted_in_runs_and_merged_in_chunks(
 ) -> None:
     keys = [b"%d" % number for number in range(count)]
     assert counted(sorted_keys(dict.fromkeys(reversed(keys), 0), 2)) == (pauses, keys)
+
+
+# ---- nested transactions
+
+
+def test_the_operations_are_those_of_the_chosen_branches() -> None:
+    plan = plan_of(txn([], [put("a"), txn([], [put("b")], [put("c")]), put("d")], [put("e")]))
+    assert [one.key for one in operations_of(plan, iter([True, False]))] == [b"a", b"c", b"d"]
+
+
+def test_a_range_in_a_nested_transaction_is_read_after_the_writes() -> None:
+    plan = plan_of(txn([], [put("b"), txn([], [get("a", "c")]), get("b", "d")]))
+    _, nested, last = in_steps(store_of(*KEYS), plan)[0].responses
+    assert (names(nested.responses[0].kvs), names(last.kvs)) == ("a b", "b c")

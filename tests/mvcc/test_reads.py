@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from corum import errors
 from corum.mvcc import reads as reads_module
 from corum.mvcc.changes import LongRevision
 from corum.mvcc.counts import OverBudget, Uncounted
@@ -284,3 +285,27 @@ def test_the_changes_of_one_revision_come_in_parts_with_keys_of_any_length(limit
         part, position = store.changes_of(3, position, limit)
         found += [(revision, key, kv and decode_kv(kv).key) for revision, key, kv in part]
     assert (found, position) == ([*[(3, key, key) for key in keys], (3, b"a", None)], b"")
+
+
+# ---- cursors and bounds
+
+
+def test_a_cursor_keeps_the_revision_at_which_it_began() -> None:
+    store = store_of("k1 k2")
+    cursor = store.reads.cursor(all_k())
+    assert names(cursor.step(write(store, "k0 -k2").reads)) == "k1 k2"
+    store.compact(3)
+    with pytest.raises(errors.COMPACTED):
+        store.reads.cursor(all_k(revision=1))
+
+
+def test_a_past_count_undoes_only_the_changes_of_its_range() -> None:
+    store = store_of(numbered(160), "-k000", "-k001 -k150", "k000 l", chunk_keys=9)
+    assert store.reads.count(b"k", b"l", 3, 20) == 159
+    assert store.reads.count(b"k001", b"k150", 3, 20) == 149
+
+
+def test_a_single_key_is_never_over_the_budget() -> None:
+    store = commit(store_of(numbered(1, 9 * BUDGET_KEY_BYTES), gather_bytes_min=1))
+    request = Range(b"k000", b"", False, RangeOptions())
+    assert names(store.try_range(request, 1, may_copy=True).kvs) == "k000"

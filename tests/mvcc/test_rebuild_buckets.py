@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import groupby
 from types import SimpleNamespace
 from typing import Any
 
@@ -89,3 +90,24 @@ def test_a_rebuild_stops_at_a_failed_commit(monkeypatch: Any) -> None:
     )
     with pytest.raises(BackendError, match="full"):
         rebuild_index(backend)
+
+
+def test_a_store_commits_its_layout_at_once_and_its_index_later() -> None:
+    store = store_of()
+    for revision, deferred in (("a", False), ("b", True)):
+        write(store, revision)
+        batch = store.backend.seal(1, 1)
+        assert batch.write() is None
+        store.backend.committed(batch)
+        on_disk = MemoryBackend(store.backend.disk)
+        assert not needs_index(on_disk)
+        assert (on_disk.get(schema.CURRENT, revision.encode()) is None) == deferred
+    assert Store(MemoryBackend(commit(store).backend.disk)).backend.own_pending == 0
+
+
+def test_each_pause_of_a_rebuild_has_its_rows_on_the_disk(monkeypatch: Any) -> None:
+    monkeypatch.setattr(rebuild, "_BATCH_ROWS", 3)
+    monkeypatch.setattr(rebuild, "_SCAN_ROWS", 1)
+    backend = commit(store_of(numbered(6))).backend
+    rows = [len(MemoryBackend(backend.disk).range(schema.CURRENT)) for _ in indexing(backend)]
+    assert [count for count, _ in groupby(rows)] == [3, 0, 3, 6]

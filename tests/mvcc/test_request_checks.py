@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from corum import errors
-from corum.mvcc.request_checks import check_txn
+from corum.mvcc.request_checks import check_range, check_stream, check_txn
 from corum.pb import rpc
 from corum.pb.codec.requests import plan_of
 from support.build import compare, delete, get, put, txn
@@ -35,6 +35,7 @@ CASES: list[tuple[list[Any], type[errors.EtcdError] | None]] = [
     ([A, delete("a")], errors.DUPLICATE_KEY),
     ([delete("a", "c"), B], errors.DUPLICATE_KEY),
     ([delete("a", "b"), B], None),
+    ([delete("x"), delete("b"), B], errors.DUPLICATE_KEY),
     ([delete("a"), put("a\0")], None),
     ([delete("a", "\0"), B], None),  # as in etcd
     ([delete("a"), delete("a")], None),
@@ -63,3 +64,9 @@ def test_both_branches_of_a_transaction_are_checked(steps: list[Any], error: typ
 def test_an_operation_without_a_request_is_refused_as_in_etcd() -> None:
     with pytest.raises(errors.KEY_NOT_FOUND):
         check_txn(plan_of(rpc.TxnRequest(success=[{}])), OPS_MAX)
+
+
+@pytest.mark.parametrize("check", [check_range, check_stream])
+def test_a_range_needs_a_key(check: Any) -> None:
+    with pytest.raises(errors.EMPTY_KEY):
+        check(get(""))

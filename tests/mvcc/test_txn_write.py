@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from corum import errors
-from corum.backend import BackendCorrupt
+from corum.backend import BackendCorrupt, schema
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.cursor import BUDGET_KEY_BYTES
+from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.mvcc.txn import apply_put, apply_txn, choose, holds, read, read_inputs
 from corum.mvcc.write import put_alone
 from corum.pb import rpc
@@ -35,7 +36,7 @@ def apply(write: Any, *requests: Any) -> list[Any]:
 def test_a_comparison_holds_for_all_its_keys_or_for_a_missing_one(target: str) -> None:
     model = Model()
     store = store_of(*HISTORY, model=model)
-    operands = [b"", b"4", b"5"] if target == "value" else [0, 1, 2, 4, 8]
+    operands = [b"", b"4", b"5", b"6"] if target == "value" else [0, 1, 2, 4, 8]
     spans = [(b"b", b""), (b"d", b""), (b"a", b"c"), (b"d", b"g")]
     for (key, end), order, operand in product(spans, ORDERS, operands):
         kvs = model.range(key, end, store.revision)
@@ -192,3 +193,27 @@ def test_deletions_of_a_write_are_plain_once_no_overlay_is_free() -> None:
     found = [write.delete_range(b"k%03d" % number) for number in range(free + 1)]
     assert [one.is_overlay for one in found] == [True] * free + [False]
     assert [one.previous for one in found] == [[]] * (free + 1)
+
+
+def test_each_change_of_a_write_is_listed_and_has_the_next_sub_revision() -> None:
+    store = store_of("a b", "-b")
+    write = store.begin()
+    apply(write, put("c"), delete("b"), delete("a"), put("d"))
+    assert write.end() == [(4, b"c", store.get(b"c")), (4, b"a", None), (4, b"d", store.get(b"d"))]
+    stored = [key for key, _ in store.backend.range(schema.KEY, stored_key(4, 0))]
+    assert stored == [stored_key(4, 0), stored_tombstone(4, 1), stored_key(4, 2)]
+    assert (store.keys_total, store.reads.dead) == (2, 2)
+
+
+def test_a_write_keeps_the_counts_of_ranges_up_to_date() -> None:
+    store = store_of(numbered(20), segment_rows=2)
+    assert store.reads.count(b"k001", None, 0, 0) == 19
+    apply(store.begin(), put("k0055"), put("k010"), delete("k012", "k015"))
+    assert [store.reads.count(b"k001", end, 0, 0) for end in (b"k010", None)] == [10, 17]
+    assert store.reads.count(b"\0", b"k002", 0, 0) == 2
+
+
+def test_a_long_range_of_a_read_only_transaction_ends_before_it_is_read() -> None:
+    store = damage_values(store_of(numbered(30)))
+    with pytest.raises(OverBudget):
+        read(store.reads, plan_of(txn([], [get("k", "l")])), 5)

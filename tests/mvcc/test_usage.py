@@ -13,7 +13,7 @@ from corum.mvcc.store_usage import measure_store
 from corum.mvcc.usage import PREFIX_BYTES_MAX, Query, Tally, measure
 from corum.pb.codec.key_values import encode_kv, encode_tombstones
 
-from .stores import HISTORY, store_of, write
+from .stores import HISTORY, counted, store_of, write
 
 KEYS = st.text("ab/", min_size=1, max_size=6)
 
@@ -144,3 +144,14 @@ def test_store_usage_equals_that_of_the_saved_rows(prefix: bytes, compaction_ste
         lambda: [rows], Query(prefix)
     )
     assert sum(sizes) == sum(len(stored + kv) for stored, kv in rows)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_store_usage_counts_a_keys_versions_in_steps(is_deleted: bool) -> None:
+    store = store_of(*["k", "k", "-k"] * 6, *["k"] * (not is_deleted), chunk_keys=2)
+    store.backend.put("key", stored_key(1, 0), b"")  # as Go's --bump-revision leaves it
+    rows = store.backend.range("key")
+    pauses, report = counted(measure_store(HeldView(store, store.revision), Query(), int))
+    assert report == measure(lambda: [rows], Query())
+    assert report["most_rewritten_keys"] == [{"key": "k", "versions": 19 - is_deleted}]
+    assert pauses >= len(rows) // 2 + 5
