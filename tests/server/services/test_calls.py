@@ -12,7 +12,8 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.server.core.proposals import CANCEL_AFTER_NS
 from corum.server.policies import AUTH, KV, WATCH
 from corum.v2store import Request
-from server.services.members import GRPC, begin, depose, permit, streamed
+from mvcc.stores import damage_values
+from server.services.members import GRPC, begin, depose, permit, queue, streamed
 from support.build import progress, watch
 from support.lone_member import Member
 
@@ -147,3 +148,30 @@ def test_v2_reads_are_flat_unless_asked_and_linearizable_ones_wait(member: Membe
     assert not served
     member.catch_up()
     assert served == [(1, "request")]
+
+
+# ---- values
+
+
+def test_a_kv_transaction_writes_and_a_range_stream_sends_the_keys(member: Member) -> None:
+    assert member.ask(KV + "Txn", success=[{"request_put": {"key": b"k"}}]).header.revision == 2
+    begin(member, KV + "RangeStream", key=b"a", range_end=b"z")
+    chunks = streamed(member, KV + "RangeStream")
+    assert [kv.key for chunk in chunks for kv in chunk.range_response.kvs] == [b"k"]
+
+
+@pytest.mark.parametrize(
+    ("method", "fields"),
+    [
+        ("Put", {"key": b"k", "ignore_value": True}),
+        ("Put", {"key": b"k", "ignore_lease": True}),
+        ("Txn", {"success": [{"request_put": {"key": b"k", "ignore_value": True}}]}),
+    ],
+)
+def test_a_kv_write_that_needs_a_damaged_value_is_refused_before_the_log(
+    member: Member, method: str, fields: dict[str, Any]
+) -> None:
+    member.ask(KV + "Put", key=b"k")
+    damage_values(member.node.stores.kv)
+    call = queue(member, KV + method, **fields)
+    assert (member.node.proposals.queued, member.services.out.failures[0][0]) == ([], call)

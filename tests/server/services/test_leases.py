@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -13,6 +14,7 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.raft import Message, MessageType
 from corum.server.core import linearizable
+from corum.server.core.peering import NoPeers
 from corum.server.leases import lifetimes, renewals
 from corum.server.policies import KV, LEASE
 from corum.server.services import lease as lease_service
@@ -44,6 +46,18 @@ def renew(member: Member, *leases: int) -> int:
 
 def renewed(member: Member) -> list[tuple[int, int]]:
     return [(one.ID, one.TTL) for one in streamed(member, KEEP_ALIVE)]
+
+
+class Recorded(NoPeers):
+    """Records the path of each request, and keeps the callback of the last."""
+
+    def __init__(self, paths: list[str]) -> None:
+        super().__init__()
+        self._paths = paths
+
+    def post(self, member, path, headers, body, timeout_ms, done, *, verb="POST") -> None:
+        self._paths.append(path)
+        self.done = done
 
 
 def test_a_random_id_is_never_one_in_use(member: Member) -> None:
@@ -252,3 +266,65 @@ def test_a_member_without_checkpoints_does_not_wait_for_one_to_be_cleared(member
     member.node.stores.lessor.checkpoint(1, 700, NS_PER_S)
     renew(member, 1)
     assert renewed(member) == [(1, 1_000)]
+
+
+# ---- beside other members
+
+
+def test_a_renewal_counts_from_its_arrival_however_late_it_is_confirmed(member: Member) -> None:
+    grant(member, 2, 1)
+    add_voter(member)
+    run_for(member, 1_500)
+    renew(member, 1)
+    for _ in range(50):
+        # The other voter answers, but confirms no read.
+        member.sent = [replace(beat, context=b"") for beat in member.sent]
+        echo_heartbeats(member)
+        member.turn(100)
+    assert member.node.leases.expired_total == 0
+    echo_heartbeats(member)
+    assert renewed(member) == [(1, 2)]
+
+
+def test_a_follower_asks_the_leader_and_checks_no_deadline(member: Member) -> None:
+    posts: list[str] = []
+    grant(member, 2, 1)
+    depose(member)
+    member.peers = Recorded(posts)
+    begin(member, TTL, ID=1)
+    member.turn(0, member.node.leases.leader_changed)
+    assert (posts, member.node.stores.lessor.primary) == (["/leases/internal"], False)
+
+
+def test_a_leader_that_stays_in_office_does_not_extend_its_leases(member: Member) -> None:
+    grant(member, 10, 1)
+    run_for(member, 500)
+    member.turn(0, member.node.leases.leader_changed)
+    assert (member.node.leases.primary, member.ask(TTL, ID=1).TTL) == (True, 9)
+
+
+def test_renewals_that_gathered_at_a_follower_leave_as_soon_as_the_answer_comes(
+    member: Member,
+) -> None:
+    posts: list[str] = []
+    depose(member)
+    member.peers = peers = Recorded(posts)
+    for lease in (1, 2):
+        renew(member, lease)
+    member.turn(0, lambda: peers.done(200, renewals.packed([1])))
+    assert (renewed(member), posts) == ([(1, 1)], [renewals.BATCH_PATH] * 2)
+
+
+@pytest.mark.parametrize("keys", [False, True])
+def test_a_leases_keys_are_not_listed_while_a_long_entry_detaches_them(
+    member: Member, keys: bool
+) -> None:
+    state = member.node.state
+    grant(member, 10, 1)
+    state.consistent_index = state.applied_index + 1
+    call = queue(member, TTL, ID=1, keys=keys)
+    member.node.loop.end()
+    assert (outcome(member, TTL, call) is None) == keys
+    state.consistent_index = state.applied_index
+    member.turn()
+    assert outcome(member, TTL, call).grantedTTL == 10

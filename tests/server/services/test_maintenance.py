@@ -103,7 +103,7 @@ def test_only_the_leader_moves_the_leadership(member: Member) -> None:
     assert refusal == errors.NOT_LEADER.text
 
 
-@pytest.mark.parametrize("method", ["Hash", "Defragment"])
+@pytest.mark.parametrize("method", ["Hash", "HashKV", "Defragment"])
 def test_the_client_learns_that_a_worker_has_failed(member: Member, method: str) -> None:
     def fail_jobs() -> int:
         count = len(member.jobs.queue)
