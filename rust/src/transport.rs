@@ -121,7 +121,7 @@ fn pieces_of(data: &Bound<'_, PyAny>) -> PyResult<Vec<Piece>> {
 }
 
 fn piece_of(data: &Bound<'_, PyBytes>) -> Piece {
-    Box::new(PyBackedBytes::from(data.clone()))
+    Piece::whole(PyBackedBytes::from(data.clone()))
 }
 
 impl Transport {

@@ -132,12 +132,6 @@ impl Piece {
     }
 }
 
-impl AsRef<[u8]> for Piece {
-    fn as_ref(&self) -> &[u8] {
-        self.bytes()
-    }
-}
-
 /// A value that has pages of its own.
 #[derive(Clone, Copy)]
 pub struct Large {

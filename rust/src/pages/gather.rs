@@ -71,6 +71,8 @@ fn find(rows: &Rows, key: &[u8], leaf: &mut Option<Page>) -> Result<Piece> {
 struct Message {
     pieces: Vec<queue::Piece>,
     buffer: Vec<u8>,
+    /// The uncopied values, each with its place in `buffer`.
+    kept: Vec<(usize, queue::Piece)>,
 }
 
 impl Message {
@@ -92,13 +94,19 @@ impl Message {
     }
 
     fn keep(&mut self, piece: &Piece) {
-        self.end_buffer();
-        self.pieces.push(Box::new(Piece(Arc::clone(&piece.0), piece.1.clone())));
+        let value = queue::Piece::part(Arc::clone(&piece.0), piece.1.clone());
+        self.kept.push((self.buffer.len(), value));
     }
 
     fn end_buffer(&mut self) {
         // A copy has no spare capacity, which the limits on unsent answers would not count.
-        self.pieces.push(Box::new(self.buffer.clone()));
+        let buffer = Arc::new(self.buffer.clone());
+        let mut start = 0;
+        for (end, value) in self.kept.drain(..) {
+            self.pieces.extend([queue::Piece::part(Arc::clone(&buffer), start..end), value]);
+            start = end;
+        }
+        self.pieces.push(queue::Piece::part(buffer, start..self.buffer.len()));
         self.buffer.clear();
     }
 }

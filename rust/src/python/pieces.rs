@@ -14,7 +14,7 @@ pub struct Pieces {
 
 impl Pieces {
     pub fn new(pieces: Vec<Piece>) -> Pieces {
-        let len = pieces.iter().map(|piece| (**piece).as_ref().len()).sum();
+        let len = pieces.iter().map(Piece::size).sum();
         Pieces { pieces: Mutex::new(pieces), len }
     }
 
@@ -32,6 +32,6 @@ impl Pieces {
 
     fn __bytes__(&self) -> Vec<u8> {
         let pieces = self.pieces.lock().unwrap();
-        pieces.iter().map(|piece| (**piece).as_ref()).collect::<Vec<_>>().concat()
+        pieces.iter().map(Piece::bytes).collect::<Vec<_>>().concat()
     }
 }

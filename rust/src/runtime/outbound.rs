@@ -83,7 +83,7 @@ pub enum Command {
 pub const OVERFULL: &str = "more is sent than the other side takes";
 
 /// Payloads of at least this size are passed without copying.
-pub const LARGE_BYTES: usize = 256 << 10;
+pub const LARGE_BYTES: usize = 64 << 10;
 
 pub struct Commands<Task> {
     pub arena: Vec<u8>,

@@ -158,7 +158,7 @@ impl Protocol for Server {
             }
             Command::SendPieces { pieces, .. } => {
                 for piece in pieces {
-                    self.send(ctx, (*piece).as_ref());
+                    self.send(ctx, piece.bytes());
                 }
                 Next::Go
             }

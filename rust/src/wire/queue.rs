@@ -3,11 +3,36 @@
 //! A hole reserves the place of bytes that another thread produces, and blocks all later bytes.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 /// Borrowed bytes, kept until they are sent.
-pub type Piece = Box<dyn AsRef<[u8]> + Send>;
+///
+/// A page of a list has a thousand pieces. Making one allocates nothing, and its length is known
+/// without a look at memory that another thread has written.
+pub struct Piece {
+    owner: Arc<dyn AsRef<[u8]> + Send + Sync>,
+    range: Range<usize>,
+}
+
+impl Piece {
+    pub fn whole(owner: impl AsRef<[u8]> + Send + Sync + 'static) -> Piece {
+        Piece { range: 0..owner.as_ref().len(), owner: Arc::new(owner) }
+    }
+
+    pub fn part(owner: Arc<Vec<u8>>, range: Range<usize>) -> Piece {
+        Piece { owner, range }
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &(*self.owner).as_ref()[self.range.clone()]
+    }
+
+    pub fn size(&self) -> usize {
+        self.range.len()
+    }
+}
 
 /// Small pushes share buffers of about this size, which are freed as they are sent.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -32,7 +57,7 @@ impl Part {
     fn bytes(&self) -> &[u8] {
         match self {
             Part::Gathered(bytes) => bytes,
-            Part::Kept(piece) => (**piece).as_ref(),
+            Part::Kept(piece) => piece.bytes(),
             Part::Hole(_) => &[],
         }
     }
@@ -99,7 +124,7 @@ impl Queue {
     }
 
     pub fn keep(&mut self, piece: Piece) {
-        let size = (*piece).as_ref().len();
+        let size = piece.size();
         if size > 0 {
             self.count(size);
             self.parts.push_back(Part::Kept(piece));
@@ -125,7 +150,7 @@ impl Queue {
         self.held.0.fetch_add(bytes.len(), Relaxed);
         self.len += bytes.len();
         self.holes -= 1;
-        self.parts[at] = Part::Kept(Box::new(bytes));
+        self.parts[at] = Part::Kept(Piece::whole(bytes));
         let before = self.parts.iter().take_while(|part| !matches!(part, Part::Hole(_)));
         self.ready = before.map(|part| part.bytes().len()).sum::<usize>() - self.start;
     }
@@ -176,7 +201,7 @@ mod tests {
                 if number % 2 == 0 {
                     queue.push(data)
                 } else {
-                    queue.keep(Box::new(data.to_vec()))
+                    queue.keep(Piece::whole(data.to_vec()))
                 }
                 rest = after;
                 if rest.is_empty() {
@@ -201,7 +226,7 @@ mod tests {
         let first = queue.leave_hole();
         queue.push(b"cd");
         let second = queue.leave_hole();
-        queue.keep(Box::new(b"ef".to_vec()));
+        queue.keep(Piece::whole(b"ef".to_vec()));
         assert_eq!((queue.len(), queue.ready()), (6, 2));
         assert_eq!(popped(&mut queue, 1), b"a");
         queue.fill(&second, b"22".to_vec());
@@ -231,7 +256,7 @@ mod tests {
         let counter = Arc::new(());
         let mut queue = Queue::new(Held::default());
         for _ in 0..3 {
-            queue.keep(Box::new(Counted(Arc::clone(&counter))));
+            queue.keep(Piece::whole(Counted(Arc::clone(&counter))));
         }
         assert_eq!(popped(&mut queue, 2), b"ab");
         assert_eq!(Arc::strong_count(&counter), 4);
@@ -247,7 +272,7 @@ mod tests {
     fn a_part_is_held_until_its_last_byte_is_sent_or_its_queue_is_dropped() {
         let held = Held::default();
         let (mut one, mut other) = (Queue::new(held.clone()), Queue::new(held.clone()));
-        one.keep(Box::new(vec![0; 100]));
+        one.keep(Piece::whole(vec![0; 100]));
         one.push(b"0123456789");
         let hole = other.leave_hole();
         other.fill(&hole, vec![0; 1000]);
@@ -264,7 +289,7 @@ mod tests {
     fn small_pushes_share_a_buffer_and_empty_ones_are_nothing() {
         let mut queue = Queue::new(Held::default());
         queue.push(b"");
-        queue.keep(Box::new(Vec::new()));
+        queue.keep(Piece::whole(Vec::new()));
         assert_eq!((queue.len(), queue.parts.len()), (0, 0));
         for _ in 0..1000 {
             queue.push(b"0123456789");

@@ -176,7 +176,7 @@ impl Server {
     ) -> (usize, bool) {
         let Some(gzip) = self.begin_answer(ctx, id) else { return (data.len(), true) };
         if gzip && data.len() >= COMPRESS_IN_WORKER_BYTES {
-            self.compress(ctx, id, call, vec![Box::new(data.to_vec())]);
+            self.compress(ctx, id, call, vec![Piece::whole(data.to_vec())]);
             return (data.len(), false);
         }
         if gzip {
@@ -216,7 +216,7 @@ impl Server {
             let wanted = hole.clone();
             let _turn = core.compression.acquire().await;
             let compression = tokio::task::spawn_blocking(move || {
-                let slices = pieces.iter().map(|piece| (**piece).as_ref());
+                let slices = pieces.iter().map(Piece::bytes);
                 grpc::gzip_while(slices, || wanted.strong_count() > 0)
             });
             let Ok(Some(packed)) = compression.await else { return };

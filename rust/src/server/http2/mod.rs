@@ -457,7 +457,7 @@ impl Server {
 }
 
 fn size_of(pieces: &[Piece]) -> usize {
-    pieces.iter().map(|piece| (**piece).as_ref().len()).sum()
+    pieces.iter().map(Piece::size).sum()
 }
 
 fn decompress(gzip: bool, bytes: &[u8], max: usize) -> Result<Vec<u8>, Status> {

@@ -19,7 +19,7 @@ Output = list[tuple[int, bytes]]
 """Encoded WatchResponses in sending order, each with the stream it belongs to."""
 
 SHARED_BYTES: Final = range(256 * KIB, 8 * MIB)
-"""The transport copies shorter responses anyway, and a longer one is not worth keeping."""
+"""Sharing a shorter response saves little, and a longer one is not worth keeping."""
 
 
 class Responses:
