@@ -38,3 +38,12 @@ def test_the_route_of_a_message(message: Message, leader: int, facts: dict, rout
     )
     Inbox(stage, parts, parts, parts, parts).receive([message, message])
     assert [name for name, _, _ in parts.mock_calls] == route.split() * 2
+
+
+@pytest.mark.parametrize(("beyond", "is_noted"), [(0, False), (1, True)])
+def test_a_commit_index_beyond_the_entries_shows_a_lag(beyond: int, is_noted: bool) -> None:
+    stage, commit = Stage().set(leader_committed=0), 7 + len(ENTRIES) + beyond
+    stage.raft = parts = Mock(leader=2, is_leader=False, drops_entries=True)
+    message = Message(MessageType.APP, index=7, entries=ENTRIES, commit=commit)
+    Inbox(stage, parts, parts, parts, parts).receive([message])
+    assert stage.state.leader_committed == commit * is_noted

@@ -9,6 +9,7 @@ from corum.pb import rpc
 from corum.sim.environment.machines import Machine
 
 from .cluster_scenes import ClusterScene
+from .test_read_replicas import with_replica
 
 QUOTA_BYTES = MIB
 VALUE = bytes(50_000)
@@ -22,20 +23,28 @@ def write_and_compact(scene: ClusterScene, puts: int) -> None:
     assert scene.ask(scene.leader, "KV/Compact", request).succeeded
 
 
-def behind(**options: int) -> tuple[ClusterScene, Machine]:
-    """Return a cluster, and a follower that is about to get more history than fits."""
+def behind(*, is_paused: bool = False, **options: int) -> tuple[ClusterScene, Machine]:
+    """Return a cluster, and a follower that is about to get more history than fits.
+
+    A paused follower finds it in its socket, in messages that do not show their age.
+    """
     scene = ClusterScene(segment_bytes=8 * MIB, quota_bytes=QUOTA_BYTES, **options)
     follower = scene.followers[0]
-    scene.cut_off(follower)
+    if is_paused:
+        follower.pause(3_600 * NS_PER_S)
+    else:
+        scene.cut_off(follower)
     for _ in range(15):
         write_and_compact(scene, 2)
         scene.until(lambda: scene.leader.node.stores.kv.compaction is None, "still compacting")
     scene.heal()
+    follower.go_on()
     return scene, follower
 
 
-def test_old_entries_wait_for_their_compactions() -> None:
-    scene, follower = behind()
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_old_entries_wait_for_their_compactions(is_paused: bool) -> None:
+    scene, follower = behind(is_paused=is_paused)
     answers, sizes = scene.puts([follower], every_ms=20, for_ms=2_000), []
 
     def has_caught_up() -> bool:
@@ -59,8 +68,31 @@ def test_a_waiting_follower_applies_everything_once_it_leads() -> None:
     assert follower.node.stores.kv.compaction is not None
 
 
+def test_a_waiting_follower_is_not_healthy() -> None:
+    scene, follower = behind(compaction_rows=1, compaction_pause_ns=500 * NS_PER_MS)
+    state, probes = follower.node.state, []
+    scene.until(lambda: state.awaits_compaction, "the follower does not wait")
+    follower.post(lambda: follower.services.monitoring.read(False, probes.append))
+    scene.until(lambda: bool(probes), "no answer")
+    assert probes != [None] or state.applied_index == state.committed
+
+
+def test_a_waiting_replica_turns_clients_away() -> None:
+    scene, replica = with_replica(
+        quota_bytes=QUOTA_BYTES, compaction_rows=1, compaction_pause_ns=NS_PER_S
+    )
+    state = replica.node.state
+    replica.pause(NS_PER_S)
+    for _ in range(4):
+        write_and_compact(scene, 3)
+    scene.until(lambda: state.awaits_compaction, "the replica does not wait")
+    assert not state.is_behind
+    scene.until(lambda: state.is_behind or state.applied_index == state.committed, "it hangs")
+    assert state.is_behind
+
+
 @pytest.mark.parametrize(("quota_bytes", "compactions", "puts"), [
-    (QUOTA_BYTES, 3, 1), (QUOTA_BYTES, 1, 8), (-1, 3, 8),
+    (QUOTA_BYTES, 3, 1), (QUOTA_BYTES, 1, 8), (QUOTA_BYTES, 3, 8), (-1, 3, 8),
 ])  # fmt: skip
 def test_slow_compactions_alone_delay_no_entry(
     quota_bytes: int, compactions: int, puts: int

@@ -74,8 +74,11 @@ class Inbox:
         raft = self._raft
         gathers = raft.is_leader or not raft.leader
         for message in messages:
-            if message.type == MessageType.APP and self._pressure.drops_entries:
-                continue
+            if message.type == MessageType.APP:
+                if message.commit > message.index + len(message.entries):
+                    self._state.leader_committed = message.commit
+                if self._pressure.drops_entries:
+                    continue
             proposes = message.type == MessageType.PROP and message.entries and not message.term
             if proposes and gathers and self._proposals.forward(message):
                 self._reconfiguration.check_queued(message.entries)

@@ -27,6 +27,7 @@ class Compacting(Stage):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
+        self.set(is_caught_up=False)
         self.compaction = Mock(revision=9, done=False, hash=HASH, will_hash=True)
         self.store = Mock(compaction=self.compaction, retained=3, compacted=9, revision=20)
         self.backend = self.parts = parts = Mock(damage=None, kv=self.store)
@@ -223,6 +224,16 @@ def test_a_follower_stops_applying_once_writes_take_a_quarter_of_the_quota_that_
     stage = outrun(*sizes)
     stage.begins(1)
     assert stage.state.awaits_compaction == waits
+
+
+def test_writes_count_only_since_the_follower_was_last_caught_up() -> None:
+    stage = outrun(200, 400).set(is_caught_up=True)
+    stage.begins(1)
+    stage.set(is_caught_up=False)
+    for size_bytes, waits in ((700, False), (701, True)):
+        stage.parts.data_bytes.return_value = size_bytes
+        stage.begins(2)
+        assert stage.state.awaits_compaction == waits
 
 
 @pytest.mark.parametrize("end", ["commit", "is_leader", "replaying", "damage", "is_pinned"])

@@ -34,6 +34,7 @@ class NodeState:
         "is_behind",
         "is_leader",
         "leader",
+        "leader_committed",
         "leader_since_ns",
         "lease_entries",
         "log_full",
@@ -70,6 +71,8 @@ class NodeState:
         self.is_leader = False
         self.leader_since_ns = 0
         """When the current or most recent leader became known."""
+        self.leader_committed = 0
+        """The last commit index that a leader has sent with entries that do not reach it."""
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self.conf_state: ConfState = snapshot.conf_state
         """The voters and learners at the applied index."""
@@ -92,6 +95,11 @@ class NodeState:
     def committed(self) -> int:
         """Index of the last committed entry."""
         return self._raft.log.committed
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether every entry that is known to be committed is applied."""
+        return self.applied_index >= max(self.committed, self.leader_committed)
 
     @property
     def apply_gap(self) -> int:

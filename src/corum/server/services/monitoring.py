@@ -77,12 +77,14 @@ class Monitoring:
             else:
                 then(None)
 
+        state = self._context.state
         if serializable:
             read_store()
-        elif self._context.state.is_behind:
+        elif state.is_behind:
             then(REPLICA_BEHIND)
         else:
-            self._reads.confirm(read_store, failed, overtakes=self._context.state.published)
+            overtakes = state.published and not state.awaits_compaction
+            self._reads.confirm(read_store, failed, overtakes=overtakes)
 
     def set_constants(self, emulated: Emulated, features: Mapping[str, bool]) -> None:
         node_metrics.set_constants(self._context, emulated, features)

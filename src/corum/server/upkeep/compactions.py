@@ -1,7 +1,8 @@
 """Starts automatic compactions, runs their slices, and answers the callers that wait for them.
 
 A follower that catches up can apply hours of history in seconds, and so exceed a quota that the
-cluster never reached. It therefore stops applying entries while it outruns its compactions.
+cluster never reached. It therefore stops applying entries while it outruns its compactions. A
+follower that keeps up never does: the leader gets the same writes, and all followers would wait.
 """
 
 from __future__ import annotations
@@ -91,6 +92,8 @@ class Compactions:
             if compaction is not self._seen:
                 self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
                 self._began_bytes = self._commits.data_bytes()
+            elif state.is_caught_up:
+                self._began_bytes = self._commits.data_bytes()
             self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
@@ -110,7 +113,8 @@ class Compactions:
 
     def _is_outrun(self, running: Compaction) -> bool:
         """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
-        left when the running one began. The file grows by twice that before it reuses pages."""
+        left when the running one began or this member was last caught up. The file grows by twice
+        that before it reuses pages."""
         quota_bytes = self._space.quota_bytes
         if running.revision == self._store.compacted or not quota_bytes:
             return False
