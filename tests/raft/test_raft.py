@@ -14,11 +14,14 @@ from corum.raft import (
     Config,
     ConfState,
     Entry,
+    EntryType,
     Role,
     RoleChange,
     SoftState,
+    decode,
     encode,
 )
+from corum.raft.messages import ConfChangeCorrupt
 from raft.played import TICKS, Played, entries, told
 
 UP_TO_DATE = {"index": 10, "log_term": 2}
@@ -216,3 +219,28 @@ def test_reads_and_transfers_do_not_outlive_their_term(acknowledging: tuple[int,
     assert member.node.status().lead_transferee == 0
     member.elect(2)
     assert {beat.context for beat in member.tick()} == {b""}
+
+
+def test_a_change_of_a_type_that_etcd_never_proposes_is_corrupt() -> None:
+    _, data = encode(ConfChange(ConfChangeType.ADD_NODE, 4))
+    with pytest.raises(ConfChangeCorrupt, match="CONF_CHANGE_V2"):
+        decode(Entry(type=EntryType.CONF_CHANGE_V2, data=data))
+
+
+def test_a_new_term_restarts_the_timer_and_a_new_leader_has_a_whole_timeout() -> None:
+    member = Played()
+    member.tick(3)
+    member.hear("APP_RESP", term=3)
+    assert member.node.election_elapsed == 0
+    member.node.campaign()
+    member.sent()
+    member.hear("PRE_VOTE_RESP", term=4)
+    member.tick(TICKS - 1)
+    member.hear("VOTE_RESP")
+    member.tick(TICKS - 1)
+    assert (member.role, member.node.progress[1].match) == (Role.LEADER, 11)
+
+
+def test_an_outdated_rejection_of_a_probe_changes_nothing() -> None:
+    progress = Played().elect().node.progress[2]
+    assert (progress.rejected(5, 0), progress.next) == (False, 11)

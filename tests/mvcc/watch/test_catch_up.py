@@ -243,3 +243,48 @@ def test_a_long_revision_that_is_compacted_meanwhile_is_not_sent_in_part() -> No
     assert scene.step() + scene.step() == []
     scene.store.compacted = 3
     assert scene.steps() == [[(1, "compacted")]]
+
+
+# ---- who shares a sweep, and who waits for none
+
+
+def test_a_sweep_that_has_not_begun_starts_at_its_oldest_watcher() -> None:
+    scene = Scene(6, **FAR)
+    for stream, start in ((1, 3), (2, 2)):
+        scene.watch(stream, start)
+    assert scene.steps() == [[(1, [3, 4, 5, 6, 7]), (2, [2, 3, 4, 5, 6, 7])]]
+
+
+def test_a_sweep_that_has_met_damage_takes_no_further_watcher() -> None:
+    scene = Scene(12, slice_watchers_max=1, **FAR)
+    for stream in range(5):
+        scene.watch(stream, 2, b"other")
+    read, scene.store.changes_since = scene.store.changes_since, damaged
+    scene.step()
+    scene.store.changes_since = spy = Mock(wraps=read)
+    for stream in range(5):
+        scene.hub.blocked(stream)
+    for stream in (7, 8):
+        scene.watch(stream, 2)
+    assert (len(scene.all_responses()), spy.call_count) == (2, 1)
+
+
+def test_a_parked_watcher_that_is_canceled_does_not_come_back() -> None:
+    scene = Scene(2)
+    for watch_id in (1, 2):
+        scene.watch(1, 2, watch_id=watch_id)
+    scene.hub.blocked(1)
+    assert scene.steps() == []
+    scene.hub.cancel(1, 1)
+    scene.hub.unblocked(1)
+    assert scene.steps() == [[(1, [2, 3])]]
+    assert scene.step() == []
+
+
+def test_steps_are_full_beside_as_many_unread_streams_as_are_allowed() -> None:
+    scene = beside_unread(UNREAD_STREAMS_MAX)
+    scene.hub.blocked(100)
+    scene.hub.unblocked(100)
+    scene.hub.blocked(100)
+    scene.watch(1, 2)
+    assert len(scene.steps()) == 1

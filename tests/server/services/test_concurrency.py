@@ -53,7 +53,6 @@ def is_idle(member: Member) -> bool:
 @both
 def test_a_caller_without_a_lease_gets_one(member: Member, path: str) -> None:
     call = begin(member, path, name=b"n")
-    member.turn()
     assert outcome(member, path, call).header.revision == 2
     (kv,) = member.ask(KV + "Range", key=b"n/", range_end=b"n0").kvs
     assert kv.key == b"n/%x" % kv.lease
@@ -69,7 +68,6 @@ def test_a_key_stays_if_its_client_left_before_it_existed(
         member.ask(path, name=b"n", lease=1)
     call = queue(member, path, name=b"n", lease=2)
     member.turn(0, member.node.context.streams.of(call).gone)
-    member.turn()
     assert (b"n/2" in keys(member), outcome(member, path, call), is_idle(member)) == (
         True,
         None,
@@ -81,7 +79,6 @@ def test_a_key_stays_if_its_client_left_before_it_existed(
 def test_a_caller_that_leaves_during_its_grant_gets_no_key(member: Member, path: str) -> None:
     call = queue(member, path, name=b"n")
     member.turn(0, member.node.context.streams.of(call).gone)
-    member.turn()
     assert (keys(member), is_idle(member)) == ([], True)
 
 
@@ -95,7 +92,6 @@ def test_a_key_that_nobody_can_name_goes_with_its_client(
     call = queue(member, path, name=b"n")
     step_until(member, lambda: len(member.node.stores.lessor) == 4)
     member.turn(0, member.node.context.streams.of(call).gone)
-    member.turn()
     assert (keys(member), is_idle(member)) == ([b"n/1"] * is_held, True)
 
 
@@ -131,7 +127,6 @@ def test_a_waiter_whose_key_was_replaced_fails_and_leaves_the_new_key(
     member.ask(KV + "DeleteRange", key=b"n/2")
     member.ask(KV + "Put", key=b"n/2")
     member.ask(LEASE + "LeaseRevoke", ID=1)
-    member.turn()
     assert (member.transport.failures[call], keys(member)) == ((errors.UNKNOWN, text), [b"n/2"])
 
 
@@ -153,8 +148,7 @@ def test_a_proclamation_keeps_the_lease_or_gets_a_new_one(member: Member) -> Non
     member.ask(ELECTION + "Proclaim", leader=leader)
     assert member.ask(ELECTION + "Leader", name=b"n").kv.lease == 1
     leader.lease = 0
-    begin(member, ELECTION + "Proclaim", leader=leader)
-    member.turn()
+    member.ask(ELECTION + "Proclaim", leader=leader)
     assert member.ask(ELECTION + "Leader", name=b"n").kv.lease > 3
 
 
@@ -192,8 +186,6 @@ def test_a_caller_needs_to_read_the_queue_and_to_write_its_key(member: Member, p
     meta = http_meta(member.log_in("a"), None)
     for lease in (1, 2):
         call = begin(member, path, meta, name=b"n", lease=lease)
-        for _ in range(2):
-            member.turn()
         assert outcome(member, path, call) == errors.AUTH_PERMISSION_DENIED.text
     assert keys(member, member.log_in("root")) == []
 

@@ -17,8 +17,6 @@ LEADER = ELECTION + "Leader"
 def run(member: Member, recipe: Any) -> None:
     call = MultiStepCall(member.services.lock.context, 1, GRPC, streams=True)
     member.turn(0, lambda: call.start(recipe(call)))
-    for _ in range(8):
-        member.turn()
 
 
 def test_a_bug_in_a_recipe_is_reported_and_ends_only_its_call(member: Member) -> None:
