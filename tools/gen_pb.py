@@ -47,7 +47,7 @@ TAGGED = {
         ResponseOp Compare TxnRequest:TXN TxnResponse WatchRequest WatchCreateRequest:WATCH_CREATE
         WatchResponse LeaseGrantResponse LeaseLeasesResponse LeaseStatus AlarmMember AlarmResponse
         AuthStatusResponse AuthenticateResponse AuthRoleGetResponse AuthUserListResponse
-        InternalRaftRequest:INTERNAL RequestHeader Request:V2 Metadata""",
+        InternalRaftRequest:INTERNAL RequestHeader Request:V2 Metadata SnapshotResponse""",
     "authpb": "User UserAddOptions Role Permission",
     "leasepb": "Lease",
     "v3lockpb": "LockResponse",

@@ -26,7 +26,7 @@ MAY_USE_ANY: Final = ("src/corum/server/core/callers.py",)
 CORES: Final = (
     *("raft", "mvcc", "auth", "v2store", "membership"),
     *("lease.py", "backend/memory_backend.py", "backend/backend.py"),
-    *("backend/layers.py", "backend/layered.py"),
+    *("backend/chunks.py", "backend/layers.py", "backend/layered.py"),
     *("recipes/balance.py", "recipes/range_state.py", "recipes/stm_sets.py"),
     *("api/http/gateway.py", "api/http/json_messages.py", "api/http/rules.py"),
     *("common/browsers.py", "api/http/origins.py"),

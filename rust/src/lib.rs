@@ -72,6 +72,7 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("PageDamage", module.py().get_type::<pages::python::PageDamage>())?;
     module.add_class::<pages::python::Pages>()?;
     module.add_class::<pages::python::Table>()?;
+    module.add_class::<pages::python::Chunk>()?;
     module.add_function(wrap_pyfunction!(log::crc::crc32c, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::log_frames, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::log_records, module)?)?;

@@ -58,7 +58,7 @@ Units are in the names: `_ms` milliseconds, `_ns` nanoseconds, `_bytes` bytes. 0
 """
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Any, ClassVar, Final, Literal, final
 
 __all__ = [
@@ -724,6 +724,9 @@ class Table:
     def values(
         self, start: bytes, end: bytes | None, limit: int, /
     ) -> tuple[list[bytes], bytes | None]: ...
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int, /) -> Chunk:
+        """Read and check rows without the GIL and past the cache; see `Reader.chunk`."""
+
     def gather(
         self,
         keys: list[bytes],
@@ -742,6 +745,17 @@ class Table:
     def entries(self) -> int: ...
     def pages(self) -> int: ...
     def close(self) -> None: ...
+
+@final
+class Chunk:
+    """Checked rows in the extension's memory, as a `backend.chunks.Chunk`."""
+
+    @property
+    def rest(self) -> bytes | None: ...
+    def keys(self) -> list[bytes]: ...
+    def sizes(self) -> list[int]: ...
+    def rows(self) -> list[tuple[bytes, bytes]]: ...
+    def crc32c(self, crc: int, without: Container[bytes] | None = None, /) -> int: ...
 
 @final
 class Pieces:

@@ -7,7 +7,8 @@ import shutil
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
+from itertools import chain
 from pathlib import Path
 
 import lmdb
@@ -133,6 +134,9 @@ def test_no_damage_changes_a_row_now_or_after_further_commits(tmp_path: Path) ->
             refused += 1
             with pytest.raises(BackendCorrupt):
                 read(path)
+            with suppress(BackendCorrupt), closing(LmdbBackend(path, durable=False)) as backend:
+                for name in NAMES:
+                    assert list(chain(*backend.bucket(name).scan())) == before[name]
             continue
         with closing(LmdbBackend(path, durable=False)) as backend:
             assert content(backend) == before

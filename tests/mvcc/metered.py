@@ -42,6 +42,12 @@ class _MeteredRows:
     def range(self, start, end, limit):
         return [(key, self.get(key)) for key in self.keys(start, end, limit)]
 
+    def chunk(self, start, end, rows_max, bytes_max):
+        chunk = self._base.chunk(start, end, rows_max, bytes_max)
+        self._meter.rows += len(chunk.keys())
+        self._meter.fetched_bytes += sum(chunk.sizes())
+        return chunk
+
     def values(self, start, end, limit):
         self.range(start, end, limit)
         return self._base.values(start, end, limit)

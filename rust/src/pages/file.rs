@@ -7,6 +7,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use rustix::buffer::spare_capacity;
+use rustix::io::{pread, retry_on_intr};
+
 use crate::pages::cache::Cache;
 use crate::pages::format::{Block, Error, Large, Layout, META_BYTES, Page, Result, damage};
 
@@ -106,7 +109,7 @@ impl File {
         self.block(large.first, self.layout.head_bytes + large.bytes, source, check)
     }
 
-    /// Return checked bytes. Only bytes of a valid form get a checksum.
+    /// Return checked bytes.
     fn block(
         &self,
         number: u64,
@@ -122,21 +125,33 @@ impl File {
             }
         }
         let block = Arc::new(self.read(number, bytes, source)?);
-        if source == Source::Unchecked {
-            check_form(&block)?;
-        } else {
-            let found = checksum(&block);
-            if self.shared().sums.get(number as usize) != Some(&found) {
-                return damage(number, "does not match its checksum");
-            }
-        }
+        self.check(number, &block, source, || check_form(&block))?;
         if source == Source::CacheOrFile && bytes <= CACHED_PAGES_MAX * self.layout.page_bytes {
             self.shared().cache.offer(number, &block);
         }
         Ok(block)
     }
 
-    fn read(&self, number: u64, bytes: usize, source: Source) -> Result<Vec<u8>> {
+    /// Check the bytes of a block. Only bytes of a valid form get a checksum.
+    pub fn check(
+        &self,
+        number: u64,
+        bytes: &[u8],
+        source: Source,
+        check_form: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        if source == Source::Unchecked {
+            return check_form();
+        }
+        let found = checksum(bytes);
+        if self.shared().sums.get(number as usize) != Some(&found) {
+            return damage(number, "does not match its checksum");
+        }
+        Ok(())
+    }
+
+    /// Return bytes that the caller must `check`.
+    pub fn read(&self, number: u64, bytes: usize, source: Source) -> Result<Vec<u8>> {
         let offset = number.saturating_mul(self.layout.page_bytes as u64).min(1 << 62);
         let read = || {
             // A damaged length must not exhaust the memory.
@@ -149,8 +164,7 @@ impl File {
                     other => return other,
                 }
             }
-            let mut buffer = vec![0; bytes];
-            self.file.read_exact_at(&mut buffer, offset).map(|()| buffer)
+            read_new(&self.file, offset, bytes)
         };
         read().or_else(|error| unreadable(number, error))
     }
@@ -193,6 +207,19 @@ impl File {
             |group| self.shared().group(group).iter().flat_map(|s| s.to_le_bytes()).collect();
         changed.into_iter().map(|group| (group, stored(group))).collect()
     }
+}
+
+/// Like `read_exact_at`, into a new buffer. Zeroing that first would cost as much as the copy.
+fn read_new(file: &fs::File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+    let mut buffer = Vec::with_capacity(bytes);
+    while buffer.len() < bytes {
+        let at = offset + buffer.len() as u64;
+        if retry_on_intr(|| pread(file, spare_capacity(&mut buffer), at))? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+    }
+    buffer.truncate(bytes);
+    Ok(buffer)
 }
 
 /// Treat a missing or unreadable sector as damage. Other errors say nothing about the file.

@@ -5,13 +5,15 @@
 //! Python decides where the checksums are stored (`src/corum/backend/lmdb_checksums.py`).
 //!
 //! Read `format` (the bytes), `file` (checked reads) and its `cache`, `rows` (look-ups and ranges),
-//! `gather` (many values as one message), `walks` (computing and checking the checksums of whole
-//! trees), then `python`.
+//! `gather` (many values as one message), `scan` (reading ahead) for `chunks` (the rows of long
+//! jobs) and `walks` (computing and checking the checksums of whole trees), then `python`.
 
 mod cache;
+mod chunks;
 mod file;
 mod format;
 mod gather;
 pub mod python;
 mod rows;
+mod scan;
 mod walks;

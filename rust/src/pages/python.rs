@@ -8,6 +8,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
+use crate::pages::chunks::{self, Span};
 use crate::pages::file::{File, GROUP_PAGES, Source};
 use crate::pages::format::{Error, Page, Piece, Result, Tree};
 use crate::pages::gather::{Frame, Wanted, gather};
@@ -233,6 +234,19 @@ impl Table {
         })
     }
 
+    #[pyo3(signature = (start, end, rows_max, bytes_max, /))]
+    fn chunk(
+        &self,
+        py: Python<'_>,
+        start: &[u8],
+        end: Option<&[u8]>,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> PyResult<Chunk> {
+        let (file, span) = (self.share.file()?, Span { start, end, rows_max, bytes_max });
+        self.or_raise(py, py.detach(|| chunks::Chunk::read(&file, self.tree, &span))).map(Chunk)
+    }
+
     #[pyo3(signature = (keys, known, frame, bytes_max, /))]
     fn gather(
         &self,
@@ -267,5 +281,42 @@ impl Table {
 
     fn close(&self) {
         self.share.close();
+    }
+}
+
+/// Consecutive rows that have passed their check. They stay valid after their table is closed.
+#[pyclass(frozen, module = "corum._transport")]
+pub struct Chunk(chunks::Chunk);
+
+#[pymethods]
+impl Chunk {
+    #[getter]
+    fn rest(&self) -> Option<Vec<u8>> {
+        let (key, _) = self.0.rows.last().filter(|_| self.0.is_full)?;
+        Some([key.bytes(), b"\0"].concat())
+    }
+
+    fn keys<'py>(&self, py: Python<'py>) -> Vec<Bound<'py, PyBytes>> {
+        self.0.rows.iter().map(|(key, _)| PyBytes::new(py, key.bytes())).collect()
+    }
+
+    fn sizes(&self) -> Vec<usize> {
+        self.0.rows.iter().map(|(_, value)| value.1.len()).collect()
+    }
+
+    fn rows<'py>(&self, py: Python<'py>) -> Vec<(Bound<'py, PyBytes>, Bound<'py, PyBytes>)> {
+        let bytes = |piece: &Piece| PyBytes::new(py, piece.bytes());
+        self.0.rows.iter().map(|(key, value)| (bytes(key), bytes(value))).collect()
+    }
+
+    #[pyo3(signature = (crc, without = None, /))]
+    fn crc32c(&self, py: Python<'_>, crc: u32, without: Option<&Bound<PyAny>>) -> PyResult<u32> {
+        let mut parts = Vec::with_capacity(2 * self.0.rows.len());
+        for (key, value) in &self.0.rows {
+            if !without.map_or(Ok(false), |keys| keys.contains(PyBytes::new(py, key.bytes())))? {
+                parts.extend([key.bytes(), value.bytes()]);
+            }
+        }
+        Ok(py.detach(|| parts.into_iter().fold(crc, crc32c::crc32c_append)))
     }
 }

@@ -10,6 +10,7 @@ use crc32fast::Hasher;
 
 use crate::pages::file::{File, Source, checksum};
 use crate::pages::format::{Error, Large, Page, Result, Tree, Value, damage, u64_at};
+use crate::pages::scan::Scan;
 
 /// The flags of a tree that change the order or the form of its rows.
 const ORDER_FLAGS: u16 = 0x7e;
@@ -27,6 +28,7 @@ pub fn fingerprint(first: u64, pages: u64) -> Wrapping<u64> {
 /// One pass over a tree, in key order.
 pub struct Walk<'a> {
     file: &'a File,
+    scan: Scan<'a>,
     tree: Tree,
     source: Source,
     is_free_list: bool,
@@ -49,6 +51,7 @@ impl<'a> Walk<'a> {
     fn new(file: &'a File, tree: Tree, source: Source) -> Self {
         Walk {
             file,
+            scan: Scan::new(file, source),
             tree,
             source,
             is_free_list: false,
@@ -97,7 +100,7 @@ impl<'a> Walk<'a> {
     }
 
     fn visit(&mut self, number: u64, height: u16, start: &[u8], bounds: Bounds) -> Result<()> {
-        let page = self.file.page(number, height, self.source)?;
+        let page = self.scan.page(number, height)?;
         self.count(number, 1, &page.block);
         if self.source == Source::Unchecked && !self.is_in_order(&page, height, bounds) {
             return damage(number, "has keys that are out of order");
@@ -132,12 +135,13 @@ impl<'a> Walk<'a> {
             self.rest = Some(key.to_vec());
             return Ok(());
         }
-        let block;
+        let piece;
         let value = match leaf.value(index) {
             Value::Inline(range) => &leaf.block[range],
             Value::Large(large) => {
-                block = self.file.large(large, self.source)?;
-                self.count(large.first, layout.pages_of(&block, large.first)?, &block);
+                piece = self.scan.large(large)?;
+                let block = piece.bytes();
+                self.count(large.first, layout.pages_of(block, large.first)?, block);
                 &block[layout.head_bytes..]
             }
         };
@@ -215,8 +219,9 @@ impl Side {
 
     /// Read the pages, and replace them with those that they point to.
     fn descend(&mut self, file: &File, height: u16) -> Result<()> {
+        let mut scan = Scan::new(file, self.source);
         for number in std::mem::take(&mut self.pages) {
-            let page = file.page(number, height, self.source)?;
+            let page = scan.page(number, height)?;
             self.count(number, 1, &page.block);
             for index in 0..page.len() {
                 if height > 0 {
@@ -230,9 +235,11 @@ impl Side {
     }
 
     fn read_large(&mut self, file: &File) -> Result<()> {
+        let mut scan = Scan::new(file, self.source);
         for large in std::mem::take(&mut self.large) {
-            let block = file.large(large, self.source)?;
-            self.count(large.first, file.layout.pages_of(&block, large.first)?, &block);
+            let piece = scan.large(large)?;
+            let block = piece.bytes();
+            self.count(large.first, file.layout.pages_of(block, large.first)?, block);
         }
         Ok(())
     }

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
+from corum.backend.chunks import Chunk, Listed, rows_in
+
 Row = tuple[bytes, bytes]
 Data = dict[bytes, bytes | None]
 
@@ -21,7 +23,8 @@ _Slice = tuple[Data, list[bytes], int, int]
 _MISSING: Final = b"\0missing"  # compared by identity; no value is this object
 # up to this many new keys, single insertions are faster than sorting the whole list
 _INSORT_MAX: Final = 64
-SCAN_BYTES: Final = 1 << 20
+SCAN_BYTES: Final = 256 << 10
+"""A chunk of this size stays in the processor's cache while it is read, checked and used."""
 _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit
 
 
@@ -48,6 +51,8 @@ class Base(Protocol):
     def values(
         self, start: bytes, end: bytes | None, limit: int, /
     ) -> tuple[list[bytes], bytes | None]: ...
+
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int, /) -> Chunk: ...
 
     def last(self) -> Row | None: ...
 
@@ -279,18 +284,35 @@ class Reader:
             last = rows[-1]
         return last
 
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int) -> Chunk:
+        """Return the first rows of the range, up to the one that reaches either limit.
+
+        `bytes_max` counts the values. Deletions can leave a chunk empty although more rows follow.
+        """
+        chunk = self._base.chunk(start, end, rows_max, bytes_max)
+        slices = self._slices(start, chunk.rest or end)
+        if not slices:
+            return chunk
+        rows = chunk.rows()
+        keys, values = [row[0] for row in rows], [row[1] for row in rows]
+        keys, values, rest = _merged(keys, values, slices, rows_max)
+        return Listed(list(zip(keys, values, strict=True)), rows_max, bytes_max, rest or chunk.rest)
+
+    def chunks(
+        self, start: bytes = b"", end: bytes | None = None, rows: int = _CHUNK
+    ) -> Iterator[Chunk]:
+        """Yield the range in chunks that end after `rows` rows or `SCAN_BYTES`."""
+        rest: bytes | None = start
+        while rest is not None:
+            chunk = self.chunk(rest, end, rows, SCAN_BYTES)
+            rest = chunk.rest
+            yield chunk
+
     def scan(
         self, start: bytes = b"", end: bytes | None = None, rows: int = _CHUNK
     ) -> Iterator[list[Row]]:
-        """Yield the range in lists that end after `rows` rows or `SCAN_BYTES`."""
-        rest: bytes | None = start
-        while rest is not None:
-            keys, rest = self.keys(rest, end, rows)
-            values = self.get_some(keys[:rows], SCAN_BYTES)
-            if len(values) < len(keys):
-                rest = keys[len(values)]
-            if values:
-                yield list(zip(keys, values, strict=False))
+        """Like `chunks`, but yields non-empty lists of rows."""
+        return rows_in(self.chunks(start, end, rows))
 
     def _slices(self, start: bytes, end: bytes | None) -> list[_Slice]:
         """Locate the range in the sealed and then the pending layer, omitting empty results."""

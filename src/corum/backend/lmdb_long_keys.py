@@ -17,6 +17,7 @@ from struct import Struct
 from typing import Final
 
 from corum.backend import schema
+from corum.backend.chunks import Chunk, Listed
 from corum.backend.layers import Base, Data, Row
 from corum.backend.sorted_rows import SortedRows, values_of
 
@@ -145,6 +146,9 @@ class _Merged:
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
         return values_of(self.range(start, end, limit), limit)
+
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int) -> Chunk:
+        return Listed(self.range(start, end, rows_max), rows_max, bytes_max)
 
     def last(self) -> Row | None:
         return max(filter(None, (self._short.last(), self._long.last())), default=None)

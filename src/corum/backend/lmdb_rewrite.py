@@ -41,8 +41,7 @@ FREE_BYTES: Final = 16 * MIB
 """The old file is freed in steps of this size, because the log's syncs wait for each."""
 _JOB_WAIT_S: Final = 1.0
 _ROW_COST_BYTES: Final = 128
-_READ_ROWS: Final = 64
-"""Rows read at a time. The number is small because each may hold a megabyte."""
+_READ_ROWS: Final = 1_024
 _ORDER: Final = sorted(DATABASES, key=lambda name: name != schema.KEY)
 """The revisions come first, because they take longest and commits seldom change earlier ones."""
 
@@ -166,9 +165,11 @@ class Rewrite:
             yield name, dict(zip(keys, tables[name].get_many(keys), strict=True))
         left_bytes = self._thresholds.rewrite_bytes
         for name in _ORDER:
-            limit = min(_READ_ROWS * (16 if name in schema.OWN_BUCKETS else 1), left_bytes)
             data: Data = {}
-            while left_bytes > 0 and (rows := tables[name].range(places[name], None, limit)):
+            while left_bytes > 0:
+                limit = min(_READ_ROWS, left_bytes)
+                if not (rows := tables[name].chunk(places[name], None, limit, left_bytes).rows()):
+                    break
                 data.update(rows)
                 places[name] = rows[-1][0] + b"\0"
                 left_bytes -= sum([len(value) for _, value in rows]) + len(rows) * _ROW_COST_BYTES

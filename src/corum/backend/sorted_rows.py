@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
+from corum.backend.chunks import Chunk, Listed
 from corum.backend.layers import Data, Row
 
 
@@ -36,6 +37,9 @@ class SortedRows:
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
         return values_of(self.range(start, end, limit), limit)
+
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int) -> Chunk:
+        return Listed(self.range(start, end, rows_max), rows_max, bytes_max)
 
     def last(self) -> Row | None:
         return (self._sorted[-1], self._rows[self._sorted[-1]]) if self._sorted else None

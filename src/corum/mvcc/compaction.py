@@ -18,23 +18,25 @@ alive. The index rows follow, each bucket in its own order: dead keys, then the 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
-from itertools import chain
 from typing import Final, Protocol
 
 from corum._transport import crc32c
 from corum.backend import Backend, Reader, schema
+from corum.backend.chunks import Chunk
 from corum.common.values import MIB, value
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.index import ENDED, ENDED_BY, NEXT, Row
 from corum.mvcc.reads import ReadView
-from corum.mvcc.revision import MAIN, is_tombstone, stored_key
+from corum.mvcc.revision import MAIN, stored_key, tombstones_among
 from corum.mvcc.sweep import HISTORY_DISCOUNT, BucketOf, Sweep, after
 from corum.pb.codec.key_values import key_of
 
 SLICE_BYTES: Final = 4 * MIB
 _PAGE_BYTES: Final = 4_096
+_INLINE_BYTES: Final = _PAGE_BYTES // 2
 _HISTORY_ROW_BYTES: Final = 128  # with its share of a half-empty page
 _NEIGHBOUR_ROWS: Final = 400  # more than three pages of `_PAGE_BYTES` hold
 
@@ -80,23 +82,18 @@ class _Hash:
         self._crc_if_none_kept = self._crc if is_previous_done else None
         self._keeps_any = False
 
-    def add(self, rows: list[Row], gone: set[bytes]) -> None:
-        self._keeps_any |= len(gone) < len(rows)
-        if rows and rows[0][0] < self._newer:
-            rows = [row for row in rows if row[0] >= self._newer or not is_tombstone(row[0])]
+    def add(self, chunk: Chunk, revisions: list[bytes], gone: set[bytes]) -> None:
+        """`revisions` are the chunk's keys."""
+        self._keeps_any |= len(gone) < len(revisions)
+        older = revisions[: bisect_left(revisions, self._newer)]
+        unhashed = set(tombstones_among(older))
         if not self._keeps_any and self._crc_if_none_kept is not None:
-            self._crc_if_none_kept = _crc_of(rows, self._crc_if_none_kept)
-        if rows and rows[0][0] < self._newer:
-            rows = [row for row in rows if row[0] >= self._newer or row[0] not in gone]
-        self._crc = _crc_of(rows, self._crc)
+            self._crc_if_none_kept = chunk.crc32c(self._crc_if_none_kept, unhashed)
+        self._crc = chunk.crc32c(self._crc, unhashed | gone.intersection(older))
 
     @property
     def result(self) -> int | None:
         return self._crc if self._keeps_any else self._crc_if_none_kept
-
-
-def _crc_of(rows: list[Row], crc: int) -> int:
-    return crc32c(b"".join(chain.from_iterable(rows)), crc)
 
 
 class Compaction:
@@ -145,18 +142,19 @@ class Compaction:
         return self._history(bucket(schema.HISTORY), rows_max)
 
     def _revisions(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:
-        rows, gone = self._sweep.read(bucket, rows_max, bytes_max)
-        kept = stored_key(self.revision, 0)
-        gone.update([stored for stored, _ in rows if is_tombstone(stored) and stored < kept])
+        chunk, gone = self._sweep.read(bucket, rows_max, bytes_max)
+        revisions, kept = chunk.keys(), stored_key(self.revision, 0)
+        gone.update(tombstones_among(revisions[: bisect_left(revisions, kept)]))
         if self._hash is not None:
-            self._hash.add(rows, gone)
+            self._hash.add(chunk, revisions, gone)
         # A large value has pages of its own, which are not rewritten.
-        leaf_bytes = sum([min(len(kv), _PAGE_BYTES // 2) for _, kv in rows]) + 32 * len(rows)
+        inline = [size if size < _INLINE_BYTES else _INLINE_BYTES for size in chunk.sizes()]
+        leaf_bytes = sum(inline) + 32 * len(revisions)
         rewritten = min(leaf_bytes, len(gone) * _PAGE_BYTES)
         if gone:
             # LMDB also changes a page's neighbours, and a commit that changes a damaged page ends
             # the member. This read checks the following pages first.
-            bucket(schema.KEY).keys(rows[-1][0], None, _NEIGHBOUR_ROWS)
+            bucket(schema.KEY).keys(revisions[-1], None, _NEIGHBOUR_ROWS)
         return Deletions(self._sweep.effort, rewritten, sorted(gone))
 
     def _dead_keys(self, dead: Reader, start: bytes, limit: int) -> Deletions:

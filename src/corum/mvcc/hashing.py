@@ -7,20 +7,18 @@ everything, so a member runs their `steps` in slices.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
 from contextlib import closing
-from itertools import chain
 from typing import Final, Generic, TypeVar
 
 from corum._transport import crc32c
 from corum.backend import schema
+from corum.backend.chunks import Chunk
 from corum.common import progress
 from corum.common.steps import Steps, complete
 from corum.common.values import value
 from corum.mvcc.cursor import PIECE_BYTES, Cursor
 from corum.mvcc.held_view import HeldView
-from corum.mvcc.index import Row
-from corum.mvcc.revision import is_tombstone, main_of, stored_key
+from corum.mvcc.revision import is_tombstone, main_of, stored_key, tombstones_among
 from corum.mvcc.sweep import Sweep
 from corum.pb.codec.key_values import decode_kv, key_of
 from corum.pb.codec.requests import RangeOptions
@@ -39,8 +37,9 @@ class HashKv:
     hash_revision: int
 
 
-def _over(rows: Iterable[Row], crc: int) -> int:
-    return crc32c(b"".join(chain.from_iterable(rows)), crc)
+def _report(chunk: Chunk, revision: int) -> None:
+    if chunk.rest is not None:
+        progress.report(_STEP, main_of(chunk.rest), revision)
 
 
 class Job(ABC, Generic[T]):
@@ -80,14 +79,14 @@ class HashKvJob(Job[HashKv]):
             at = revision if (yield from self._keeps_any()) else compacted
             sweep = Sweep(at, stored_key(compacted + 1, 0), limits)
             while not sweep.done:
-                rows, gone = sweep.read(held.bucket, limits.chunk_keys, PIECE_BYTES)
-                crc = _over([r for r in rows if len(r[0]) == 17 and r[0] not in gone], crc)
-                progress.report(_STEP, main_of(rows[-1][0]) if rows else 0, revision)
+                chunk, gone = sweep.read(held.bucket, limits.chunk_keys, PIECE_BYTES)
+                crc = chunk.crc32c(crc, gone.union(tombstones_among(chunk.keys())))
+                _report(chunk, revision)
                 yield
         if revision > 0:
-            for rows in held.revisions(max(compacted + 1, 0), revision):
-                crc = _over(rows, crc)
-                progress.report(_STEP, main_of(rows[-1][0]), revision)
+            for chunk in held.chunks(max(compacted + 1, 0), revision):
+                crc = chunk.crc32c(crc)
+                _report(chunk, revision)
                 yield
         return HashKv(crc, compacted, revision)
 
@@ -125,10 +124,7 @@ class HashJob(Job[int]):
         crc = 0
         for name, scan in self.held.etcd_buckets().items():
             crc = crc32c(name.encode(), crc)
-            for rows in scan():
-                kept = rows
-                if name == schema.META:
-                    kept = [row for row in rows if row[0] not in schema.UNHASHED_META]
-                crc = _over(kept, crc)
+            for chunk in scan():
+                crc = chunk.crc32c(crc, schema.UNHASHED_META if name == schema.META else None)
                 yield
         return crc

@@ -15,6 +15,8 @@ from typing import Final, Protocol
 
 from corum import errors
 from corum.backend import Backend, Reader, View, schema
+from corum.backend.chunks import Chunk, rows_in
+from corum.backend.layers import SCAN_BYTES
 from corum.mvcc.index import Row
 from corum.mvcc.reads import ReadView
 from corum.mvcc.revision import stored_key
@@ -112,22 +114,26 @@ class HeldView:
     def bucket(self, name: str) -> Reader:
         return self.view.bucket(name)
 
-    def revisions(self, first: int = 0, last: int | None = None) -> Iterator[list[Row]]:
-        """Yield the rows of these main revisions in batches. The view may change between them."""
-        start = stored_key(first, 0)
+    def chunks(self, first: int = 0, last: int | None = None) -> Iterator[Chunk]:
+        """Yield the rows of these main revisions. The view may change between two chunks."""
+        start: bytes | None = stored_key(first, 0)
         end = stored_key((self.revision if last is None else last) + 1, 0)
-        limit = chunk = self.reads.thresholds.chunk_keys
-        while rows := next(self.bucket(schema.KEY).scan(start, end, limit), None):
-            start = rows[-1][0] + b"\0"
-            limit = min(chunk, len(rows) * 5 // 4 + 1)  # large values end a batch early
-            yield rows
+        rows_max = self.reads.thresholds.chunk_keys
+        while start is not None:
+            chunk = self.bucket(schema.KEY).chunk(start, end, rows_max, SCAN_BYTES)
+            start = chunk.rest
+            yield chunk
 
-    def etcd_buckets(self) -> dict[str, Callable[[], Iterator[list[Row]]]]:
+    def revisions(self, first: int = 0, last: int | None = None) -> Iterator[list[Row]]:
+        """Like `chunks`, but yields non-empty lists of rows."""
+        return rows_in(self.chunks(first, last))
+
+    def etcd_buckets(self) -> dict[str, Callable[[], Iterator[Chunk]]]:
         """Return a repeatable scan of each of etcd's buckets. Call it in the job's first step.
 
         Only `key` has revisions. The others are copied; a member holds them in memory anyway.
         """
         return {
-            name: self.revisions if name == schema.KEY else list(self.bucket(name).scan()).__iter__
+            name: self.chunks if name == schema.KEY else list(self.bucket(name).chunks()).__iter__
             for name in schema.ETCD_BUCKETS
         }

@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from corum.backend import schema
+from corum.backend.chunks import Chunk, Listed
 from corum.backend.layers import Base, Data, Row
 from corum.backend.sorted_rows import values_of
 from corum.mvcc.index import DEAD, SUB
@@ -137,6 +138,9 @@ class _Records:
     ) -> tuple[list[bytes], bytes | None]:
         return values_of(self.range(start, end, limit), limit)
 
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int) -> Chunk:
+        return Listed(self.range(start, end, rows_max), rows_max, bytes_max)
+
     def last(self) -> Row | None:
         row = self._base.last()
         return None if row is None else self._deletion.applied([row])[0]
@@ -175,6 +179,11 @@ class _Tombstones:
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
         return values_of(self.range(start, end, limit), limit)
+
+    def chunk(self, start: bytes, end: bytes | None, rows_max: int, bytes_max: int) -> Chunk:
+        chunk = self._base.chunk(start, end, rows_max, bytes_max)
+        stones = [] if chunk.rest else self._deletion.tombstones(start, end, rows_max)
+        return Listed(chunk.rows() + stones, rows_max, bytes_max) if stones else chunk
 
     def last(self) -> Row | None:
         return self._deletion.tombstones(self._deletion.last, None, 1)[0]

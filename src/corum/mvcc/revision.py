@@ -50,3 +50,7 @@ def main_of(stored: bytes) -> int:
 
 def is_tombstone(stored: bytes) -> bool:
     return len(stored) > REVISION_BYTES
+
+
+def tombstones_among(revisions: list[bytes]) -> list[bytes]:
+    return [stored for stored in revisions if len(stored) > REVISION_BYTES]

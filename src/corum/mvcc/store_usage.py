@@ -33,7 +33,8 @@ def measure_store(held: HeldView, query: Query, read: Callable[[int], None]) -> 
     tally, prefix, limits = Tally(query), query.prefix, held.reads.thresholds
     sweep = Sweep(held.revision, stored_key(held.revision + 1, 0), limits)
     while not sweep.done:
-        rows, superseded = sweep.read(held.bucket, limits.chunk_keys, PIECE_BYTES)
+        chunk, superseded = sweep.read(held.bucket, limits.chunk_keys, PIECE_BYTES)
+        rows = chunk.rows()
         for revision, row in rows:
             key = key_of(row)
             if key and key.startswith(prefix):

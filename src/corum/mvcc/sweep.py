@@ -12,10 +12,12 @@ revision before its index rows.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from corum.backend import Reader, schema
+from corum.backend.chunks import Chunk, Listed
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.index import ENDED, ENDED_BY, LAST_STORED, NEXT, STORED, Row
 from corum.mvcc.revision import MAIN, stored_key
@@ -26,10 +28,10 @@ BucketOf = Callable[[str], Reader]
 
 HISTORY_DISCOUNT: Final = 8
 """This many rows of the history cost as much as one revision."""
-_READ_ROWS: Final = 64
-"""Revisions read at a time. The number is small because each may hold a megabyte."""
+_NO_ROWS: Final = Listed([], 1, 1)
 _STORED_BYTES: Final = STORED.stop
 _GROUP: Final = slice(0, 7)  # 256 main revisions
+_GROUP_END: Final = b"\xff\xff"  # after the rest of each stored key of a group
 _GROUP_COST_BYTES: Final = 150
 
 
@@ -59,17 +61,19 @@ class _Superseded:
                 self._free_bytes += len(groups.pop(name)) + _GROUP_COST_BYTES
                 self.end = name
 
-    def among(self, rows: list[Row]) -> set[bytes]:
-        """Return the superseded ones of these rows. Rows must be asked for in ascending order."""
+    def among(self, revisions: list[bytes]) -> set[bytes]:
+        """Return the superseded ones of these stored keys, which must come in ascending order."""
         found: set[bytes] = set()
         name, members = self._unpacked
-        for stored, _ in rows:
-            if stored[_GROUP] != name:
-                name = stored[_GROUP]
+        low = 0
+        while low < len(revisions):
+            if revisions[low][_GROUP] != name:
+                name = revisions[low][_GROUP]
                 packed, size = bytes(self._groups.pop(name, b"")), _STORED_BYTES
                 members = {packed[at : at + size] for at in range(0, len(packed), size)}
-            if stored[STORED] in members:
-                found.add(stored)
+            high = bisect_left(revisions, name + _GROUP_END, low)
+            found.update([stored for stored in revisions[low:high] if stored[STORED] in members])
+            low = high
         self._unpacked = name, members
         return found
 
@@ -92,7 +96,7 @@ class Sweep:
         self.effort = 0
         """The cost of the last slice, in revisions."""
 
-    def read(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> tuple[list[Row], set[bytes]]:
+    def read(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> tuple[Chunk, set[bytes]]:
         """Return the next rows, and the stored keys of the superseded ones among them.
 
         There are no rows while the sweep reads the index. After an error it cannot go on.
@@ -103,7 +107,7 @@ class Sweep:
         finally:
             self._bucket = None
 
-    def _run(self) -> Iterator[tuple[list[Row], set[bytes]]]:
+    def _run(self) -> Iterator[tuple[Chunk, set[bytes]]]:
         at: bytes | None = b""
         while at is not None:
             superseded = _Superseded(at, self._end, self._superseded_bytes_max)
@@ -114,12 +118,14 @@ class Sweep:
                     found, rest = collect(rest)
                     superseded.add(found)
                     self.effort = 0 if rest is None else self._rows_max
-                    yield [], set()
+                    yield _NO_ROWS, set()
             while at is not None:
-                rows, at = self._revisions(at, superseded.end)
-                self.effort = len(rows)
+                limits = self._rows_max, self._bytes_max
+                chunk = self._reader(schema.KEY).chunk(at, superseded.end, *limits)
+                revisions, at = chunk.keys(), chunk.rest
+                self.effort = len(revisions)
                 self.done = at is None and superseded.end == self._end
-                yield rows, superseded.among(rows)
+                yield chunk, superseded.among(revisions)
             at = None if self.done else superseded.end
 
     def _reader(self, name: str) -> Reader:
@@ -141,20 +147,6 @@ class Sweep:
         ended = [row for _, row in rows if row[ENDED] <= bound]
         stones = [row[ENDED_BY][STORED] for row in ended if row[ENDED_BY] and row[NEXT] <= bound]
         return [row[STORED] for row in ended] + stones, after(rows, limit)
-
-    def _revisions(self, start: bytes, end: bytes) -> tuple[list[Row], bytes | None]:
-        key = self._reader(schema.KEY)
-        rows: list[Row] = []
-        size = 0
-        while len(rows) < self._rows_max and size < self._bytes_max:
-            limit = min(_READ_ROWS, self._rows_max - len(rows))
-            part = key.range(start, end, limit)
-            rows += part
-            if len(part) < limit:
-                return rows, None
-            size += sum([len(kv) for _, kv in part])
-            start = part[-1][0] + b"\0"
-        return rows, start
 
 
 def after(rows: list[Row], limit: int) -> bytes | None:

@@ -204,6 +204,11 @@ def test_other_responses(lease, member, flag, names, permissions, one) -> None:
         (responses.lock_body(one.key), lockpb.LockResponse(key=one.key)),
         (responses.campaign_body(wire(leader)), electionpb.CampaignResponse(leader=leader)),
         (responses.leader_body(wire(one)), electionpb.LeaderResponse(kv=one)),
+        (responses.snapshot_response(0, b"x", b""), rpc.SnapshotResponse(blob=b"x")),
+        (
+            responses.snapshot_response(1 << 35, memoryview(bytes(1 << 15)), b"3.6.0"),
+            rpc.SnapshotResponse(remaining_bytes=1 << 35, blob=bytes(1 << 15), version="3.6.0"),
+        ),
     ):
         assert ours == wire(theirs)
 

@@ -10,6 +10,7 @@ import pytest
 
 from corum import errors
 from corum.backend import BackendCorrupt
+from corum.backend.chunks import Listed
 from corum.server.upkeep.maintenance import Downloads, Hashing
 from corum.server.upkeep.snapshot_stream import BLOB_BYTES, PIECES, STALLED
 from support.stage import SECOND, Stage, taken
@@ -23,7 +24,8 @@ class Downloading(Stage):
     def __init__(self) -> None:
         super().__init__()
         rows = [(b"k", bytes(2 * PIECES * BLOB_BYTES))]
-        self.held = Mock(**{"etcd_buckets.return_value": {"key": lambda: iter([rows])}})
+        chunk = Listed(rows, len(rows), 1 << 30)
+        self.held = Mock(**{"etcd_buckets.return_value": {"key": lambda: iter([chunk])}})
         self.set(now_ns=SECOND)
         Downloads(self, Mock(hold_all=lambda: self.held)).send_to_client(7, "3.7.0")
         self.stream = self.streams.of(7)

@@ -12,10 +12,10 @@ buckets comes last. No freelist is written: etcd never writes one, and bbolt reb
 from __future__ import annotations
 
 import hashlib
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, pairwise
+from itertools import accumulate, chain, pairwise
 from pathlib import Path
-from struct import Struct
 from typing import Final, NamedTuple
 
 from corum._transport import crc32c
@@ -29,6 +29,7 @@ from corum.backend.bbolt.format import (
     HEADER,
     HEADER_BYTES,
     LEAF,
+    LEAF_ELEMENT,
     MAGIC,
     META,
     META_BODY,
@@ -59,7 +60,7 @@ class Source(NamedTuple):
 _CHUNK_BYTES: Final = 64 * 1024
 _PLAN_PAGES: Final = 64
 _LARGE_ROW_BYTES: Final = PAGE_BYTES // 4
-_LARGE_LEAF_BYTES: Final = 8 * PAGE_BYTES
+_LARGE_LEAF_BYTES: Final = 16 * PAGE_BYTES
 
 Child = tuple[bytes, int]  # smallest key, page
 
@@ -114,14 +115,12 @@ class Image:
         """
         layout = _Layout()
         parts = [self._meta(0), self._meta(1)]
-        waiting, crc = len(parts) * PAGE_BYTES, 0
+        written = crc = 0  # `written` counts pages
         for page in chain.from_iterable(map(layout.pages, self._sources)):
-            rendered = _render(page)
-            parts += rendered
-            waiting += sum(map(len, rendered))
-            if waiting >= least_bytes:
+            parts += _render(page)
+            if (layout.next - written) * PAGE_BYTES >= least_bytes:
                 yield (chunk := b"".join(parts))
-                parts, waiting, crc = [], 0, crc32c(chunk, crc)
+                parts, written, crc = [], layout.next, crc32c(chunk, crc)
         if layout != self._layout:
             raise BboltError("the rows changed between two passes over them")
         chunk, catalog = b"".join(parts), b"".join(_leaf_page(layout.next, self._catalog, NESTED))
@@ -236,41 +235,44 @@ def _leaf_groups(lists: Iterable[Sequence[Row]]) -> Iterator[tuple[list[Row], in
     As in bbolt's own files, large rows share a leaf with overflow pages. A leaf for each would take
     twice the time to write, and a third more space.
     """
-    group: list[Row] = []
-    used, limit = HEADER_BYTES, PAGE_BYTES
-    for rows in lists:
-        for row in rows:
-            need = ELEMENT_BYTES + len(row[0]) + len(row[1])
-            if used + need > limit and group:
-                yield group, used
-                group, used, limit = [], HEADER_BYTES, PAGE_BYTES
-            if need > _LARGE_ROW_BYTES:
-                limit = _LARGE_LEAF_BYTES
-            group.append(row)
-            used += need
-    yield group, used
+    rows: list[Row] = []
+    used = 0
+    for more in lists:
+        rows += more
+        needs = [ELEMENT_BYTES + len(key) + len(value) for key, value in rows]
+        ends, low = [0, *accumulate(needs)], 0
+        while low < len(rows):
+            start = ends[low] - HEADER_BYTES
+            high = bisect_right(ends, start + PAGE_BYTES, low + 2) - 1
+            if max(needs[low:high]) > _LARGE_ROW_BYTES:
+                high = bisect_right(ends, start + _LARGE_LEAF_BYTES, high + 1) - 1
+            if high == len(rows):  # the next list may add to this leaf
+                break
+            yield rows[low:high], ends[high] - start
+            low = high
+        rows, used = rows[low:], ends[-1] - ends[low]
+    yield rows, HEADER_BYTES + used
 
 
 def _render(page: _LeafPlan | _BranchPlan) -> list[bytes]:
     """Encode a page as a list of parts, so that values are copied only when a chunk is joined."""
-    match page:
-        case _LeafPlan(number, rows):
-            if len(rows) > 1 and is_unordered(rows):
-                raise BboltError(f"the rows for page {number} are not in order")
-            return _leaf_page(number, rows, 0)
-        case _BranchPlan(number, children):
-            return _branch_page(number, children)
+    if isinstance(page, _BranchPlan):
+        return _branch_page(*page)
+    if is_unordered(page.rows):
+        raise BboltError(f"the rows for page {page.number} are not in order")
+    return _leaf_page(page.number, page.rows, 0)
 
 
 def _leaf_page(number: int, rows: Sequence[Row], flags: int) -> list[bytes]:
-    elements: list[int] = []
+    elements: list[bytes] = []
     position = len(rows) * ELEMENT_BYTES  # from this element to its key
+    pack = LEAF_ELEMENT.pack
     for key, value in rows:
         key_bytes, value_bytes = len(key), len(value)
-        elements += (flags, position, key_bytes, value_bytes)
+        elements.append(pack(flags, position, key_bytes, value_bytes))
         position += key_bytes + value_bytes - ELEMENT_BYTES
-    head = Struct(f"<{len(elements)}I").pack(*elements)
-    return _page_parts(number, LEAF, len(rows), [head, *chain.from_iterable(rows)])
+    elements += chain.from_iterable(rows)
+    return _page_parts(number, LEAF, len(rows), elements, position)
 
 
 def _branch_page(number: int, children: Sequence[Child]) -> list[bytes]:
@@ -280,11 +282,12 @@ def _branch_page(number: int, children: Sequence[Child]) -> list[bytes]:
         elements.append(BRANCH_ELEMENT.pack(position, len(key), child))
         position += len(key) - ELEMENT_BYTES
     keys = [key for key, _ in children]
-    return _page_parts(number, BRANCH, len(children), elements + keys)
+    return _page_parts(number, BRANCH, len(children), elements + keys, position)
 
 
-def _page_parts(number: int, kind: int, count: int, body: list[bytes]) -> list[bytes]:
-    used = HEADER_BYTES + sum(map(len, body))
+def _page_parts(number: int, kind: int, count: int, body: list[bytes], size: int) -> list[bytes]:
+    """`size` is that of the keys and values."""
+    used = HEADER_BYTES + count * ELEMENT_BYTES + size
     pages = _pages(used)
     header = HEADER.pack(number, kind, count, pages - 1)
     return [header, *body, bytes(pages * PAGE_BYTES - used)]

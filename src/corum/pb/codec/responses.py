@@ -13,7 +13,7 @@ from corum.pb.codec.headers import revision_only
 from corum.pb.codec.records import Permission, alarm_bytes, permission_fields
 from corum.pb.codec.results import DeleteResult, PutResult, RangeResult, TxnResult
 from corum.pb.text import bytes_of
-from corum.pb.varints import optional_number, sized, varint
+from corum.pb.varints import optional_content, optional_number, sized, varint
 
 _ONE_KEY: Final = tag_bytes.RANGE_RESPONSE_COUNT + varint(1)
 _SUCCEEDED: Final = tag_bytes.TXN_RESPONSE_SUCCEEDED + varint(1)
@@ -162,6 +162,18 @@ def role_body(permissions: Iterable[Permission]) -> bytes:
 def names_body(names: Iterable[str]) -> bytes:
     """Encode a list of users or roles, or the roles of a user: all three have the same tag."""
     return b"".join([tag_bytes.AUTH_USER_LIST_RESPONSE_USERS + sized(bytes_of(n)) for n in names])
+
+
+def snapshot_response(remaining_bytes: int, blob: bytes | memoryview, version: bytes) -> bytes:
+    """Encode a SnapshotResponse. Protobuf would copy the blob, which is not empty, four times."""
+    return b"".join(
+        (
+            optional_number(tag_bytes.SNAPSHOT_RESPONSE_REMAINING_BYTES, remaining_bytes),
+            tag_bytes.SNAPSHOT_RESPONSE_BLOB + varint(len(blob)),
+            blob,
+            optional_content(tag_bytes.SNAPSHOT_RESPONSE_VERSION, version),
+        )
+    )
 
 
 def lock_body(key: bytes) -> bytes:

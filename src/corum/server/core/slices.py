@@ -16,7 +16,7 @@ from corum.server.core.ports import Clock, Jobs, Share
 
 SLICE_NS: Final = 5 * NS_PER_MS
 SLICE_STEPS: Final = 16
-"""Ends a slice even if the clock stands still, as the simulator's does."""
+"""Ends a slice if the clock stands still, as the simulator's does."""
 
 T = TypeVar("T")
 _UNFINISHED: Final = object()
@@ -68,8 +68,8 @@ class Sliced(Generic[T]):
 
     def run_slice(self) -> object:
         clock_ns = self._workers.clock_ns
-        until_ns = clock_ns() + SLICE_NS
-        for _ in range(SLICE_STEPS):
+        began_ns, steps = clock_ns(), 0
+        while True:
             if self._is_cancelled:
                 self._steps.close()
                 return Cancelled()
@@ -77,9 +77,9 @@ class Sliced(Generic[T]):
                 next(self._steps)
             except StopIteration as end:
                 return end.value
-            if clock_ns() >= until_ns:
-                break
-        return _UNFINISHED
+            passed_ns, steps = clock_ns() - began_ns, steps + 1
+            if passed_ns >= SLICE_NS or (not passed_ns and steps >= SLICE_STEPS):
+                return _UNFINISHED
 
     def _slice_ended(self, result: object) -> None:
         if result is _UNFINISHED:

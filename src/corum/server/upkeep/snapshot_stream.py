@@ -15,9 +15,10 @@ from typing import Final
 from corum import errors
 from corum.backend import BackendCorrupt
 from corum.backend.bbolt import Image, Source
+from corum.backend.chunks import Chunk, rows_in
 from corum.common.steps import Steps
 from corum.mvcc.held_view import HeldView
-from corum.pb import rpc
+from corum.pb.codec.responses import snapshot_response
 from corum.server.core.outbox import Outbox
 from corum.server.core.ports import RECOVERY
 from corum.server.core.slices import Sliced, Workers
@@ -25,7 +26,12 @@ from corum.server.core.streams import Stream
 
 BLOB_BYTES: Final = 32 * 1024
 PIECES: Final = 32
+_CHUNK_BYTES: Final = 8 * BLOB_BYTES
 STALLED: Final = "etcdserver: the snapshot was cancelled because the client stopped reading it"
+
+
+def _source(name: str, scan: Callable[[], Iterator[Chunk]]) -> Source:
+    return Source(name.encode(), lambda: rows_in(scan()))
 
 
 class SnapshotStream(Stream):
@@ -43,7 +49,7 @@ class SnapshotStream(Stream):
         """The stream closes `held` when it ends."""
         self.call = call
         self._held = held
-        self._version = version
+        self._version = version.encode()
         self._out = out
         self._workers = workers
         self._finished = finished
@@ -90,23 +96,19 @@ class SnapshotStream(Stream):
         """Return the next messages. The last batch has fewer than `PIECES`."""
         if self._pieces is None:
             scans = self._held.etcd_buckets().items()
-            image = yield from Image.planned([Source(name.encode(), scan) for name, scan in scans])
+            image = yield from Image.planned([_source(name, scan) for name, scan in scans])
             self._pieces = self._messages(image)
         return list(islice(self._pieces, PIECES))
 
     def _messages(self, image: Image) -> Iterator[bytes]:
         digest, remaining = hashlib.sha256(), image.size
-        for chunk in image.chunks():
+        for chunk in map(memoryview, image.chunks(_CHUNK_BYTES)):
+            digest.update(chunk)
             for at in range(0, len(chunk), BLOB_BYTES):
                 blob = chunk[at : at + BLOB_BYTES]
-                digest.update(blob)
                 remaining -= len(blob)
-                yield self._message(remaining, blob)
-        yield self._message(0, digest.digest())
-
-    def _message(self, remaining: int, blob: bytes) -> bytes:
-        response = rpc.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=self._version)
-        return response.SerializeToString()
+                yield snapshot_response(remaining, blob, self._version)
+        yield snapshot_response(0, digest.digest(), self._version)
 
     def _produced(self, result: list[bytes] | BaseException) -> None:
         self._job = None
