@@ -4,13 +4,15 @@
     python benchmarks/large_store.py --sizes 1 --members 3
     python benchmarks/large_store.py --sizes 0.2 --deleted-keys 50000 --steps compaction,hash
 
-Each step's figures are saved at once, and the same command resumes an interrupted run. `--afresh`
-forgets them, and `--publish` writes the table into docs/benchmarks.md. A store needs 2.2 times its
-size on the disk, or 3.3 times with pairs of jobs. The cache is warm if the memory holds the store.
+Each step's figures are saved at once, and the same command resumes an interrupted run or repeats
+its failed steps. `--afresh` forgets the chosen steps' figures. `--publish` writes the tables of all
+saved figures into docs/benchmarks.md. One store exists at a time. With one member it needs twice
+its size on the disk, or three times with pairs of jobs.
 """
 
 import argparse
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -25,19 +27,24 @@ import long_jobs
 import measure
 import sections
 import size_goals
+from corum.backend.lmdb_checksums import read_ahead
 from corum.cluster.process import ClusterError
 from loads import NEWEST, OURS
-from long_jobs import LONG_S, Stage
+from long_jobs import Stage
 from run import machine, programs
 from support import servers
 
 FLAGS = ("--quota-backend-bytes=137438953472",)
 FILLING = ("--unsafe-no-fsync", "--snapshot-count=200", "--snapshot-catchup-entries=100")
 """Flags for the time of the filling only. A short log keeps its large entries out of the memory."""
-FOLDER = servers.REPOSITORY / ".build" / "bench-data"
+FOLDER = servers.REPOSITORY / ".build" / "bench-sizes"
 PAGE = servers.REPOSITORY / "docs" / "benchmarks.md"
-REVISION_BYTES = 4_900
-"""The space in the file for a value of loadgen's `fill-pods`, which has 3,750 bytes on average."""
+REVISION_BYTES = 5_250
+"""The space in corum's file for a value of loadgen's `fill-pods`, of 3,750 bytes on average."""
+OTHER_BYTES = 1.2e9
+"""The space for a member's log, and for the keys of the deletion."""
+CACHE_BYTES = 0.6 * os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+"""Stores up to this size are read into the kernel's cache before each step."""
 
 STEPS = (
     *("hash", "snapshot save", "catch-up", "scrub", "defragmentation"),
@@ -45,30 +52,29 @@ STEPS = (
     *("compaction", "compaction + snapshot save", "deletion", "deletion + scrub"),
 )
 """Each job alone and in a pair. Those that change the store come last."""
+USED_UP = ("compaction", "deletion")
+"""The jobs that remove what they need. A file `for-JOB` in the store's folder says it is there."""
+COPYING = ("snapshot save", "catch-up", "defragmentation")
 
 
-def generate(endpoint: str, words: str) -> None:
-    """Run the load generator."""
-    command = [str(measure.LOADGEN), "-endpoint", endpoint, *words.split()]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=LONG_S)
+def _needs_spare(jobs: list[str], later: list[list[str]]) -> bool:
+    """Whether a step uses up what a later one needs."""
+    return any(job in USED_UP and job in others for job in jobs for others in later)
 
 
 class Run:
-    """All steps for one program and size. Half of the store's revisions are superseded."""
+    """Some steps for one program and size. Half of the store's revisions are superseded."""
 
     def __init__(
-        self,
-        options: argparse.Namespace,
-        program: servers.Program,
-        gigabytes: float,
-        save: Callable[[], None],
+        self, options: argparse.Namespace, program: servers.Program, gigabytes: float
     ) -> None:
-        self._options, self._program, self._save = options, program, save
+        self._options, self._program, self._bytes = options, program, gigabytes * 1e9
         self._title = f"{gigabytes:g} GB, {program.name}"
-        self._keys = int(gigabytes * 1e9 / REVISION_BYTES / 2)
+        self._keys = int(self._bytes / REVISION_BYTES / 2)
+        self._timeout_s = 180 + 40 * gigabytes * options.members
         self._folder = options.folder / f"{program.name}-{gigabytes:g}x{options.members}"
-        self._has_history = self._folder / "has-history"
-        self._has_keys = self._folder / "has-keys"
+        self._spare = self._folder.with_name(f"{self._folder.name}-spare")
+        self._filled = self._folder / "filled"
 
     @contextmanager
     def _started(self, *flags: str) -> Iterator[Stage]:
@@ -82,55 +88,98 @@ class Run:
         )
         with closing(cluster):
             cluster.start(wait=False)
-            cluster.wait_ready(timeout_s=LONG_S)
-            stage = Stage(cluster, self._keys)
+            cluster.wait_ready(timeout_s=self._timeout_s)
+            stage = Stage(cluster, self._keys, self._timeout_s)
             stage.tidy()
-            yield stage
+            try:
+                yield stage
+            finally:
+                stage.remove_files()
             stage.tidy()
             for member in cluster.members.values():
                 member.terminate()
-                member.wait(LONG_S)
+                member.wait(self._timeout_s)
 
-    def _fill(self, jobs: list[str]) -> None:
-        """Write what the jobs need through the API, without syncs."""
-        loads: list[str] = []
-        if not self._has_keys.exists():
-            servers.remove_folder(self._folder)
-            loads.append(f"-load fill-pods -keys {self._keys} -total {2 * self._keys}")
-        elif "deletion" not in jobs and not self._has_history.exists():
-            loads.append(f"-load fill-pods -keys {self._keys} -total {self._keys}")
-        has_history = bool(loads) or self._has_history.exists()
-        if "deletion" in jobs:
-            keys = self._options.deleted_keys
-            loads.append(f"-load fill -prefix {long_jobs.DELETED} -keys {keys} -value-bytes 100")
-        if not loads:
-            return
-        print(f"{self._title}: filling", file=sys.stderr)
+    def _fill(self, job: str, load: str) -> None:
+        """Write through the API, without syncs."""
+        began = time.monotonic()
         with self._started(*FILLING) as stage:
-            for load in loads:
-                generate(stage.leader.endpoint, f"{load} -clients 8 -connections 2")
-        subprocess.run(["sync", "--file-system", self._folder], check=True)
-        self._has_keys.touch()
-        if has_history:
-            self._has_history.touch()
+            words = f"-endpoint {stage.leader.endpoint} -clients 8 -connections 2 -load {load}"
+            command = [measure.LOADGEN, *words.split()]
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=self._timeout_s)
+        self._mark(job).touch()
+        self._filled.touch()
+        self._report("filling", f"{time.monotonic() - began:.0f} s")
 
-    def measure(self, steps: list[str], results: dict[str, Any]) -> None:
+    def _mark(self, job: str) -> Path:
+        return self._folder / f"for-{job}"
+
+    def _prepare(self, jobs: list[str], later: list[list[str]]) -> None:
+        """Give the store what the jobs need. A copy is quicker than filling it a second time."""
+        needed = [job for job in USED_UP if job in jobs]
+        if self._spare.exists():
+            servers.remove_folder(self._folder)
+            self._spare.rename(self._folder)
+        pods = f"fill-pods -keys {self._keys} -total"
+        if not self._filled.exists():
+            servers.remove_folder(self._folder)
+            self._fill("compaction", f"{pods} {2 * self._keys}")
+        events = f"-prefix {long_jobs.DELETED} -keys {self._options.deleted_keys} -value-bytes 100"
+        for job in (job for job in needed if not self._mark(job).exists()):
+            self._fill(job, f"fill {events}" if job == "deletion" else f"{pods} {self._keys}")
+        if _needs_spare(jobs, later):
+            part = self._spare.with_name(f"{self._spare.name}-part")
+            servers.remove_folder(part)
+            subprocess.run(["cp", "-a", self._folder, part], check=True)
+            part.rename(self._spare)
+        for job in needed:
+            self._mark(job).unlink()
+
+    def _step(self, jobs: list[str]) -> long_jobs.Figures:
+        scrubs = "scrub" in jobs and self._program.name == OURS
+        is_warm = self._bytes * self._options.members <= CACHE_BYTES
+        with self._started(*["--scrub-interval=1s"] * scrubs) as stage:
+            subprocess.run(["sync", "--file-system", self._folder], check=True)
+            for path in self._folder.rglob("snap/db") if is_warm else ():
+                read_ahead(path)
+            return long_jobs.measured(stage, jobs) | {"is_warm": is_warm}
+
+    def _check_disk(self, steps: list[list[str]]) -> None:
+        """Exit now rather than fill the disk later."""
+        members = self._options.members
+        copies = 0
+        for at, jobs in enumerate(steps):
+            spares = members * _needs_spare(jobs, steps[at + 1 :])
+            copies = max(copies, spares + sum(job in COPYING for job in jobs))
+        needed = self._bytes * (members + copies) + OTHER_BYTES * members
+        files = (path.stat() for one in (self._folder, self._spare) for path in one.rglob("*"))
+        used = sum({file.st_ino: file.st_size for file in files}.values())
+        free = shutil.disk_usage(self._options.folder).free + used
+        if free < needed:
+            amounts = f"needs {needed / 1e9:.1f} GB of disk, and {free / 1e9:.1f} are free"
+            sys.exit(f"{self._title}: {amounts}. Choose a smaller size, or another --folder.")
+
+    def measure(self, steps: list[str], results: dict[str, Any], save: Callable[[], None]) -> None:
         """Add the figures of the steps that `results` lacks, then delete the store."""
-        for step in (one for one in steps if "seconds" not in results.get(one, {})):
-            jobs, began = step.split(" + "), time.monotonic()
-            scrubs = "scrub" in jobs and self._program.name == OURS
+        left = [one.split(" + ") for one in steps if "seconds" not in results.get(one, {})]
+        if left:
+            self._check_disk(left)
+        for at, jobs in enumerate(left):
+            step, began = " + ".join(jobs), time.monotonic()
             try:
-                self._fill(jobs)
-                if "compaction" in jobs:
-                    self._has_history.unlink()
-                with self._started(*["--scrub-interval=1s"] * scrubs) as stage:
-                    results[step] = long_jobs.measured(stage, jobs)
+                self._prepare(jobs, left[at + 1 :])
+                results[step] = self._step(jobs)
             except (measure.LoadFailed, ClusterError, subprocess.SubprocessError) as error:
                 results[step] = {"failed": " ".join(str(error).split())[:200]}
-            self._save()
-            outcome = results[step].get("failed") or f"{time.monotonic() - began:.0f} s"
-            print(f"{self._title}: {step}: {outcome}", file=sys.stderr)
+            save()
+            self._report(step, results[step].get("failed") or f"{time.monotonic() - began:.0f} s")
+            if not self._filled.exists():
+                break
+        servers.remove_folder(self._spare)
         servers.remove_folder(self._folder)
+
+    def _report(self, step: str, outcome: str) -> None:
+        print(f"{self._title}: {step}: {outcome}", file=sys.stderr)
 
 
 def parse() -> argparse.Namespace:
@@ -147,9 +196,9 @@ def parse() -> argparse.Namespace:
     add("--programs", type=listed(str), default=[OURS, NEWEST])
     add("--compare-up-to", type=float, default=10, help="larger stores: corum alone, and no pairs")
     add("--deleted-keys", type=int, default=1_000_000)
-    add("--folder", type=Path, default=FOLDER.with_name("bench-sizes"), help="stores and figures")
-    add("--afresh", action="store_true", help="forget the figures of earlier runs")
-    add("--publish", action="store_true", help="write the table into docs/benchmarks.md")
+    add("--folder", type=Path, default=FOLDER, help="stores and figures")
+    add("--afresh", action="store_true", help="measure the chosen steps again")
+    add("--publish", action="store_true", help="write the tables into docs/benchmarks.md")
     options = parser.parse_args()
     if unknown := {job for step in options.steps for job in step.split(" + ")} - {*long_jobs.JOBS}:
         parser.error(f"no job {min(unknown)!r}; choose among {', '.join(long_jobs.JOBS)}")
@@ -161,31 +210,31 @@ def parse() -> argparse.Namespace:
 def main() -> None:
     options = parse()
     options.folder.mkdir(parents=True, exist_ok=True)
-    path = options.folder / f"figures-{options.members}.json"
-    saved = json.loads(path.read_text()) if path.exists() and not options.afresh else {}
+    path = options.folder / "figures.json"
+    saved = json.loads(path.read_text()) if path.exists() else {}
 
     def save() -> None:
         path.with_suffix(".part").write_text(json.dumps(saved, indent=1))
         path.with_suffix(".part").replace(path)
 
+    runs: list[tuple[Run, list[str], dict[str, Any]]] = []
     for size in options.sizes:
         is_compared = size <= options.compare_up_to
         steps = [step for step in options.steps if is_compared or " + " not in step]
-        needed = size * 1e9 * (options.members + (2.3 if is_compared else 1.2))
-        if shutil.disk_usage(options.folder).free < needed:
-            print(f"{size:g} GB may need {needed / 1e9:.0f} GB of free disk", file=sys.stderr)
+        store = {"gigabytes": size, "members": options.members, "results": {}}
+        store = saved.setdefault(f"{size:g}x{options.members}", store)
         for program in programs([one for one in options.programs if is_compared or one == OURS]):
-            results = saved.setdefault(f"{size:g}", {}).setdefault(program.name, {})
-            Run(options, program, size, save).measure(steps, results)
-    about = "Members: {members}. Measured on {date}: {cpu}, {memory} memory."
-    lines = [about.format(members=options.members, **machine()), ""]
-    lines += size_goals.table({float(size): results for size, results in saved.items()})
+            results = store["results"].setdefault(program.name, {})
+            for step in steps if options.afresh else ():
+                results.pop(step, None)
+            runs.append((Run(options, program, size), steps, results))
+    for run, steps, results in runs:
+        run.measure(steps, results, save)
+    lines = ["Measured on {date}: {cpu}, {memory} memory.".format(**machine())]
+    lines += size_goals.tables([size_goals.Store(**store) for store in saved.values()])
     print("\n".join(lines))
     if options.publish:
-        introduction = (
-            f'## Large stores\n\n    make bench-sizes BENCH="--members {options.members}"'
-        )
-        sections.write(PAGE, f"sizes-{options.members}", lines, introduction)
+        sections.write(PAGE, "sizes", lines)
 
 
 if __name__ == "__main__":

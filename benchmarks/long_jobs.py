@@ -1,11 +1,13 @@
 """The long jobs of `large_store.py`, and the measurement of clients beside them."""
 
 import json
+import statistics
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any
 
 import corum
@@ -14,12 +16,14 @@ from clusters import Peak, running
 from corum.cluster.process import ClusterError, LocalMember
 from support import servers
 
-LONG_S = 3_600.0
 POLL_S = 0.05
-SCRUB_S = 10.0
-"""A scrub paces itself over hours, so only this much of it is measured."""
+SHORTEST_S = 5.0
+"""Jobs that only read are repeated for this long, so that a p99 is more than the one worst call."""
+REPEATABLE = ("hash", "snapshot save")
 AFTERWARDS_S = 2.0
-"""Clients go on for this long after the jobs, whose changes may still be written to the disk."""
+"""Clients go on for this long after a deletion, which may still be written to the disk."""
+CONNECTED_S = 5.5
+"""etcd adds no member until the others have been connected for 5 s."""
 DELETED = "/registry/events/"
 NEWCOMER = "newcomer"
 
@@ -32,12 +36,17 @@ class Stage:
 
     cluster: corum.LocalCluster
     keys: int
+    timeout_s: float
 
     def __post_init__(self) -> None:
-        self.leader = self.cluster.members[self.cluster.leader(LONG_S)]
+        self.leader = self.cluster.members[self.cluster.leader(self.timeout_s)]
+        self.ready_at = time.monotonic()
 
     def etcdctl(self, *words: str) -> str:
-        options = [f"--endpoints={self.leader.endpoint}", f"--command-timeout={LONG_S:.0f}s"]
+        options = [
+            f"--endpoints={self.leader.endpoint}",
+            f"--command-timeout={self.timeout_s:.0f}s",
+        ]
         ran = subprocess.run(
             [measure.ETCDCTL, *options, *words], capture_output=True, text=True, check=False
         )
@@ -46,26 +55,31 @@ class Stage:
         return ran.stdout
 
     def status(self) -> dict[str, Any]:
-        return self.leader.ask("maintenance/status", {}, LONG_S)
+        return self.leader.ask("maintenance/status", {}, self.timeout_s)
 
     def wait(self, member: LocalMember, is_done: Callable[[], bool]) -> None:
-        end = time.monotonic() + LONG_S
+        end = time.monotonic() + self.timeout_s
         while not is_done():
             if not member.is_running or time.monotonic() > end:
                 raise measure.LoadFailed(f"{member.name} {member.state}\n{member.tail()}")
             time.sleep(POLL_S)
 
-    def tidy(self) -> None:
-        """Remove the snapshot and the new member that jobs have left, also in an earlier run."""
+    def remove_files(self) -> None:
+        """Delete the copies of the store that jobs have made."""
         for path in self.cluster.directory.glob("snapshot.db*"):
             path.unlink()
         if NEWCOMER in self.cluster.members:
             self.cluster.kill(NEWCOMER)
-            self.cluster.remove(NEWCOMER)
-        for member in self.leader.ask("cluster/member/list", {}, LONG_S)["members"]:
-            if member.get("isLearner"):
-                self.leader.ask("cluster/member/remove", {"ID": member["ID"]}, LONG_S)
         servers.remove_folder(self.cluster.directory / NEWCOMER)
+
+    def tidy(self) -> None:
+        """Remove the files and the new member that jobs have left, also in an earlier run."""
+        self.remove_files()
+        if NEWCOMER in self.cluster.members:
+            self.cluster.remove(NEWCOMER)
+        for member in self.leader.ask("cluster/member/list", {}, self.timeout_s)["members"]:
+            if member.get("isLearner"):
+                self.leader.ask("cluster/member/remove", {"ID": member["ID"]}, self.timeout_s)
 
 
 def compaction(stage: Stage) -> None:
@@ -101,7 +115,7 @@ JOBS: dict[str, Callable[[Stage], object]] = {
     ),
     "catch-up": catch_up,
     "defragmentation": lambda stage: stage.etcdctl("defrag"),
-    "scrub": lambda _: time.sleep(SCRUB_S),  # the member was started with a short interval
+    "scrub": lambda _: time.sleep(SHORTEST_S),  # with its short interval, it never pauses
     "deletion": lambda stage: stage.etcdctl("del", "--prefix", DELETED),
 }
 
@@ -110,10 +124,15 @@ def measured(stage: Stage, jobs: Sequence[str]) -> Figures:
     """Run the jobs at once, beside a client that puts, reads pages and renews a lease."""
 
     def timed(job: str) -> float:
-        began = time.monotonic()
-        JOBS[job](stage)
-        return time.monotonic() - began
+        marks = [time.monotonic()]
+        while len(marks) == 1 or (repeats and marks[-1] < marks[0] + SHORTEST_S):
+            JOBS[job](stage)
+            marks.append(time.monotonic())
+        return statistics.median(end - began for began, end in pairwise(marks))
 
+    repeats = all(job in REPEATABLE for job in jobs)
+    if "catch-up" in jobs and len(stage.cluster.members) > 1:
+        time.sleep(max(0, stage.ready_at + CONNECTED_S - time.monotonic()))
     file_bytes = int(stage.status()["dbSize"])
     peaks = [Peak(member.pid) for member in running(stage.cluster)]
     words = ["-load", "beside", "-connections", "3", "-keys", str(stage.keys)]
@@ -126,8 +145,11 @@ def measured(stage: Stage, jobs: Sequence[str]) -> Figures:
                 raise measure.LoadFailed("the client beside the jobs has not begun")
             with ThreadPoolExecutor(len(jobs)) as pool:
                 seconds = dict(zip(jobs, pool.map(timed, jobs), strict=True))
-            time.sleep(AFTERWARDS_S)
-            report = json.loads(client.communicate()[0])
+            time.sleep(AFTERWARDS_S if "deletion" in jobs else 0)
+            printed = client.communicate()[0]
+            if client.returncode:
+                raise measure.LoadFailed("the client beside the jobs has failed")
+            report = json.loads(printed)
     finally:
         heap_mib = max(peak.stop() for peak in peaks)
     return report["extra"] | {
