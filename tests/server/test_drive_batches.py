@@ -302,3 +302,58 @@ def test_later_commit_indexes_do_not_postpone_the_write_of_the_first() -> None:
     assert (stage.written(), stage.driver.due_ns) == ([], 2 * SECOND)
     stage.set(now_ns=2 * SECOND).pump()
     assert (stage.written(), stage.driver.due_ns) == ([("write", 8, 0, False)], NEVER)
+
+
+def test_messages_leave_before_the_write_and_answers_before_the_apply() -> None:
+    stage, order = Driving(), []
+    stage.send.side_effect = lambda messages: order.append(messages[0].type)
+    stage.log.write.side_effect = lambda *_: order.append("write")  # it ends at once
+    stage.parts.add.side_effect = lambda _: order.append("apply") or True
+    stage.raft.step.side_effect = lambda message: order.append(message.index)
+    answer, own = (
+        Message(MessageType.VOTE_RESP, to=2),
+        Message(MessageType.APP_RESP, to=ME, index=5),
+    )
+    write = Message(
+        MessageType.STORAGE_APPEND, to=APPEND_THREAD, entries=[Entry(2, 1)], responses=[answer]
+    )
+    stage.pump(committed(11), write, own, Message(MessageType.HEARTBEAT, to=2))
+    assert order == [5, MessageType.HEARTBEAT, "write", MessageType.VOTE_RESP, "apply", 11]
+
+
+def test_waiting_writes_count_towards_the_backlog_and_precede_a_snapshot_record(
+    monkeypatch: Any,
+) -> None:
+    monkeypatch.setattr(drive, "BACKLOG_MAX", 3)
+    stage = Driving()
+    for writes in (1, 2, 3):
+        stage.append()
+        assert stage.driver.backlogged == (writes == 3)
+    stage.driver.flush_state()
+    assert [entries for _, _, entries, _ in stage.written()] == [1, 2]
+    assert [stage.sync(token) for token in stage.tokens] == [1, 2]
+
+
+@pytest.mark.parametrize("cause", ["batch", "dropped"])
+def test_a_lone_member_leaves_the_next_sync_to_the_log_thread_after_a_crowd(cause: str) -> None:
+    stage = Driving(peers=())
+    stage.append()
+    if cause == "batch":
+        stage.append()
+        stage.sync(1)
+    stage.written()
+    stage.sync(stage.tokens[-1])
+    if cause == "dropped":
+        stage.raft.propose.side_effect = ProposalDropped("no leader")
+        stage.proposals.queued.append(WRITE)
+        stage.pump()
+        stage.proposals.queued.clear()
+    stage.append()
+    assert stage.written() == [("write", None, 1, True)]
+
+
+def test_the_loop_sleeps_while_entries_wait_for_a_compaction() -> None:
+    stage = Driving().set(awaits_compaction=True)
+    stage.parts.add.return_value = False
+    stage.pump(committed(11))
+    assert not stage.driver.wants_turn

@@ -159,6 +159,7 @@ def test_the_first_items_of_each_second_are_counted_exactly() -> None:
             stage.meter.sent(1, b"x")
             added = {stage.total("requests") - requests, stage.meter.sent_bytes - sent_bytes}
             assert added <= ({1} if number <= count else {0, 2})
+    assert stage.total("requests") == pytest.approx(3 * 2 * count, rel=0.2)
 
 
 def test_a_large_item_is_never_skipped_and_a_restart_skips_none() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import weakref
+
 import pytest
 
 from corum import errors
@@ -29,6 +31,7 @@ def add(queue: FairQueue, name: str) -> Ticket:
         ("a30! a10! a20", "a20 a30! a10!"),
         ("a30 b10 c20", "b10 c20 a30"),
         ("b10 a10 c10", "b10 a10 c10"),
+        ("a1 a01 a001", "a1 a01 a001"),
         ("a10 a10 a10 a10 a10 b22", "a10 a10 a10 b22 a10 a10"),
         ("a10 a10 b30 . c24 d26", "a10 a10 c24 b30 d26"),
         ("a10 a30 . a24 a26", "a10 a24 a30 a26"),
@@ -87,8 +90,9 @@ def test_a_stalled_client_gets_one_more_answer_after_a_time_that_doubles() -> No
         for now_ns in (began_ns, began_ns + stall_ns - 1):
             queue.tick(now_ns)
         assert queue.peek() is None
-        for now_ns in (began_ns + stall_ns, began_ns + stall_ns + 1):
-            queue.tick(now_ns)
+        queue.tick(began_ns + stall_ns)
+        assert queue.peek()
+        queue.tick(began_ns + stall_ns + 1)
         queue.hold(queue.take(), 100)
 
 
@@ -99,3 +103,17 @@ def test_a_full_queue_refuses_and_counts_that() -> None:
     with pytest.raises(errors.TOO_MANY_REQUESTS):
         add(queue, "a1")
     assert (queue.refused_total, queue.waiting) == (1, 3)
+
+
+def test_a_client_without_reads_is_forgotten() -> None:
+    class Client:
+        pass
+
+    queue, ticket = FairQueue(100, 2), Ticket()
+    ticket.client = Client()
+    client = weakref.ref(ticket.client)
+    queue.add(ticket, 1)
+    queue.hold(ticket, 1)
+    queue.remove(ticket)
+    del ticket
+    assert client() is None

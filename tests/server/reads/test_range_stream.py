@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from corum import errors
 from corum.backend.thresholds import Thresholds
 from corum.pb import rpc
 from corum.pb.codec.requests import range_of
@@ -49,6 +50,10 @@ def test_the_parts_grow_with_what_the_client_has_taken(member: Lone) -> None:
         sizes.append(part(member))
         member.node.ranges.step()
     assert sizes[:5] == [1, 1, 2, 4, 4]
+    assert (member.node.context.streams.owners, member.node.stores.kv.holds.any_before(9)) == (
+        {},
+        False,
+    )
 
 
 @pytest.mark.parametrize("moment", ["running", "waiting"])
@@ -89,6 +94,7 @@ def test_each_size_of_read_has_its_own_jobs_and_a_client_runs_one_of_each() -> N
             started.append(ticket.client)
             queue.run(ticket, Mock(), iter(()), lambda _: None)
         assert sorted(started) == sorted(clients)
+        assert queue.held_bytes > 0
         stage.jobs.run()
     assert (queue.waiting, queue.held_bytes) == (0, 0)
 
@@ -99,3 +105,15 @@ def test_leases_are_listed_by_expiry_across_the_pieces_of_the_sort(monkeypatch: 
     leases: Any = [Mock(id=lease, deadline_ns=at) for lease, at in deadlines.items()]
     listed = rpc.LeaseLeasesResponse.FromString(large_answers.lease_list(leases, b"")).leases
     assert [lease.ID for lease in listed] == [3, 2, 5, 4, 1]
+
+
+@pytest.mark.parametrize("retained", [2, 3])
+def test_a_stream_fails_once_its_revision_is_removed(member: Lone, retained: int) -> None:
+    context = member.node.context
+    part(member)
+    member.node.stores.kv.reads.retained = retained
+    member.node.ranges.step()
+    failures = [text for _, _, text in context.out.failures]
+    assert (failures, len(context.streams.owners)) == (([], 1), ([errors.COMPACTED.text], 0))[
+        retained - 2
+    ]

@@ -57,7 +57,9 @@ class Reading(Lone):
             return len(
                 rpc.TxnResponse.FromString(wire.replies[CALL]).responses[0].response_range.kvs
             )
-        return len(rpc.RangeResponse.FromString(wire.replies[CALL]).kvs)
+        answer = rpc.RangeResponse.FromString(wire.replies[CALL])
+        assert answer.count == len(answer.kvs)
+        return answer.count
 
     def measured(self) -> dict[tuple[str, ...], int]:
         """Return the number of durations by label, after checking that they are plausible."""
@@ -198,3 +200,46 @@ def test_new_reads_share_one_slice_of_a_turn_and_later_ones_queue() -> None:
             member.ranges.serve(3 * turn + call, request, http_meta("", call))
         assert member.ranges.medium.waiting == 1
         member.turn()
+
+
+@pytest.mark.parametrize("method", ["serve", "read_txn"])
+def test_unread_large_answers_hold_the_next_one_back_until_their_client_counts_as_stalled(
+    method: str,
+) -> None:
+    member = Reading(client_answers_bytes=1)
+    member.transport.unread.update((1, 2, 3))
+    for call in (1, 2, 3):
+        member.ask(method, LARGE, call)
+    member.turn()
+    assert member.ranges.large.held_bytes == 2 * len(member.transport.replies[1])
+    for _ in range(3):
+        member.turn(1_100)
+    assert sorted(member.transport.replies) == [1, 2, 3]
+
+
+def test_a_large_transaction_holds_the_oldest_revision_that_it_reads() -> None:
+    member = Reading()
+    for _ in range(2):
+        member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        member.propose(op.PUT, rpc.PutRequest(key=b"other"))
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=2))
+    member.ask("read_txn", LARGE, revision=2)
+    while not member.jobs.queue:
+        member.ranges.step()
+    assert [member.node.stores.kv.holds.any_before(at) for at in (2, 3)] == [False, True]
+    member.turn()
+    assert member.keys_in_answer("read_txn") == LARGE
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_a_single_key_is_answered_at_once_unless_its_value_is_large(size: int) -> None:
+    member = Lone()
+    member.propose(op.PUT, rpc.PutRequest(key=b"k", value=bytes(size)))
+    for call, key in ((CALL, b"k"), (CALL + 1, b"absent")):
+        member.node.ranges.serve_key(call, key, http_meta("", None))
+    assert member.node.ranges.medium.waiting == (size > 10)
+    member.turn()
+    found, absent = (
+        rpc.RangeResponse.FromString(member.transport.replies[CALL + n]) for n in (0, 1)
+    )
+    assert (len(found.kvs[0].value), found.count, absent.count) == (size, 1, 0)

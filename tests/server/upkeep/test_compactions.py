@@ -57,6 +57,7 @@ class Compacting(Stage):
         ("read", "caller", DELAY_NS),
         ("read", "hash", DELAY_NS),
         ("read", "space", DELAY_NS),
+        ("read", "entries", DELAY_NS),
     ],
 )
 @pytest.mark.parametrize("late_ns", [-1, 0])
@@ -67,6 +68,7 @@ def test_the_first_slice_waits_a_limited_time_for_readers_of_the_history(
     stage.parts.watch.needs_history.return_value = reader == "watcher"
     stage.store.holds.any_before.return_value = reader == "read"
     stage.parts.is_nearly_full = urgency == "space"
+    stage.set(awaits_compaction=urgency == "entries", is_leader=False)
     if urgency == "caller":
         stage.part.answer(7, b"")
     if urgency == "hash":
@@ -174,7 +176,10 @@ def test_a_failed_slice_is_logged_and_the_compaction_starts_again_after_a_tick()
     stage.compaction.find.side_effect = OSError("read error")
     stage.begins(SECOND)
     stage.jobs.run()
-    assert stage.said() == ["failed to compact; starting again"]
+    assert (stage.said(), stage.compaction.rewind.called) == (
+        ["failed to compact; starting again"],
+        True,
+    )
     assert [stage.begins(SECOND + 100 * MS + late) for late in (-1, 0)] == [False, True]
 
 
@@ -255,3 +260,19 @@ def test_entries_wait_only_while_that_frees_space_and_delays_nobody_else(end: st
     setattr(stage.parts if end in ("damage", "is_pinned") else stage.state, end, True)
     stage.begins(3)
     assert not stage.state.awaits_compaction
+
+
+@pytest.mark.parametrize(("revision", "will_hash"), [(8, True), (9, False)])
+def test_a_hash_is_awaited_only_from_a_compaction_that_will_have_it(
+    revision: int, will_hash: bool
+) -> None:
+    stage = Compacting()
+    stage.compaction.will_hash = will_hash
+    assert not stage.part.hashes.when_hashed(revision, print)
+
+
+def test_a_caller_is_answered_at_once_if_the_compaction_has_already_ended() -> None:
+    stage = Compacting()
+    stage.store.compaction = None
+    stage.part.answer(7, b"")
+    assert stage.out.answers == [(7, b"")]

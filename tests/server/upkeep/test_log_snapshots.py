@@ -83,6 +83,7 @@ def test_large_entries_are_kept_only_for_a_reachable_follower(
 @pytest.mark.parametrize("end", ["catches up", "disconnects"])
 def test_dropped_entries_are_archived_while_a_member_catches_up_from_a_snapshot(end: str) -> None:
     stage = Snapshots()
+    stage.peers.since[2] = 1
     assert (stage.snapshot(30), stage.archived()) == (11, [])
     stage.follower.state, stage.peers.since[2] = ProgressState.SNAPSHOT, 1
     assert (stage.snapshot(40), stage.archived()) == (21, [*range(11, 21)])
@@ -143,9 +144,10 @@ def test_a_snapshot_from_the_leader_makes_an_unfinished_one_needless(moment: str
         if now == moment:
             stage.storage.create_snapshot(10, VOTERS, b"the leader's")
 
-    stage.step(stage.part)
+    for _ in range(2):
+        stage.step(stage.part)
     passes("saved")
-    stage.jobs.run()
+    assert stage.jobs.run() == 1, "one at a time"
     stage.step(stage.part)
     assert (stage.part.task.is_ready, stage.snapshots.record.called) == (moment != "saved", False)
     passes("rotated")

@@ -6,7 +6,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from corum.server.core.space import NOSPACE
 from corum.server.upkeep.space_recovery import PAUSE_NS, SpaceRecovery
 from support.stage import ME, Stage, taken
 
@@ -25,7 +24,7 @@ def watched(*alarmed: int, enabled: bool = True) -> tuple[Stage, SpaceRecovery, 
 
 def test_a_warning_is_repeated_only_after_usage_fell_five_points_below_its_level() -> None:
     stage, part, parts = watched()
-    story = [(79, 0), (80, 80), (75, 0), (80, 0), (74, 0), (89, 80), (90, 90), (85, 0), (90, 0)]
+    story = [(79.5, 0), (80, 80), (75, 0), (80, 0), (74, 0), (89, 80), (90, 90), (85, 0), (90, 0)]
     for parts.used_bytes, level in [*story, (84, 0), (99, 90)]:
         stage.tick(part, 0)
         assert stage.said() == [f"the database uses {level} % of its quota"] * bool(level)
@@ -51,7 +50,6 @@ def test_the_alarm_ends_after_a_pause_below_ninety_per_cent_and_one_at_a_time() 
         stage.tick(part, now_ns)
         assert taken(parts.end_no_space) == [(ME,)] * ends
         assert stage.said() == ["there is space again: ending the alarm NOSPACE"] * ends
-    assert parts.get(ME, NOSPACE)
 
 
 @pytest.mark.parametrize(
@@ -94,3 +92,10 @@ def test_scattered_pages_start_one_defragmentation_if_that_is_on(
         "finished defragmenting",
         "failed to defragment",
     ] * (enabled and not active)
+
+
+def test_the_pause_begins_with_the_alarm() -> None:
+    stage, part, parts = watched(ME)
+    for parts.no_space in (False, True):
+        stage.tick(part, PAUSE_NS)
+    assert not parts.end_no_space.called
