@@ -102,14 +102,14 @@ def provide_rq() -> None:
 
 def redis_server() -> str:
     """Return the path of the system's Redis, or else of conda-forge's."""
-    prefix = INSTALLED / "redis"
-    found = shutil.which("redis-server") or shutil.which(prefix / "bin/redis-server")
-    if found is None:
-        if not shutil.which("micromamba"):
-            sys.exit("install Redis or micromamba, or name the program with --redis-server")
-        create = ["micromamba", "create", "--quiet", "--yes", "--override-channels"]
-        subprocess.run([*create, "--channel=conda-forge", "--prefix", prefix, REDIS], check=True)
-    return str(found or prefix / "bin/redis-server")
+    sys.path.append(str(servers.REPOSITORY / "tools"))
+    from steps import StepFailed, conda
+
+    try:
+        found = shutil.which("redis-server")
+        return found or str(conda(INSTALLED / "redis", REDIS) / "bin/redis-server")
+    except StepFailed as error:
+        sys.exit(f"{error}\nOr install Redis, or name the program with --redis-server.")
 
 
 @contextmanager

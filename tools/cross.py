@@ -15,24 +15,11 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from steps import BUILD, ROOT, StepFailed, step, succeeds
+from steps import BUILD, ROOT, StepFailed, conda, succeeds
 
 FOLDER: Final = BUILD / "cross"
 CONDA_RUST: Final = "1.94.0"  # conda-forge has the foreign libraries for some versions only
 MACOS: Final = "aarch64-apple-darwin"
-
-
-def conda(prefix: Path, *words: str) -> Path:
-    """Install packages of conda-forge into `prefix`, unless that is done. Raises StepFailed."""
-    done = prefix / ".installed"
-    if not (done.exists() and done.read_text() == " ".join(words)):
-        if shutil.which("micromamba") is None:
-            raise StepFailed(f"Install micromamba, which fetches {prefix.name}.")
-        shutil.rmtree(prefix, ignore_errors=True)
-        create = ("micromamba", "create", "--yes", "--override-channels", "--channel=conda-forge")
-        step(f"Installing {prefix.name}", *create, "--prefix", prefix, *words)
-        done.write_text(" ".join(words))
-    return prefix
 
 
 def rust_for(target: str) -> dict[str, str]:

@@ -22,7 +22,7 @@ import cross
 import debian_package
 from record_commit import record_commit
 from requirements import SETTINGS
-from steps import StepFailed
+from steps import StepFailed, conda
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 COMPILED: Final = ROOT / "src/corum/_compiled"
@@ -93,8 +93,7 @@ def _python_with_mypyc(version: str, folder: Path) -> Path:
     if _is_installed(version):
         subprocess.run([f"python{version}", "-m", "venv", folder], check=True)
     else:
-        create = ["micromamba", "create", "--quiet", "--yes", "--channel=conda-forge"]
-        subprocess.run([*create, "--prefix", folder, f"python={version}", "pip"], check=True)
+        conda(folder, f"python={version}", "pip")
     python = folder / "bin/python"
     needed = subprocess.check_output([python, ROOT / "tools/requirements.py", "native"], text=True)
     pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]

@@ -111,6 +111,20 @@ def _show_time(seconds: float) -> None:
         print(text + "\b" * len(text), end="", flush=True)
 
 
+def conda(prefix: Path, *words: str) -> Path:
+    """Install packages of conda-forge into `prefix`, unless that is done. Raises StepFailed."""
+    done = prefix / ".installed"
+    if not (done.exists() and done.read_text() == " ".join(words)):
+        packages = ", ".join(word for word in words if not word.startswith("-"))
+        if shutil.which("micromamba") is None:
+            raise StepFailed(f"Install micromamba, which fetches {packages}.")
+        shutil.rmtree(prefix, ignore_errors=True)
+        create = ("micromamba", "create", "--yes", "--override-channels", "--channel=conda-forge")
+        step(f"Installing {packages} from conda-forge", *create, "--prefix", prefix, *words)
+        done.write_text(" ".join(words))
+    return prefix
+
+
 def system_packages() -> str:
     """Return how to install a C compiler and the parts of Python that some systems leave out."""
     commands = (command for tool, command in INSTALL_COMMANDS.items() if shutil.which(tool))

@@ -16,7 +16,7 @@ from typing import Final
 
 import environment
 from requirements import group
-from steps import BUILD, PYTHON, ROOT, StepFailed, step, succeeds
+from steps import BUILD, PYTHON, ROOT, StepFailed, conda, step, succeeds
 
 FOLDER: Final = BUILD / "rust"
 LINK: Final = FOLDER / "bin"
@@ -75,10 +75,7 @@ def _numbers(version: str) -> list[int]:
 
 
 def _from_conda() -> Path:
-    create = ("micromamba", "create", "--yes", "--override-channels", "--channel=conda-forge")
-    prefix = FOLDER / "conda"
-    step("Installing Rust from conda-forge", *create, "--prefix", prefix, f"rust>={OLDEST}")
-    return prefix / "bin"
+    return conda(FOLDER / "conda", f"rust>={OLDEST}") / "bin"
 
 
 def _from_rustup() -> Path:

@@ -19,17 +19,15 @@ PYTHON = "3.12"
 PLATFORMS = ("manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, 29)))
 
 
-def conda(prefix: Path, *words: str) -> Path:
-    create = ["create", "--quiet", "--yes", "--override-channels", "--channel=conda-forge"]
-    subprocess.run([need("micromamba"), *create, "--prefix", prefix, *words], check=True)
-    return prefix
-
-
 @pytest.fixture(scope="module")
 def emulated(dist: Path, tmp_path_factory: pytest.TempPathFactory) -> Program:
     """The command `etcd` of the wheel."""
     if os.uname().machine != "x86_64":
         pytest.skip("does not apply: this machine needs no emulation")
+    need("micromamba")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(REPOSITORY / "tools")
+        from steps import conda
     folder = tmp_path_factory.mktemp("aarch64")
     qemu = conda(folder / "qemu", "qemu-execve-aarch64") / "bin/qemu-execve-aarch64"
     packages = (f"python={PYTHON}", "sysroot_linux-aarch64=2.28")
