@@ -206,6 +206,8 @@ def test_recover_in_a_pod_acts_once_with_a_survivor_and_with_the_backup(node: No
     enable_auth(node, *values)
     agent = node.start(render(*values), "Deployment/corum-backup", "backup")
     etcdctl(node.pods["corum-1"], "put key kept")
+    node.wait(agent, "readiness")
+    wait_saved(agent)  # the first timeline
     values += ("bootstrap=false",)
 
     def lose_volumes(*lost: str) -> None:
