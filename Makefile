@@ -3,6 +3,7 @@ SHELL := /bin/bash
 BIN := .venv/bin
 PYTHON ?= $(shell test -x $(BIN)/python && echo $(BIN)/python || echo python3)
 JOBS ?= 2
+WORKERS = $(JOBS)
 .DEFAULT_GOAL := help
 export MATURIN_NO_MISSING_BUILD_BACKEND_WARNING := 1
 # tools/toolchain.py installs Rust here if the system has none that is new enough.
@@ -51,7 +52,7 @@ clean: ## delete .venv and corum's build; keeps data and test tools
 
 ##@ Test
 
-PYTEST = $(BIN)/python -m pytest -q --numprocesses=$(JOBS) --dist=loadfile --durations=15 $(TEST_FLAGS)
+PYTEST = $(BIN)/python -m pytest -q --numprocesses=$(WORKERS) --dist=loadfile --durations=15 $(TEST_FLAGS)
 QUICK := not slow and not process and not compat and not acceptance
 # The profile of `make build`, so that the dependencies are compiled once. Our crate keeps its checks.
 CARGO_FLAGS := --manifest-path rust/Cargo.toml -q --profile quick \
@@ -81,7 +82,8 @@ test: lint ## lint, the quick tests, a simulator run and the main job; needs no 
 
 # The quick tests run again here, because compiled modules check types at run time. The transport's
 # run with as many client threads as a member starts on a large machine, and those that `make test`
-# leaves out also with two.
+# leaves out also with two. Tests of real members often wait, so one more worker keeps the cores busy.
+test-all: WORKERS = $(shell expr $(JOBS) + 1)
 test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long ones, on the optimised build
 	$(PYTEST) -m "not interpreted" --client-threads=4
 	$(PYTEST) -m "not interpreted and not ($(QUICK))" tests/transport
@@ -125,6 +127,9 @@ mutants: dev ## check that the tests catch small random faults in the core; SEED
 .build/releases/%/.venv/.built:
 	@git cat-file -e $* || { echo "release $* is not in this clone: fetch its history, or pass RELEASES="; exit 1; }
 	@echo "building release $*" && mkdir -p .build/releases/$* && git archive $* | tar -x -C .build/releases/$*
+	@# With a copy of our build, cargo compiles only the crates that differ.
+	@if [ -d rust/target/quick ] && grep -qsF '[profile.quick]' .build/releases/$*/rust/Cargo.toml; then \
+	  mkdir -p .build/releases/$*/rust/target && cp -Rp rust/target/quick .build/releases/$*/rust/target || true; fi
 	@$(MAKE) --no-print-directory -C .build/releases/$* build
 	@touch $@
 

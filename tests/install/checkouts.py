@@ -14,7 +14,7 @@ from pathlib import Path
 from support.waiting import WAIT_S, until
 
 PORTS = range(8_200, 9_000, 2)
-"""Below those of `free_port`, whose neighbours belong to other test processes."""
+"""Below those of `free_port`."""
 
 
 @dataclass
