@@ -193,5 +193,5 @@ def test_joined_segments_keep_their_keys() -> None:
     keys.change(counts, [b"%03d" % number for number in range(320) if number % 16], -1)
     keys.change(counts, [b"999-%02d" % number for number in range(40)], 1)
     assert keys.count(counts, b"999-01", None) == 39
-    assert len(counts._fences) < 10
+    assert (5 < len(counts._fences) < 10, keys.count(counts, b"", None)) == (True, 60)
     assert [keys.count(counts, key, None) for key in keys.keys[:20]] == list(range(60, 40, -1))

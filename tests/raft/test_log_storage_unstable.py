@@ -9,7 +9,7 @@ import pytest
 from corum.raft import Entry, MemoryStorage, Snapshot
 from corum.raft.log import Log
 from corum.raft.messages import ENTRY_OVERHEAD_BYTES
-from corum.raft.storage import Compacted
+from corum.raft.storage import Compacted, fitting
 from corum.raft.unstable import Unstable
 from raft.played import entries
 
@@ -34,6 +34,11 @@ def test_a_slice_is_the_longest_run_within_its_limit(border: int) -> None:
             size = sum(len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in run[:count])
             assert log.slice(lo, hi, size) == run[:count]
             assert log.slice(lo, hi, size - 1) == run[: max(count - 1, 1)]
+
+
+def test_a_limit_that_ends_with_a_measured_chunk_takes_no_more() -> None:
+    log = entries(1, *[2] * 1_100)
+    assert len(fitting(log, 0, len(log), 512 * ENTRY_OVERHEAD_BYTES)) == 512
 
 
 def test_a_compacted_index_is_refused_with_the_first_that_is_left() -> None:

@@ -15,6 +15,7 @@ from corum.pb import rpc
 from corum.raft import Message, MessageType
 from corum.server.core import linearizable
 from corum.server.core.peering import NoPeers
+from corum.server.core.tasks import NEVER
 from corum.server.leases import lifetimes, renewals
 from corum.server.policies import KV, LEASE
 from corum.server.services import lease as lease_service
@@ -49,7 +50,7 @@ def renewed(member: Member) -> list[tuple[int, int]]:
 
 
 class Recorded(NoPeers):
-    """Records the path of each request, and keeps the callback of the last."""
+    """Records the path of each request, and keeps the body and the callback of the last."""
 
     def __init__(self, paths: list[str]) -> None:
         super().__init__()
@@ -57,7 +58,7 @@ class Recorded(NoPeers):
 
     def post(self, member, path, headers, body, timeout_ms, done, *, verb="POST") -> None:
         self._paths.append(path)
-        self.done = done
+        self.body, self.done = body, done
 
 
 def test_a_random_id_is_never_one_in_use(member: Member) -> None:
@@ -328,3 +329,24 @@ def test_a_leases_keys_are_not_listed_while_a_long_entry_detaches_them(
     state.consistent_index = state.applied_index
     member.turn()
     assert outcome(member, TTL, call).grantedTTL == 10
+
+
+def test_an_idle_leader_of_leases_sleeps_until_the_next_tick(member: Member) -> None:
+    grant(member, 2, 1)
+    run_for(member, 2_600)
+    assert (member.node.leases.expired_total, member.node.leases.renewed_total) == (1, 0)
+    assert not member.node.leases.task.is_ready
+    assert member.node.leases.task.due_ns == NEVER
+
+
+def test_repeated_renewals_overtake_those_of_other_streams(member: Member) -> None:
+    posts: list[str] = []
+    depose(member)
+    member.peers = peers = Recorded(posts)
+    renew(member, 1, 2)
+    member.turn(0, lambda: peers.done(200, renewals.packed([renewals.UNDECIDED, 60])))
+    member.turn(600)
+    other = renew(member)
+    member.calls.stream_message(other, rpc.LeaseKeepAliveRequest(ID=3).SerializeToString())
+    member.turn(0, lambda: peers.done(200, renewals.packed([60])))
+    assert renewals.unpacked(peers.body) == (2, 3)

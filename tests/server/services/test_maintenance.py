@@ -242,3 +242,24 @@ def test_a_member_of_a_cluster_catches_up_before_it_trusts_its_list(
     echo_heartbeats(member)
     answer = outcome(member, CLUSTER + method, call)
     assert answer == errors.MEMBER_NOT_FOUND.text if "ID" in fields else len(answer.members) == 2
+
+
+# ---- beside a long entry
+
+
+@pytest.mark.parametrize(
+    ("published", "awaits_compaction", "overtakes"),
+    [(True, False, True), (False, False, False), (True, True, False)],
+)
+def test_monitoring_and_renewals_overtake_the_entries_behind_a_long_one(
+    member: Member, published: bool, awaits_compaction: bool, overtakes: bool
+) -> None:
+    state, probes, renewals = member.node.state, [], []
+    depose(member)
+    state.published, state.awaits_compaction = published, awaits_compaction
+    member.services.monitoring.read(False, probes.append)
+    member.node.leases.renew_all([1], renewals.append)
+    reads, index = member.node.reads, state.applied_index + 1
+    reads.confirmed(reads.begin_round(member.now_ns), index)
+    reads.overtake(index)
+    assert (probes, renewals) == ([None] * overtakes, [[]])
