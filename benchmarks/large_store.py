@@ -230,6 +230,9 @@ def main() -> None:
             runs.append((Run(options, program, size), steps, results))
     for run, steps, results in runs:
         run.measure(steps, results, save)
+        for step in (step for step in STEPS if step in results):  # the order of the table
+            results[step] = results.pop(step)
+        save()
     lines = ["Measured on {date}: {cpu}, {memory} memory.".format(**machine())]
     lines += size_goals.tables([size_goals.Store(**store) for store in saved.values()])
     print("\n".join(lines))

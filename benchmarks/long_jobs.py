@@ -21,7 +21,7 @@ SHORTEST_S = 5.0
 """Jobs that only read are repeated for this long, so that a p99 is more than the one worst call."""
 REPEATABLE = ("hash", "snapshot save")
 AFTERWARDS_S = 2.0
-"""Clients go on for this long after a deletion, which may still be written to the disk."""
+"""Clients go on for this long after a compaction or a deletion, whose last commit comes later."""
 CONNECTED_S = 5.5
 """etcd adds no member until the others have been connected for 5 s."""
 DELETED = "/registry/events/"
@@ -145,7 +145,7 @@ def measured(stage: Stage, jobs: Sequence[str]) -> Figures:
                 raise measure.LoadFailed("the client beside the jobs has not begun")
             with ThreadPoolExecutor(len(jobs)) as pool:
                 seconds = dict(zip(jobs, pool.map(timed, jobs), strict=True))
-            time.sleep(AFTERWARDS_S if "deletion" in jobs else 0)
+            time.sleep(AFTERWARDS_S if {"compaction", "deletion"} & {*jobs} else 0)
             printed = client.communicate()[0]
             if client.returncode:
                 raise measure.LoadFailed("the client beside the jobs has failed")
