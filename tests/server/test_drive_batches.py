@@ -256,6 +256,7 @@ def test_a_lone_member_writes_a_commit_index_only_after_the_last_other_has_left(
     stage.raft.peers = ()
     for commit, writes in ((8, len(peers)), (9, 0)):
         stage.append(0, term=2, vote=2, commit=commit)
+        assert (stage.driver.due_ns < NEVER) == writes
         stage.state.now_ns += SECOND
         stage.pump()
         assert stage.written() == [("write_now", 8, 0, False)] * writes
