@@ -109,3 +109,22 @@ def test_slow_compactions_alone_delay_no_entry(
     for _ in range(puts):
         scene.put(b"k", VALUE, at=follower)
     assert follower.node.stores.kv.compaction is not None
+
+
+def test_a_follower_catches_up_although_compactions_stay_slow() -> None:
+    scene = ClusterScene(
+        segment_bytes=8 * MIB,
+        quota_bytes=2 * QUOTA_BYTES,
+        compaction_rows=1,
+        compaction_pause_ns=200 * NS_PER_MS,
+    )
+    follower = scene.followers[0]
+    state, waited, lags = follower.node.state, False, []
+    follower.pause(4 * NS_PER_S)
+    for _ in range(40):
+        write_and_compact(scene, 1)
+        scene.wait(0.3)
+        waited |= state.awaits_compaction
+        lags.append(scene.leader.node.state.applied_index - state.applied_index)
+    assert waited
+    assert lags[-5:] == [0] * 5, lags

@@ -97,9 +97,14 @@ class NodeState:
         return self._raft.log.committed
 
     @property
+    def known_committed(self) -> int:
+        """Index of the last entry that is known to be committed, also if this log lacks it."""
+        return max(self.committed, self.leader_committed)
+
+    @property
     def is_caught_up(self) -> bool:
         """Whether every entry that is known to be committed is applied."""
-        return self.applied_index >= max(self.committed, self.leader_committed)
+        return self.applied_index >= self.known_committed
 
     @property
     def apply_gap(self) -> int:

@@ -80,6 +80,8 @@ class Compactions:
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
         self._began_ns = self._began_bytes = 0
+        self._waited_at: tuple[int, int] | None = None
+        """The applied and the committed index at the last wait, until the member has caught up."""
         self._is_busy = False
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
@@ -97,8 +99,26 @@ class Compactions:
             self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
-        if state.awaits_compaction or (compaction is not None and self._is_outrun(compaction)):
+        if state.awaits_compaction:
             state.awaits_compaction = self._may_delay_entries()
+        elif self._waited_at is not None and state.is_caught_up:
+            self._waited_at = None
+        elif (
+            compaction is not None
+            and self._is_outrun(compaction)
+            and self._has_gained()
+            and self._may_delay_entries()
+        ):
+            state.awaits_compaction = True
+            self._waited_at = state.applied_index, state.known_committed
+
+    def _has_gained(self) -> bool:
+        """Whether this member has applied twice the entries that the cluster has committed since
+        its last wait began. Waiting sooner could keep it behind for ever."""
+        if self._waited_at is None:
+            return True
+        (applied, committed), state = self._waited_at, self._state
+        return state.applied_index - applied >= 2 * (state.known_committed - committed)
 
     def _may_delay_entries(self) -> bool:
         """Whether a compaction is freeing space, and the cluster goes on without this member."""
