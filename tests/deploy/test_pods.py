@@ -238,6 +238,6 @@ def test_recover_in_a_pod_acts_once_with_a_survivor_and_with_the_backup(node: No
     scale_up(node, 3, *values)
     assert voters(node) == recovered
     lose_volumes(*names)
-    for pod in node.pods.values():
+    for pod in [node.pods[name] for name in names]:
         until(lambda pod=pod: "corum recover" in pod.log.read_text(), complaint=pod.log.read_text)
         assert not node.probe(pod, "readiness")
