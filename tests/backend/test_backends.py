@@ -20,6 +20,7 @@ from corum.backend import Backend, BackendError, BackendFull, schema
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_map import READERS_MAX
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
+from support.lmdb_pages import PAGE
 
 
 @pytest.fixture(params=["lmdb", "memory"])
@@ -143,11 +144,11 @@ def test_a_view_is_isolated_from_later_writes(backend: Backend) -> None:
 
 
 def test_the_reported_size_grows_with_the_data(backend: Backend) -> None:
-    """A fresh store uses 10 to 30 kB, besides the free pages of its first commits, and it
+    """A fresh store uses a few pages, besides the free pages of its first commits, and it
     grows with what is in it."""
     commit(backend, 1)
-    assert 8_000 < backend.size_in_use < 32_000
-    assert backend.size_in_use <= backend.size < 64_000
+    assert 8_000 < backend.size_in_use < 8 * PAGE
+    assert backend.size_in_use <= backend.size < 16 * PAGE
     for number in range(100):
         backend.put(schema.AUTH, b"%d" % number, bytes(4_000))
     commit(backend, 2)
@@ -157,8 +158,9 @@ def test_the_reported_size_grows_with_the_data(backend: Backend) -> None:
 
 def test_defragmentation_shrinks_the_file(backend: Backend) -> None:
     """Deletions do not shrink the file. Defragmentation does, and keeps all data."""
+    value = bytes(PAGE - 96)
     for number in range(100):
-        backend.put(schema.AUTH, b"%d" % number, bytes(4_000))
+        backend.put(schema.AUTH, b"%d" % number, value)
     commit(backend, 1)
     full = backend.size
     for number in range(99):
@@ -173,7 +175,7 @@ def test_defragmentation_shrinks_the_file(backend: Backend) -> None:
     backend.defragmented(job)
     job.free()
     assert backend.size < full // 4
-    assert backend.range(schema.AUTH) == [(b"99", bytes(4_000)), (b"pending", b"kept")]
+    assert backend.range(schema.AUTH) == [(b"99", value), (b"pending", b"kept")]
     commit(backend, 3)
     assert backend.get(schema.AUTH, b"pending") == b"kept"
 

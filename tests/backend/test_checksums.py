@@ -24,9 +24,9 @@ from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.lmdb_writer import Writer, finish_copy
 from corum.common.steps import complete
 from corum.pb.wire import bytes_field
+from support.lmdb_pages import PAGE
 from support.waiting import WAIT_S
 
-PAGE = os.sysconf("SC_PAGE_SIZE")
 NAMES = (schema.KEY, schema.LEASE, schema.CURRENT)
 FRAME = (b"", b"\x12", b"")
 Content = dict[str, list[tuple[bytes, bytes]]]
@@ -450,9 +450,10 @@ def test_the_pages_of_other_machines_are_read_and_checked(
 ) -> None:
     """LMDB takes the page size from the file. Version 0.9 uses 32 KiB where memory has 64."""
     path, at = tmp_path / "large", (40, 48)[version]
-    lmdb.open(str(path), subdir=False, lib_version=version).close()
+    with lmdb.open(str(path), subdir=False, lib_version=version) as env:
+        own_page_bytes = env.stat()["psize"]
     empty = path.read_bytes()
-    metas = [empty[start : start + 512] for start in (0, PAGE)]
+    metas = [empty[start : start + 512] for start in (0, own_page_bytes)]
     size = page_bytes.to_bytes(4, sys.byteorder)
     path.write_bytes(
         b"".join((m[:at] + size + m[at + 4 :]).ljust(page_bytes, b"\0") for m in metas)

@@ -1,6 +1,5 @@
 """Chunks hold the same rows as ranges, and reading ahead changes nothing about damage."""
 
-import os
 import random
 from collections.abc import Iterator
 from contextlib import closing
@@ -14,6 +13,7 @@ from corum.backend import Backend, BackendCorrupt, schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
+from support.lmdb_pages import PAGE
 
 SIZES = (0, 10, 500, 2_100, 4_080, 9_000, 70_000)
 
@@ -53,7 +53,7 @@ def test_chunks_agree_with_a_range_and_keep_their_limits(backend: Backend) -> No
 
 @pytest.mark.parametrize("size", [1_900, 3_000], ids=["in a leaf", "on its own page"])
 def test_damage_fails_only_the_chunks_that_need_its_page(tmp_path: Path, size: int) -> None:
-    path, in_page = tmp_path / "db", os.sysconf("SC_PAGE_SIZE") // size
+    path, in_page = tmp_path / "db", PAGE // size
     rows = [(b"%03d" % n, (b"value %03d" % n).ljust(size)) for n in range(200)]
     with closing(LmdbBackend(path, durable=False)) as backend:
         bucket = backend.bucket(schema.KEY)

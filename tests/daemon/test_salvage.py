@@ -25,8 +25,8 @@ from corum.daemon.salvage import MayBeStale, Salvaged, salvage
 from corum.mvcc.revision import is_tombstone
 from corum.pb.codec.key_values import decode_kv
 from corum.wal import DataDir
+from support.lmdb_pages import PAGE
 
-PAGE = os.sysconf("SC_PAGE_SIZE")
 LONG_KEY = "long" * 200
 Keys = dict[bytes, bytes]
 

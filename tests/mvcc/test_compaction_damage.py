@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -12,8 +11,7 @@ from corum.backend import BackendCorrupt
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.mvcc.store import Store
-
-PAGE = os.sysconf("SC_PAGE_SIZE")
+from support.lmdb_pages import PAGE
 
 
 @pytest.mark.skipif(PAGE != 4_096, reason="the numbers of rows suit this size of pages")

@@ -155,6 +155,8 @@ EVENTS = {
     "any time": ("", 30_000, ("compact",)),
 }
 """The first file operation of each event, and the value size and chores that cause it."""
+INCOMING = "snap/tmp"
+"""A database that is being received or converted."""
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -176,14 +178,17 @@ def test_a_member_that_receives_a_snapshot(machines: Machines, rng: Random) -> N
     members, load = machines(3, *SNAPSHOTS), Load()
     *others, late = members
     load.check(members)
-    for step in rng.sample(range(1, 19), 8):
+    for step in itertools.count(1):
         late.stop()
         with load.running(others, 1_000):
             load.wait_for(100)
-            late.die_at(step, "received")
-            comes_up(late)
+            late.die_at(step, INCOMING)
+            is_up = comes_up(late)
             cut_power(rng.choice(([late], members)), rng)
         load.check(members)
+        if is_up or step == 18:  # later steps belong to the ordinary work
+            break
+    assert step > 3
 
 
 def test_each_step_of_taking_over_from_go(machines: Machines, rng: Random, newest: Program) -> None:
@@ -193,7 +198,7 @@ def test_each_step_of_taking_over_from_go(machines: Machines, rng: Random, newes
         load = filled(member)
         member.stop()
         member.program = ours()
-        member.die_at(step, "received")
+        member.die_at(step, INCOMING)
         is_up = comes_up(member)
         cut_power([member], rng)
         load.check([member])
