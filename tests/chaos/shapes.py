@@ -17,6 +17,8 @@ from support.production import LOGINS
 PAIRS = "pairs"
 """Stands for the pairs that a seed draws."""
 PAIRS_PER_SEED = 12
+CHEAP_LOGINS = ("--bcrypt-cost=4",)
+"""At the default cost, Go's etcd needs more than a shape's time for thousands of logins."""
 
 
 @dataclass(frozen=True)
@@ -28,7 +30,7 @@ class Needs:
 
 SHAPES = {
     "leases": Needs(),
-    "short_streams": Needs(),
+    "short_streams": Needs(flags=CHEAP_LOGINS),  # clientv3 logs in for each stream
     "pings": Needs(tls=True),
     "catching_up": Needs(),
     "slow_readers": Needs(),
@@ -41,7 +43,7 @@ SHAPES = {
     "large_lease": Needs(users=True),
     "restarts": Needs(),
     "watchers": Needs(),
-    "logins": Needs(users=True, flags=("--bcrypt-cost=4",)),
+    "logins": Needs(users=True, flags=CHEAP_LOGINS),
     "locks": Needs(),
     "maintenance": Needs(),
     "busy_snapshot": Needs(),
