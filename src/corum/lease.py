@@ -120,12 +120,16 @@ class Lessor:
     def checkpoint(self, lease_id: LeaseId, remaining_s: int, now_ns: int) -> bool:
         """Record the remaining TTL that the primary reported; 0 resets it to the full TTL.
 
-        Returns whether the caller must persist the lease. The deadline does not change; the next
-        primary starts from this TTL. A lease that no longer exists is ignored, as in etcd.
+        Returns whether the caller must persist the lease. The next primary starts from this TTL. A
+        lease that no longer exists is ignored, as in etcd.
+
+        A reset stands for a renewal, perhaps by the last primary, so it also restarts the TTL.
         """
         lease = self._leases.get(lease_id)
         if lease is None:
             return False
+        if lease.deadline_ns is not None and lease.remaining_s and not remaining_s:
+            lease.deadline_ns = max(lease.deadline_ns, now_ns + lease.ttl_s * NS_PER_S)
         lease.remaining_s = remaining_s
         if self.primary:
             self._schedule_checkpoint(lease, now_ns)

@@ -208,7 +208,9 @@ class Leases:
 
     @property
     def _may_check(self) -> bool:
-        return self.primary and self._revocations[0] not in self._proposals.waiting
+        """A new leader first applies the earlier terms' entries, which may lengthen leases."""
+        is_current = self.primary and self._state.applied_term == self._state.term
+        return is_current and self._revocations[0] not in self._proposals.waiting
 
     def _revoke(self, lease: LeaseId) -> int:
         request = rpc.LeaseRevokeRequest(ID=lease)
