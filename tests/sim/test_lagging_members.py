@@ -246,3 +246,15 @@ def test_a_follower_whose_database_hangs_keeps_up_while_few_writes_wait() -> Non
     scene.wait(5)
     scene.put(b"later", b"v")
     assert scene.get(b"later", at=follower) == b"v"
+
+
+def test_a_leader_that_was_frozen_loses_no_writes_that_waited_for_it() -> None:
+    scene = ClusterScene()
+    old = scene.leader
+    old.pause(5 * NS_PER_S)
+    for other in scene.followers:  # it hears of its successor only after its clients' calls
+        scene.cluster.fabric.break_between(old.name, other.name)
+    answers = scene.puts([old], every_ms=500, for_ms=4_000)
+    scene.wait(7)
+    assert [answer.succeeded for answer in answers] == [True] * 8
+    assert scene.leader is not old

@@ -48,7 +48,8 @@ class BackPressure:
         if proposals.for_leader:
             proposals.check_leader(self._raft.is_leader)
         if proposals.queued:
-            proposals.held = self._commits.backlogged or self._timeouts.leader_is_lost
+            has_no_leader = self._timeouts.leader_is_lost or self._timeouts.doubts_lead
+            proposals.held = self._commits.backlogged or has_no_leader
 
 
 class Inbox:

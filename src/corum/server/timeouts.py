@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from corum import errors
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import V2_REQUEST
 from corum.server.core.proposals import Proposals, Waiter
+from corum.server.core.tasks import NEVER
 
 
 class Timeouts:
@@ -22,6 +25,10 @@ class Timeouts:
         self._reads = reads
         self._out = context.out
         self._network = context.ports
+        self._ticked_ns = NEVER
+        self.doubts_lead = False
+        """Whether this leader has stood still long enough to be replaced. Proposals wait for a read
+        index, because those of a former leader are lost."""
 
     @property
     def leader_is_lost(self) -> bool:
@@ -44,12 +51,21 @@ class Timeouts:
 
     def tick(self, now_ns: int) -> None:
         """Time out late requests, and repeat unanswered read-index requests."""
+        stood_ns, self._ticked_ns = now_ns - self._ticked_ns, now_ns
+        if 2 * stood_ns > self._two_elections_ns and self._state.is_leader and self._raft.peers:
+            with suppress(errors.TOO_MANY_REQUESTS):
+                self._reads.confirm(self._end_doubt, self._end_doubt, overtakes=True)
+                self.doubts_lead = True
         for waiter in self._proposals.overdue(now_ns):
             self._end(waiter)
         for _, call, _, _ in self._reads.overdue(now_ns):
             self._out.refuse(call, errors.TIMEOUT())
         if context := self._reads.retry(now_ns):
             self._raft.read_index(context)
+
+    def _end_doubt(self, error: BaseException | None = None) -> None:
+        self.doubts_lead = False
+        self._proposals.has_new = True
 
     def _end(self, waiter: Waiter) -> None:
         error = self._reason(waiter.deadline_ns - self._timeout_ns)
