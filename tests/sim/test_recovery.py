@@ -394,7 +394,7 @@ def test_a_stale_member_does_not_stop_a_cluster_that_a_restore_gave_the_replaced
         first = replace(bootstrap.static(urls, "token", host.name, [host.url]), cluster=old)
         host.data, host.is_on = written(site.world, first, rows), True
     site.abandoned.clear()
-    site.run(4)
+    site.run(8)  # two voters that start together can split their votes several times
     assert site.write() == {old}
 
     m1.is_on = True

@@ -120,6 +120,7 @@ def test_proposals_wait_beyond_the_backlog_until_it_is_sealed(measure: str, exce
         ("stall", False, False),
         ("commits stall", True, True),
         ("leader", False, True),
+        ("doubt", False, True),
     ],
 )
 def test_a_slow_backend_holds_proposals_and_only_a_stalled_one_drops_entries(
@@ -133,7 +134,7 @@ def test_a_slow_backend_holds_proposals_and_only_a_stalled_one_drops_entries(
         Mock(backlogged="commits" in troubles),
         Mock(**{"backend.is_stalled": "stall" in troubles}),
         proposals,
-        Mock(leader_is_lost="leader" in troubles),
+        Mock(leader_is_lost="leader" in troubles, doubts_lead="doubt" in troubles),
     )
     stage.step(pressure)
     assert (pressure.drops_entries, proposals.held, pressure.task.is_ready) == (drops, holds, True)
