@@ -64,7 +64,7 @@ BUGS: dict[str, dict[str, str]] = {
     },
     "a deposed leader revokes leases": {
         "self.lessor.demote()": "pass",
-        "return self.primary and self._revocations": (
+        "return is_current and self._revocations": (
             "return self.lessor.primary and self._revocations"
         ),
         "self.for_leader.append(self.queued[-1])": "pass",

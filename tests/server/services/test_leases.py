@@ -350,3 +350,14 @@ def test_repeated_renewals_overtake_those_of_other_streams(member: Member) -> No
     member.calls.stream_message(other, rpc.LeaseKeepAliveRequest(ID=3).SerializeToString())
     member.turn(0, lambda: peers.done(200, renewals.packed([60])))
     assert renewals.unpacked(peers.body) == (2, 3)
+
+
+def test_a_leader_expires_nothing_until_it_has_applied_an_entry_of_its_term(member: Member) -> None:
+    grant(member, 2, 1)
+    state, lessor = member.node.state, member.node.stores.lessor
+    state.applied_term -= 1
+    run_for(member, 5_000)
+    assert lessor.leases() == [1]
+    state.applied_term += 1
+    run_for(member, 1_000)
+    assert lessor.leases() == []
