@@ -51,7 +51,8 @@ class Stage:
             [measure.ETCDCTL, *options, *words], capture_output=True, text=True, check=False
         )
         if ran.returncode:
-            raise measure.LoadFailed(f"etcdctl {' '.join(words)}: {ran.stderr[-300:]}")
+            reason = ran.stderr.strip().rpartition("\n")[2]  # earlier lines are the client's log
+            raise measure.LoadFailed(f"etcdctl {' '.join(words)}: {reason}")
         return ran.stdout
 
     def status(self) -> dict[str, Any]:

@@ -75,11 +75,8 @@ def ratio_and_cpu(by_program: Rounds, figure: str, of: str = OURS) -> str:
 def table(results: dict[str, Rounds]) -> list[str]:
     """Return a row for each load that corum has figures for. One port shares the row of two."""
     found = medians(results)
-    lines = [
-        "| load | etcd | corum | ratio | CPU | p99 | peak memory | with one port: ratio, CPU "
-        "| last release: ratio, CPU |",
-        "|---|---|---|---|---|---|---|---|---|",
-    ]
+    heads = ["load", "etcd", "corum", "ratio", "CPU", "p99", "peak memory"]
+    rows = [[*heads, "with one port: ratio, CPU", "last release: ratio, CPU"]]
     left_out = {scene.name for scene in MINUTES} | {name + ONE_PORT for name in found}
     for name, load in LOADS.items():
         by_program = found.get(name, {})
@@ -90,8 +87,10 @@ def table(results: dict[str, Rounds]) -> list[str]:
         cells += [ratio(results[name], one) for one in (load.main, "cpu_us", "p99_us", "peak_mib")]
         cells.append(ratio_and_cpu(results.get(name + ONE_PORT, {}), load.main))
         cells.append(ratio_and_cpu(results[name], load.main, EARLIER))
-        lines.append(f"| {load.title} | {' | '.join(cells)} |")
-    return lines
+        rows.append([load.title, *cells])
+    columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
+    lines = [f"| {' | '.join(row)} |" for row in zip(*columns, strict=True)]
+    return [*lines[:1], "|---" * len(columns) + "|", *lines[1:]]
 
 
 def remarks(results: dict[str, Rounds]) -> list[str]:
