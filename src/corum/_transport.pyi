@@ -83,6 +83,7 @@ __all__ = [
     "WRITABLE",
     "Channel",
     "ChannelSettings",
+    "Chunk",
     "ClientTls",
     "Listener",
     "LogWriter",
