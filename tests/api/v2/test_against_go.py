@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from support import servers
 from support.servers import Server
+from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.compat, pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -216,8 +217,6 @@ ACCEPTED: list[list[Ask]] = [
     [("PUT", "/v2/keys/%C3%A4/%2e%2e/x", "value=1"), ("GET", "/v2/keys/?recursive=true", None)],
     [("PUT", "/v2/keys/k/", "value=1"), ("GET", "/v2/keys/k/", None)],
     [("PUT", "/v2/keys/a%2Fb", "value=1"), ("GET", "/v2/keys/a", None)],
-    [("PUT", "/v2/keys/k", "value=1&ttl=0")],
-    [("PUT", "/v2/keys/k", f"value=1&ttl={HUGE - 1}"), ("GET", "/v2/keys/k", None)],
     [("PUT", "/v2/keys/k", "value=1&ttl=9223372036"), ("GET", "/v2/keys/k", None)],
     [("PUT", "/v2/keys/k", "value=1&prevExist=false"), ("PUT", "/v2/keys/k", "prevExist=false")],
     [("PUT", "/v2/keys/k", "value=1"), ("PUT", "/v2/keys/k", "value=2&prevValue=9&prevIndex=1")],
@@ -242,6 +241,14 @@ ACCEPTED: list[list[Ask]] = [
 def test_a_conversation_matches_go(two: Two, talk: list[Ask]) -> None:
     for ask in talk:
         two.same(*ask)
+
+
+@pytest.mark.parametrize("ttl", [0, HUGE - 1])
+def test_a_ttl_that_is_zero_or_wraps_below_it_ends_at_once(two: Two, ttl: int) -> None:
+    """Each server looks for expired keys twice a second, at moments of its own."""
+    two.same("PUT", "/v2/keys/k", f"value=1&ttl={ttl}")
+    until(lambda: all(said[0] == 404 for said in two.ask("GET", "/v2/keys/k", None)))
+    two.same("GET", "/v2/keys/k")
 
 
 @pytest.mark.parametrize(
