@@ -60,7 +60,7 @@ class NodeState:
         self.is_behind = False
         """Whether this is a read replica that lags or is cut off (`cluster.read_replica`)."""
         self.awaits_compaction = False
-        """Whether no entry is applied until the compactions have ended (`upkeep.compactions`)."""
+        """Whether no entry is applied until the compactions have ended (`compaction_wait`)."""
         self.log_full = False
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False

@@ -1,9 +1,4 @@
-"""Starts automatic compactions, runs their slices, and answers the callers that wait for them.
-
-A follower that catches up can apply hours of history in seconds, and so exceed a quota that the
-cluster never reached. It therefore stops applying entries while it outruns its compactions. A
-follower that keeps up never does: the leader gets the same writes, and all followers would wait.
-"""
+"""Starts automatic compactions, runs their slices, and answers the callers that wait for them."""
 
 from __future__ import annotations
 
@@ -23,6 +18,7 @@ from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 from corum.server.upkeep.compaction_hashes import CompactionHashes
+from corum.server.upkeep.compaction_wait import CompactionWait
 from corum.server.writes.backend_commits import Commits
 
 ROWS_DEFAULT: Final = 1_000
@@ -34,8 +30,6 @@ GROWTH_PARTS: Final = 250
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.
 """
 REUSABLE_PARTS: Final = 4
-ROOM_PARTS_MIN: Final = 5
-"""A full store counts as having this fraction of its quota left, so a few writes delay nothing."""
 REWRITE_BYTES_MIN: Final = MIB // 8
 REWRITE_BYTES_MAX: Final = 32 * MIB
 SUSPENDED: Final = (
@@ -79,9 +73,8 @@ class Compactions:
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
-        self._began_ns = self._began_bytes = 0
-        self._waited_at: tuple[int, int] | None = None
-        """The applied and the committed index at the last wait, until the member has caught up."""
+        self._began_ns = 0
+        self._wait = CompactionWait(context.state, stores, space, commits, self._is_freeing_space)
         self._is_busy = False
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
@@ -89,57 +82,18 @@ class Compactions:
         self.task = Task(self._step, follows_entries=True)
 
     def _step(self, now_ns: int) -> None:
-        compaction, state = self._store.compaction, self._state
+        compaction = self._store.compaction
         if compaction is not None:
             if compaction is not self._seen:
                 self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
-                self._began_bytes = self._commits.data_bytes()
-            elif state.is_caught_up:
-                self._began_bytes = self._commits.data_bytes()
             self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
-        if state.awaits_compaction:
-            state.awaits_compaction = self._may_delay_entries()
-        elif self._waited_at is not None and state.is_caught_up:
-            self._waited_at = None
-        elif (
-            compaction is not None
-            and self._is_outrun(compaction)
-            and self._has_gained()
-            and self._may_delay_entries()
-        ):
-            state.awaits_compaction = True
-            self._waited_at = state.applied_index, state.known_committed
+        self._wait.update()
 
-    def _has_gained(self) -> bool:
-        """Whether this member has applied twice the entries that the cluster has committed since
-        its last wait began. Waiting sooner could keep it behind for ever."""
-        if self._waited_at is None:
-            return True
-        (applied, committed), state = self._waited_at, self._state
-        return state.applied_index - applied >= 2 * (state.known_committed - committed)
-
-    def _may_delay_entries(self) -> bool:
-        """Whether a compaction is freeing space, and the cluster goes on without this member."""
-        state = self._state
-        return not (
-            (self._store.compaction is None and not self._is_busy)
-            or state.is_leader
-            or state.replaying
-            or self._backend.damage is not None
-            or self._waits_for_snapshot()
-        )
-
-    def _is_outrun(self, running: Compaction) -> bool:
-        """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
-        left when the running one began or this member was last caught up. The file grows by twice
-        that before it reuses pages."""
-        quota_bytes = self._space.quota_bytes
-        if running.revision == self._store.compacted or not quota_bytes:
-            return False
-        room_bytes = max(quota_bytes - self._began_bytes, quota_bytes // ROOM_PARTS_MIN)
-        return 4 * (self._commits.data_bytes() - self._began_bytes) > room_bytes
+    def _is_freeing_space(self) -> bool:
+        is_running = self._store.compaction is not None or self._is_busy
+        return is_running and self._backend.damage is None and not self._waits_for_snapshot()
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""

@@ -1,0 +1,78 @@
+"""Lets a follower that catches up wait for its compactions.
+
+It can apply hours of history in seconds, and so exceed a quota that the cluster never reached. It
+therefore stops applying entries while it outruns its compactions. A follower that keeps up never
+does: the leader gets the same writes, and all followers would wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from corum.mvcc.compaction import Compaction
+from corum.server.core.space import Space
+from corum.server.core.state import NodeState
+from corum.server.core.stores import Stores
+from corum.server.writes.backend_commits import Commits
+
+ROOM_PARTS_MIN: Final = 5
+"""A full store counts as having this fraction of its quota left, so a few writes delay nothing."""
+
+
+class CompactionWait:
+    """Sets `NodeState.awaits_compaction`."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        stores: Stores,
+        space: Space,
+        commits: Commits,
+        is_freeing_space: Callable[[], bool],
+    ) -> None:
+        self._state = state
+        self._store = stores.kv
+        self._space = space
+        self._commits = commits
+        self._is_freeing_space = is_freeing_space
+        self._running: Compaction | None = None
+        self._began_bytes = 0
+        """The data's size when that compaction began, or when this member was last caught up."""
+        self._waited_at: tuple[int, int] | None = None
+        """The applied and the committed index at the last wait, until the member has caught up."""
+
+    def update(self) -> None:
+        """Begin or end the wait. Call it in each turn of a compaction, and after its end."""
+        running, state = self._store.compaction, self._state
+        if running is not None and (running is not self._running or state.is_caught_up):
+            self._began_bytes = self._commits.data_bytes()
+        self._running = running
+        if state.awaits_compaction:
+            state.awaits_compaction = self._may_wait()
+        elif state.is_caught_up:
+            self._waited_at = None
+        elif running and self._is_outrun(running) and self._has_gained() and self._may_wait():
+            state.awaits_compaction = True
+            self._waited_at = state.applied_index, state.known_committed
+
+    def _may_wait(self) -> bool:
+        """Whether waiting frees space, and the cluster goes on without this member."""
+        return not (self._state.is_leader or self._state.replaying) and self._is_freeing_space()
+
+    def _is_outrun(self, running: Compaction) -> bool:
+        """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
+        left. The file grows by twice that before it reuses pages."""
+        quota_bytes = self._space.quota_bytes
+        if running.revision == self._store.compacted or not quota_bytes:
+            return False
+        room_bytes = max(quota_bytes - self._began_bytes, quota_bytes // ROOM_PARTS_MIN)
+        return 4 * (self._commits.data_bytes() - self._began_bytes) > room_bytes
+
+    def _has_gained(self) -> bool:
+        """Whether this member has applied twice the entries that the cluster has committed since
+        its last wait began. Waiting sooner could keep it behind for ever."""
+        if self._waited_at is None:
+            return True
+        (applied, committed), state = self._waited_at, self._state
+        return state.applied_index - applied >= 2 * (state.known_committed - committed)
