@@ -1,7 +1,8 @@
 """Run the checks that a release needs beyond `.ci/run`, and print one table (`make release-check`).
 
-A step that has passed on this source is not repeated, so a second call continues an interrupted or
-failed one. Results and logs are in .build/release-check.
+A step that has passed is repeated only after a change to a file that it uses. So a second call
+continues an interrupted or failed one, and a mended test repeats only its own step. Calls with
+different steps may run side by side. Results and logs are in .build/release-check.
 """
 
 from __future__ import annotations
@@ -11,12 +12,13 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -26,41 +28,67 @@ PYTEST: Final = f"{shlex.quote(sys.executable)} -m pytest -q --long --require-to
 LONG: Final = f"{PYTEST} -m '(long or longer) and not interpreted'"
 OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install")
 """The folders of tests that have a step of their own."""
+TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
+PAGE: Final = re.compile(r"\w+\.md|docs/(?!reference/).*")
+"""These count as tests of the folder "docs". Other tests read the reference too."""
 
 
 class Step(NamedTuple):
     checks: str
     command: str
     """For the shell, in the checkout."""
+    uses: Callable[[str], bool] = lambda folder: False
+    """Whether it runs the tests of this folder."""
+
+
+def _only(*folders: str) -> Callable[[str], bool]:
+    return folders.__contains__
 
 
 STEPS: Final = {
-    "names": Step("released names and flags", f"{PYTEST} tests/released/test_public_interface.py"),
-    "data": Step("released data", f"{PYTEST} tests/released/test_{{stored,backup_store}}.py"),
+    "names": Step(
+        "released names and flags",
+        f"{PYTEST} tests/released/test_public_interface.py",
+        _only("released"),
+    ),
+    "data": Step(
+        "released data",
+        f"{PYTEST} tests/released/test_{{stored,backup_store}}.py",
+        _only("released"),
+    ),
     "upgrades": Step(
         "rolling upgrades from each release",
         f"make releases && {PYTEST} tests/released/test_rolling.py",
+        _only("released"),
     ),
     "simulator": Step("more seeds", "make sim"),
-    "planted-bugs": Step("the simulator finds known bugs", "make planted-bugs"),
-    "processes": Step("power cuts, full disks, membership", f"{LONG} tests/processes"),
-    "compat": Step(
-        "etcd's own suite, Kubernetes, Patroni", f"{PYTEST} -m 'not interpreted' tests/compat"
+    "planted-bugs": Step("the simulator finds known bugs", "make planted-bugs", _only("sim")),
+    "processes": Step(
+        "power cuts, full disks, membership", f"{LONG} tests/processes", _only("processes")
     ),
-    "chart": Step("Helm and the chart's pods", f"{LONG} tests/deploy"),
+    "compat": Step(
+        "etcd's own suite, Kubernetes, Patroni",
+        f"{PYTEST} -m 'not interpreted' tests/compat",
+        _only("compat"),
+    ),
+    "chart": Step("Helm and the chart's pods", f"{LONG} tests/deploy", _only("deploy")),
     "long": Step(
         "all other long tests",
         f"make releases && {LONG} {' '.join(f'--ignore=tests/{name}' for name in OWN_STEPS)}",
+        lambda folder: folder not in OWN_STEPS,
     ),
     "interpreted": Step(
-        "tests that patch compiled modules", f"CORUM_INTERPRETED=1 {PYTEST} -m interpreted"
+        "tests that patch compiled modules",
+        f"CORUM_INTERPRETED=1 {PYTEST} -m interpreted",
+        lambda folder: True,
     ),
     "chaos": Step("an hour of faults", "make chaos MINUTES=60"),
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
-    "packages": Step("the files in dist/ build", "make dist"),
+    "packages": Step("the files in dist/ build", "make dist", _only("docs")),
     "installs": Step(
         "dist/ with pip, uv, pipx, apt, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
+        _only("install", "docs"),
     ),
 }
 
@@ -74,34 +102,33 @@ class Result(NamedTuple):
 
 
 class Results:
-    """The results for one state of the source, saved after each step."""
+    """The steps' results for the present state of the source, each in a folder of its own."""
 
-    def __init__(self, folder: Path) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        self._folder, self._file = folder, folder / "results.json"
-        saved = json.loads(self._file.read_text()) if self._file.exists() else {}
-        self._results = {name: Result(*fields) for name, fields in saved.items()}
+    def __init__(self, steps: Mapping[str, Step], root: Path, folder: Path) -> None:
+        self._steps = steps
+        digests = _digests(root)
+        self._folders = {
+            name: folder / f"{name}-{_source_id(digests, step)}" for name, step in steps.items()
+        }
 
     def of(self, name: str) -> Result:
-        return self._results.get(name, Result())
+        file = self._folders[name] / "result.json"
+        return Result(*json.loads(file.read_text())) if file.exists() else Result()
 
-    def log(self, name: str, run: int) -> Path:
-        return self._folder / f"{name}-{run}.log"
-
-    def run(self, name: str, step: Step) -> None:
-        runs, start = self.of(name).runs + 1, time.monotonic()
-        print(f"{name}: running; its output is in {self.log(name, runs)}", flush=True)
-        passed = _succeeds(step.command, self.log(name, runs))
-        self._results[name] = Result(passed, runs, time.monotonic() - start)
+    def run(self, name: str) -> None:
+        folder, runs, start = self._folders[name], self.of(name).runs + 1, time.monotonic()
+        folder.mkdir(parents=True, exist_ok=True)
+        log, part = folder / f"run-{runs}.log", folder / "result.part"
+        print(f"{name}: running; its output is in {log}", flush=True)
+        passed = _succeeds(self._steps[name].command, log)
         print(f"{name}: {'passed' if passed else 'FAILED'}", flush=True)
-        part = self._file.with_suffix(".part")
-        part.write_text(json.dumps(self._results))
-        part.replace(self._file)
+        part.write_text(json.dumps(Result(passed, runs, time.monotonic() - start)))
+        part.replace(part.with_suffix(".json"))
 
-    def table(self, steps: Mapping[str, Step]) -> str:
+    def table(self) -> str:
         """Return a Markdown table. It shows which steps passed only after a failure."""
         rows = [("step", "checks", "result", "minutes")]
-        for name, step in steps.items():
+        for name, step in self._steps.items():
             passed, runs, seconds = self.of(name)
             verdict = "passed" if passed else "FAILED" if runs else "not run"
             verdict += f" in run {runs}" if runs > 1 else ""
@@ -133,26 +160,35 @@ def _succeeds(command: str, log: Path) -> bool:
             raise
 
 
-def source_id(root: Path) -> str:
-    """Return a hash of the files that git tracks or would add."""
+def _digests(root: Path) -> dict[str, bytes]:
+    """Return a hash of each file that git tracks or would add."""
     listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    names = sorted(os.fsdecode(subprocess.check_output(listing, cwd=root)).split("\0"))
+    files = (name for name in names if (root / name).is_file())
+    return {name: hashlib.sha256((root / name).read_bytes()).digest() for name in files}
+
+
+def _source_id(digests: Mapping[str, bytes], step: Step) -> str:
+    """Return a hash of all files but the tests and pages that the step does not use."""
     digest = hashlib.sha256()
-    for name in sorted(subprocess.check_output(listing, cwd=root).split(b"\0")):
-        if (path := root / os.fsdecode(name)).is_file():
-            digest.update(name + hashlib.sha256(path.read_bytes()).digest())
+    for name, content in digests.items():
+        test = TEST_FILE.fullmatch(name)
+        folder = test[1] if test else "docs" if PAGE.fullmatch(name) else None
+        if folder is None or step.uses(folder):
+            digest.update(os.fsencode(name) + content)
     return digest.hexdigest()[:12]
 
 
-def check(steps: Mapping[str, Step], wanted: Sequence[str], folder: Path) -> int:
+def check(steps: Mapping[str, Step], wanted: Sequence[str], root: Path, folder: Path) -> int:
     """Run the wanted steps that have not passed, print the table, and return the exit status."""
-    results = Results(folder)
+    results = Results(steps, root, folder)
     try:
         for name in wanted:
             if not results.of(name).passed:
-                results.run(name, steps[name])
+                results.run(name)
     except KeyboardInterrupt:
         print("\nInterrupted. Run the command again to continue with this step.")
-    print(f"\n{results.table(steps)}\n\nThe logs are in {folder}.")
+    print(f"\n{results.table()}\n\nThe logs are in {folder}.")
     return 0 if all(results.of(name).passed for name in wanted) else 1
 
 
@@ -166,7 +202,7 @@ def main() -> int:
         parser.error("run this in a git clone, whose history has the earlier releases")
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    return check(STEPS, wanted, BUILD / "release-check" / source_id(ROOT))
+    return check(STEPS, wanted, ROOT, BUILD / "release-check")
 
 
 if __name__ == "__main__":

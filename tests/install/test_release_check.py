@@ -31,22 +31,39 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
     def verdicts() -> list[str]:
         return re.findall(r"^\| [abc] +\|[^|]*\| (.*?) +\|", capsys.readouterr().out, re.M)
 
-    assert tool.check(steps, ["a", "b"], tmp_path / "results") == 1
+    assert tool.check(steps, ["a", "b"], REPOSITORY, tmp_path / "results") == 1
     assert verdicts() == ["FAILED", "passed", "not run"]
     fixed.touch()
-    assert tool.check(steps, ["a", "b"], tmp_path / "results") == 0
+    assert tool.check(steps, ["a", "b"], REPOSITORY, tmp_path / "results") == 0
     assert verdicts() == ["passed in run 2", "passed", "not run"]
     assert ran.read_text().split() == ["a", "b", "a"]
 
 
-def test_results_belong_to_one_state_of_the_source(tool: ModuleType, tmp_path: Path) -> None:
-    output(("git", "init"), tmp_path)
-    (tmp_path / ".gitignore").write_text("built\n")
-    before = tool.source_id(tmp_path)
-    (tmp_path / "built").touch()
-    assert tool.source_id(tmp_path) == before
-    (tmp_path / "new.py").touch()
-    assert tool.source_id(tmp_path) != before
+@pytest.mark.parametrize(
+    ("changed", "repeated"),
+    [
+        ("built", ""),
+        ("src/new.py", "chaos compat long"),
+        ("tests/support/servers.py", "chaos compat long"),
+        ("tests/compat/e2e/failures.txt", "chaos compat long"),
+        ("tests/compat/neighbours/test_patroni.py", "compat"),
+        ("tests/client/test_streams.py", "long"),
+        ("docs/install.md", "long"),
+        ("docs/reference/differences.md", "chaos compat long"),
+    ],
+)
+def test_a_change_repeats_the_steps_that_use_the_file(
+    tool: ModuleType, tmp_path: Path, changed: str, repeated: str
+) -> None:
+    root, ran, names = tmp_path / "clone", tmp_path / "ran", ["chaos", "compat", "long"]
+    (root / changed).parent.mkdir(parents=True)
+    output(("git", "init"), root)
+    (root / ".gitignore").write_text("built\n")
+    steps = {name: tool.STEPS[name]._replace(command=f"echo {name} >> {ran}") for name in names}
+    for _ in range(2):
+        tool.check(steps, names, root, tmp_path / "results")
+        (root / changed).touch()
+    assert ran.read_text().split() == names + repeated.split()
 
 
 def test_the_steps_and_releases_match_the_makefile_and_the_workflow(tool: ModuleType) -> None:
