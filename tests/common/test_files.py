@@ -29,3 +29,11 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -
     with pytest.raises(ZeroDivisionError):
         files.write_file(path, (b"%d" % (1 // number) for number in (1, 0)))
     assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("file", b"old")]
+
+
+def test_a_large_file_is_synced_in_parts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+    monkeypatch.setattr(files, "UNSYNCED_BYTES_MAX", 10)
+    monkeypatch.setattr(system, "sync_data", lambda fd: sizes.append(os.fstat(fd).st_size))
+    files.write_file(tmp_path / "file", [b"four"] * 8)
+    assert (sizes, (tmp_path / "file").read_bytes()) == ([12, 24], b"four" * 8)

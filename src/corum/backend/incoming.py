@@ -21,6 +21,7 @@ from corum.backend.copying import MARK, Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_writer import remove_database, replace_database
 from corum.backend.saved import open_saved, value_in
+from corum.common.files import SyncingWriter
 from corum.common.steps import Steps
 
 BuildIndex = Callable[[Backend], Steps[None]]
@@ -34,7 +35,7 @@ class IncomingDatabase:
         """Raises OSError."""
         fd, name = tempfile.mkstemp(prefix="tmp", dir=directory)
         self._path = Path(name)
-        self._file = open(fd, "wb")  # noqa: SIM115  # closed by `close`
+        self._file = SyncingWriter(fd)
         self._head = b""
         """The first bytes, until they show the format."""
         self._format: Copy | Checksum | None = None

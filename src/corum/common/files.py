@@ -2,16 +2,42 @@
 
 from __future__ import annotations
 
+import io
 import os
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 from corum.common import system
+from corum.common.values import MIB
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
 
 PART: Final = ".part"
 """The suffix of a file that is being written. A crash may leave one; the next write replaces it."""
+UNSYNCED_BYTES_MAX: Final = 8 * MIB
+
+
+class SyncingWriter(io.BufferedWriter):
+    """Syncs a large file in parts, because the log of any member on this disk waits for each sync.
+
+    The caller syncs the last part.
+    """
+
+    def __init__(self, fd: int) -> None:
+        super().__init__(io.FileIO(fd, "w"))
+        self._unsynced_bytes = 0
+
+    def write(self, buffer: ReadableBuffer, /) -> int:
+        size = super().write(buffer)
+        self._unsynced_bytes += size
+        if self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
+            self._unsynced_bytes = 0
+            self.flush()
+            system.sync_data(self.fileno())
+        return size
 
 
 @contextmanager
@@ -21,7 +47,7 @@ def replacing(path: Path, mode: int = 0o600) -> Generator[BinaryIO]:
     part.unlink(missing_ok=True)
     fd = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     try:
-        with open(fd, "wb") as file:
+        with SyncingWriter(fd) as file:
             yield file
             file.flush()
             system.sync(fd)
