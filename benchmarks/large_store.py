@@ -37,6 +37,8 @@ from support import servers
 FLAGS = ("--quota-backend-bytes=137438953472",)
 FILLING = ("--unsafe-no-fsync", "--snapshot-count=200", "--snapshot-catchup-entries=100")
 """Flags for the time of the filling only. A short log keeps its large entries out of the memory."""
+SMALL_PUTS = "fill -keys 400 -batch 1"
+"""They end the filling, so that the next start does not replay its large entries."""
 FOLDER = servers.REPOSITORY / ".build" / "bench-sizes"
 PAGE = servers.REPOSITORY / "docs" / "benchmarks.md"
 REVISION_BYTES = 5_250
@@ -104,9 +106,10 @@ class Run:
         """Write through the API, without syncs."""
         began = time.monotonic()
         with self._started(*FILLING) as stage:
-            words = f"-endpoint {stage.leader.endpoint} -clients 8 -connections 2 -load {load}"
-            command = [measure.LOADGEN, *words.split()]
-            subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=self._timeout_s)
+            for one in (load, SMALL_PUTS):
+                words = f"-endpoint {stage.leader.endpoint} -clients 8 -connections 2 -load {one}"
+                command, limit_s = [measure.LOADGEN, *words.split()], self._timeout_s
+                subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=limit_s)
         self._mark(job).touch()
         self._filled.touch()
         self._report("filling", f"{time.monotonic() - began:.0f} s")
