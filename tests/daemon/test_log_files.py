@@ -4,10 +4,12 @@ import errno
 import os
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +17,7 @@ from corum import _transport
 from corum.daemon.jobs import Jobs
 from corum.daemon.log_files import QUICK_NS, RETRY_NS, LogFiles
 from corum.raft import Entry, HardState, Snapshot
+from corum.server.core.ports import RECOVERY
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
 from corum.wal import Wal, WalSnapshot, segments
@@ -173,6 +176,20 @@ def test_after_a_slow_sync_the_loop_does_not_wait(tmp_path: Path) -> None:
         assert log.idle
     assert sum(disk.wal_fsync_duration_seconds.counts) == 3
     log.close()
+
+
+@pytest.mark.parametrize(("aftermath_s", "prompt"), [(600, False), (0, True)])
+def test_the_loop_does_not_sync_beside_a_long_job(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, aftermath_s: int, prompt: bool
+) -> None:
+    """One slow sync would hold up all reads and renewals."""
+    monkeypatch.setattr("corum.daemon.jobs.AFTERMATH_S", aftermath_s)
+    wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=1 << 20)
+    jobs = Jobs(Mock(), "test")
+    with closing(LogFiles(wal, Saved(), Writer(), jobs, fatal)) as log, closing(jobs):
+        assert log.prompt
+        jobs.start_slice(RECOVERY, int, print)
+        assert log.prompt == prompt
 
 
 def test_writes_wait_while_a_worker_saves_a_leaders_snapshot(tmp_path: Path) -> None:

@@ -36,6 +36,7 @@ class HandJobs:
     """Workers that run their jobs one by one when `run` is called."""
 
     login_workers = 2
+    is_calm = True
 
     def __init__(self) -> None:
         self.queue: deque[tuple[Callable[[], object], Callable[[object], None]]] = deque()

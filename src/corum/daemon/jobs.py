@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -18,6 +19,8 @@ WORKERS: Final = 2
 COPY_WORKERS_MAX: Final = 4
 LOGIN_WORKERS_MAX: Final = 32
 """As in etcd, bcrypt may use all cores. At a lower priority, a busy machine would starve it."""
+AFTERMATH_S: Final = 10.0
+"""A long job's writes may keep the disk busy for this long, as when a client syncs its download."""
 
 Job: TypeAlias = tuple[Callable[[], object], Callable[[object], None]]
 Queue: TypeAlias = "SimpleQueue[Job | None]"
@@ -43,6 +46,7 @@ class Jobs:
         self.login_workers = min(max(cpus, 2), LOGIN_WORKERS_MAX)
         self._copy_workers = min(max(cpus // 2, 1), COPY_WORKERS_MAX)
         self._scheduler = Scheduler(name, cores=max(cpus - 1, 1))  # the loop needs one
+        self._calm_at_s = 0.0
         self._queue: Queue = SimpleQueue()
         self._urgent: Queue = SimpleQueue()
         self._log: Queue = SimpleQueue()
@@ -68,7 +72,13 @@ class Jobs:
         self, share: Share, run: Callable[[], object], done: Callable[[object], None]
     ) -> None:
         """Queue one slice of a long job for the scheduler."""
+        self._calm_at_s = time.monotonic() + AFTERMATH_S
         self._scheduler.add(share, partial(self._run, run, done))
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether no long job has run lately."""
+        return time.monotonic() >= self._calm_at_s
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `run` on the thread kept for commits and received snapshots."""

@@ -125,7 +125,7 @@ class LogFiles:
     @property
     def prompt(self) -> bool:
         """Whether `write_now` is expected to return quickly."""
-        return self._quick and self.idle
+        return self._quick and self.idle and self._jobs.is_calm
 
     @property
     def in_flight(self) -> bool:

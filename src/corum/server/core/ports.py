@@ -162,6 +162,11 @@ class Jobs(Protocol):
     login_workers: int
     """The number of threads behind `start_login`."""
 
+    @property
+    def is_calm(self) -> bool:
+        """Whether no long job has run lately. Beside one, any sync may suddenly take seconds."""
+        ...
+
     def start_slice(
         self, share: Share, run: Callable[[], object], done: Callable[[object], None]
     ) -> None:

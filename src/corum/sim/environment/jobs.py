@@ -24,6 +24,7 @@ class SimJobs:
         self._machine = machine
         self._urgent_free_ns = 0
         self.login_workers = 2
+        self.is_calm = True
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue a job for the urgent worker, which runs its jobs in order."""
