@@ -30,6 +30,7 @@ class Lease:
         "checkpoint_due_ns",
         "deadline_ns",
         "id",
+        "is_checkpointing",
         "keys",
         "queued_ns",
         "remaining_s",
@@ -45,6 +46,8 @@ class Lease:
         self.deadline_ns: int | None = None
         self.queued_ns: int | None = None  # time of its valid entry in the deadline heap
         self.checkpoint_due_ns: int | None = None
+        self.is_checkpointing = False
+        """Whether this primary has proposed a checkpoint that is not applied yet."""
 
 
 class Lessor:
@@ -130,7 +133,7 @@ class Lessor:
             return False
         if lease.deadline_ns is not None and lease.remaining_s and not remaining_s:
             lease.deadline_ns = max(lease.deadline_ns, now_ns + lease.ttl_s * NS_PER_S)
-        lease.remaining_s = remaining_s
+        lease.remaining_s, lease.is_checkpointing = remaining_s, False
         if self.primary:
             self._schedule_checkpoint(lease, now_ns)
         return True  # so that the TTL survives a restart, as in etcd from 3.6 on
@@ -179,6 +182,7 @@ class Lessor:
         self._renewed = {}
         for lease in self._leases.values():
             lease.deadline_ns = lease.queued_ns = lease.checkpoint_due_ns = None
+            lease.is_checkpointing = False
 
     def renew(self, lease_id: LeaseId, now_ns: int, arrived_ns: int | None = None) -> int:
         """Restart the lease's full TTL and return it in seconds. Primary only.
@@ -191,7 +195,7 @@ class Lessor:
         arrived_ns = now_ns if arrived_ns is None else arrived_ns
         if lease is None or lease.deadline_ns is None or lease.deadline_ns <= arrived_ns:
             raise errors.LEASE_NOT_FOUND()
-        if lease.remaining_s:
+        if lease.remaining_s or lease.is_checkpointing:
             self._renewed[lease_id] = None
         deadline_ns = lease.deadline_ns = now_ns + lease.ttl_s * NS_PER_S
         # Avoid a heap push per keepalive: if the heap entry fires before the new deadline,
@@ -203,8 +207,9 @@ class Lessor:
         return lease.ttl_s
 
     def has_checkpoint(self, lease_id: LeaseId) -> bool:
-        """Whether a new primary would give the lease less than its full TTL."""
-        return self._find(lease_id).remaining_s != 0
+        """Whether a new primary might give the lease less than its full TTL."""
+        lease = self._find(lease_id)
+        return lease.remaining_s != 0 or lease.is_checkpointing
 
     def is_due(self, lease_id: LeaseId, now_ns: int) -> bool:
         """Whether the lease has expired and awaits revocation. Only the primary returns True."""
@@ -252,6 +257,7 @@ class Lessor:
             if remaining_s > 0:
                 self._schedule_checkpoint(lease, now_ns)
                 if remaining_s < lease.ttl_s:
+                    lease.is_checkpointing = True
                     due.append((lease_id, remaining_s))
         return due
 

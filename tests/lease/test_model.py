@@ -93,8 +93,10 @@ class Leasing(RuleBasedStateMachine):
     @rule(lease=IDS, left=st.integers(0, 20))
     def checkpoint(self, lease: LeaseId, left: int) -> None:
         self.lessor.checkpoint(lease, left, self.now)
-        if lease in self.model:
-            self.model[lease].left = left
+        if plain := self.model.get(lease):
+            if plain.left and not left:
+                plain.deadline = max(plain.deadline, self.now + plain.ttl * S)
+            plain.left = left
 
     @rule(extend=st.integers(0, 2))
     def promote(self, extend: int) -> None:

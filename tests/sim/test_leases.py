@@ -175,6 +175,21 @@ def test_a_renewal_is_answered_only_when_no_checkpoint_can_shorten_it() -> None:
     assert asked.response.TTL >= 999
 
 
+def test_a_checkpoint_that_is_under_way_does_not_shorten_a_renewal() -> None:
+    scene = with_leases(1, 320, lease_checkpoints=True)
+    leader = scene.leader
+    log = leader.node.raft.log
+    for follower in scene.followers:
+        follower.sync_ns = 100 * NS_PER_MS
+    scene.world.jump(300 * NS_PER_S)
+    scene.until(lambda: log.last_index > log.committed, "no checkpoint")
+    assert scene.ask(leader, "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=1)).succeeded
+    scene.wait(1)
+    leader.crash(power=True)
+    asked = scene.ask(scene.leader, "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))
+    assert asked.response.TTL >= 319
+
+
 def test_leases_that_expire_together_go_quickly_and_in_slices() -> None:
     """Also under a new leader. The time is simulated: 100,000 would take ten seconds."""
     count = 3_000
