@@ -48,7 +48,7 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
         ("tests/compat/e2e/failures.txt", "chaos compat long"),
         ("tests/compat/neighbours/test_patroni.py", "compat"),
         ("tests/client/test_streams.py", "long"),
-        ("docs/install.md", "long"),
+        ("docs/operating/install.md", "long"),
         ("docs/reference/differences.md", "chaos compat long"),
     ],
 )
