@@ -6,6 +6,8 @@ import pytest
 
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.server import drive
+from corum.server.upkeep import compaction_wait
 from corum.sim.environment.machines import Machine
 
 from .cluster_scenes import ClusterScene
@@ -128,3 +130,31 @@ def test_a_follower_catches_up_although_compactions_stay_slow() -> None:
         lags.append(scene.leader.node.state.applied_index - state.applied_index)
     assert waited
     assert lags[-5:] == [0] * 5, lags
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_waiting_follower_never_holds_up_its_quorum(
+    monkeypatch: pytest.MonkeyPatch, is_needed: bool
+) -> None:
+    for module in (drive, compaction_wait):
+        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", 2 * MIB)
+    scene = ClusterScene(
+        segment_bytes=8 * MIB,
+        quota_bytes=QUOTA_BYTES,
+        compaction_rows=1,
+        compaction_pause_ns=60 * NS_PER_S,
+    )
+    follower, other = scene.followers
+    state = follower.node.state
+    follower.pause(NS_PER_S // 2)
+    for _ in range(4):
+        write_and_compact(scene, 3)
+    scene.until(lambda: state.awaits_compaction, "the follower does not wait")
+    applied = state.applied_index
+    if is_needed:
+        scene.cut_off(other)
+    for _ in range(50):
+        request = rpc.DeleteRangeRequest(key=VALUE)  # a large entry that needs no space
+        assert scene.ask(scene.leader, "KV/DeleteRange", request).succeeded
+    assert (state.applied_index > applied) == is_needed

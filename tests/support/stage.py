@@ -81,7 +81,7 @@ class Stage:
         self.set(stopping=False, replaying=False, log_full=False, backend_full=False)
         self.set(is_behind=False, is_silent=False, votes_alone=voters == 1, apply_gap=0)
         self.set(applied_index=10, applied_term=2, committed=10, consistent_index=0)
-        self.set(awaits_compaction=False)
+        self.set(awaits_compaction=False, unapplied_bytes=0)
         self.raft: Any = SimpleNamespace(id=ME)
         self.backend: Any = SimpleNamespace(damage=None)
         self.out, self.streams, self.peers, self.jobs = Outbox(), Streams(), Peers(), HandJobs()

@@ -44,6 +44,7 @@ class NodeState:
         "replaying",
         "role",
         "stopping",
+        "unapplied_bytes",
     )
 
     def __init__(self, raft: RawNode, snapshot: Snapshot, backend: Backend) -> None:
@@ -61,6 +62,8 @@ class NodeState:
         """Whether this is a read replica that lags or is cut off (`cluster.read_replica`)."""
         self.awaits_compaction = False
         """Whether no entry is applied until the compactions have ended (`compaction_wait`)."""
+        self.unapplied_bytes = 0
+        """The size of the committed entries that wait in the `Driver`."""
         self.log_full = False
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False

@@ -11,9 +11,10 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.mvcc.compaction import Compaction
+from corum.server.core.context import NodeContext
 from corum.server.core.space import Space
-from corum.server.core.state import NodeState
 from corum.server.core.stores import Stores
+from corum.server.drive import UNAPPLIED_BYTES_MAX
 from corum.server.writes.backend_commits import Commits
 
 ROOM_PARTS_MIN: Final = 5
@@ -25,13 +26,15 @@ class CompactionWait:
 
     def __init__(
         self,
-        state: NodeState,
+        context: NodeContext,
         stores: Stores,
         space: Space,
         commits: Commits,
         is_freeing_space: Callable[[], bool],
     ) -> None:
-        self._state = state
+        self._state = context.state
+        self._members = context.members
+        self._network = context.ports
         self._store = stores.kv
         self._space = space
         self._commits = commits
@@ -58,7 +61,16 @@ class CompactionWait:
 
     def _may_wait(self) -> bool:
         """Whether waiting frees space, and the cluster goes on without this member."""
-        return not (self._state.is_leader or self._state.replaying) and self._is_freeing_space()
+        state = self._state
+        if state.is_leader or state.replaying or not self._is_freeing_space():
+            return False
+        # At the limit this member drops new entries, and a quorum that needs it commits nothing.
+        return 2 * state.unapplied_bytes < UNAPPLIED_BYTES_MAX or self._others_have_quorum()
+
+    def _others_have_quorum(self) -> bool:
+        voters, peers = self._members.voters, self._network.peers
+        others = [one.id for one in voters if one.id != self._members.local]
+        return 2 * sum([peers.active_since(one) > 0 for one in others]) > len(voters)
 
     def _is_outrun(self, running: Compaction) -> bool:
         """Whether a newer compaction waits, and writes have taken a quarter of the quota that was

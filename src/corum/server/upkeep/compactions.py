@@ -74,7 +74,7 @@ class Compactions:
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
         self._began_ns = 0
-        self._wait = CompactionWait(context.state, stores, space, commits, self._is_freeing_space)
+        self._wait = CompactionWait(context, stores, space, commits, self._is_freeing_space)
         self._is_busy = False
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
