@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,7 +16,7 @@ from corum.pb.codec.raft import encode_message
 from corum.peer.codec import frame
 from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
-from corum.peer.snapshots import RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
+from corum.peer.snapshots import RETRY_MAX_NS, RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
 from corum.peer.transfer import ASK_NS, FEED_NS
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.core.peering import LinkStatistics, PeerDurations
@@ -128,6 +129,19 @@ def test_a_silent_transfer_is_retried_after_a_pause_with_a_longer_deadline() -> 
     assert peers.outcomes.pop() is False
     peers.now_ns += RETRY_NS
     assert peers.time_until_failure() == 2 * STALLED_NS
+
+
+def test_the_formats_alternate_while_transfers_fail() -> None:
+    """A disk with space for a copy may have none for a bbolt file and its conversion."""
+    peers, copies = Peers(), []
+    peers.identity, peers.peer.copies_as = Identity(ME, 3, "3.7.3", "lmdb"), "lmdb"
+    peers.backend = Mock()
+    for _ in range(4):
+        peers.outgoing.start(peers.peer, Message(MessageType.SNAP))  # type: ignore[arg-type]
+        copies.append(peers.calls[CALL].file is not None)
+        peers.calls[CALL].end(1, "reset", 0)
+        peers.now_ns += RETRY_MAX_NS
+    assert copies == [True, False, True, False]
 
 
 @pytest.mark.parametrize(

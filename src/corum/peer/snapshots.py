@@ -35,6 +35,8 @@ class Backoff:
     next_start_ns: int = 0
     pause_ns: int = RETRY_NS
     stalled_ns: int = STALLED_NS
+    may_copy: bool = True
+    """The formats alternate: a copy may have been the problem, but bbolt needs twice the space."""
 
 
 class Outgoing:
@@ -52,12 +54,15 @@ class Outgoing:
 
     def start(self, peer: Peer, message: Message) -> None:
         """Send this member's current state instead of the snapshot that Raft asked for."""
-        is_due = self._peers.now_ns >= self._backoff(peer).next_start_ns
+        backoff = self._backoff(peer)
+        is_due = self._peers.now_ns >= backoff.next_start_ns
         state = self._source.capture() if is_due and len(self._transfers) < SENT_MAX else None
         if state is None:
             self._peers.snapshot_ended(peer.id, ok=False)
             return
-        transfer = Transfer(self._peers, self._jobs, peer, message, state, self._ended)
+        transfer = Transfer(
+            self._peers, self._jobs, peer, message, state, self._ended, may_copy=backoff.may_copy
+        )
         self._transfers[transfer.call] = transfer
         peer.statistics.snapshots_going += 1
         form = "bbolt" if transfer.file is None else "copy"
@@ -83,9 +88,9 @@ class Outgoing:
             backoff = self._backoff(peer)
             backoff.next_start_ns = now_ns + backoff.pause_ns
             backoff.pause_ns = min(2 * backoff.pause_ns, RETRY_MAX_NS)
+            backoff.may_copy = transfer.file is None
             peer.statistics.snapshots_lost += 1
             self._peers.note("failed to send database snapshot", peer.id, error=why)
-            peer.copies_as = ""  # send a bbolt file next, in case the copy was the problem
             peer.failed(transfer.channel)
             self._peers.unreachable(peer.id)
         self._peers.snapshot_ended(peer.id, ok)

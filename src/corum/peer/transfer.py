@@ -94,6 +94,8 @@ class Transfer:
         message: Message,
         captured: CapturedState,
         ended: Callable[[Transfer, bool, str], None],
+        *,
+        may_copy: bool,
     ) -> None:
         self.peer = peer
         self.state = State.PREPARING
@@ -101,7 +103,7 @@ class Transfer:
         self._jobs = jobs
         self._view = captured.view
         self._ended = ended
-        self.file = None if captured.omits_free_pages else self._open_file()
+        self.file = self._open_file() if may_copy and not captured.omits_free_pages else None
         """The database file, if the receiver takes a copy (`corum.backend.copying`)."""
         self._pieces = self._all(message, captured)
         self._status = 0
