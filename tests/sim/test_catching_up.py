@@ -132,29 +132,58 @@ def test_a_follower_catches_up_although_compactions_stay_slow() -> None:
     assert lags[-5:] == [0] * 5, lags
 
 
-@pytest.mark.interpreted
-@pytest.mark.parametrize("is_needed", [False, True])
-def test_a_waiting_follower_never_holds_up_its_quorum(
-    monkeypatch: pytest.MonkeyPatch, is_needed: bool
-) -> None:
+def limit_unapplied(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
     for module in (drive, compaction_wait):
-        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", 2 * MIB)
+        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", size)
+
+
+@pytest.mark.interpreted
+def test_a_follower_waits_for_more_history_than_it_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+    limit_unapplied(monkeypatch, MIB)
     scene = ClusterScene(
         segment_bytes=8 * MIB,
-        quota_bytes=QUOTA_BYTES,
+        quota_bytes=8 * QUOTA_BYTES,
+        compaction_rows=1,
+        compaction_pause_ns=60 * NS_PER_S,
+    )
+    follower, leader = scene.followers[0], scene.leader.name
+    scene.cluster.fabric.cut_links([(follower.name, leader), (leader, follower.name)])
+    scene.cluster.fabric.break_between(follower.name, leader)
+    for _ in range(35):
+        write_and_compact(scene, 4)
+    scene.heal()
+    scene.wait(5)
+    assert follower.node.state.awaits_compaction
+    assert follower.node.state.unapplied_bytes >= MIB
+
+
+def make_wait(scene: ClusterScene, follower: Machine) -> None:
+    follower.pause(3_600 * NS_PER_S)
+    for _ in range(6):
+        write_and_compact(scene, 4)
+    follower.go_on()
+    scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("trouble", ["is cut off", "waits too"])
+def test_a_waiting_follower_never_holds_up_its_quorum(
+    monkeypatch: pytest.MonkeyPatch, trouble: str
+) -> None:
+    limit_unapplied(monkeypatch, 4 * MIB)
+    scene = ClusterScene(
+        segment_bytes=8 * MIB,
+        quota_bytes=4 * QUOTA_BYTES,
         compaction_rows=1,
         compaction_pause_ns=60 * NS_PER_S,
     )
     follower, other = scene.followers
-    state = follower.node.state
-    follower.pause(NS_PER_S // 2)
-    for _ in range(4):
-        write_and_compact(scene, 3)
-    scene.until(lambda: state.awaits_compaction, "the follower does not wait")
-    applied = state.applied_index
-    if is_needed:
+    make_wait(scene, follower)
+    if trouble == "is cut off":
         scene.cut_off(other)
-    for _ in range(50):
+    else:
+        make_wait(scene, other)
+    assert follower.node.state.awaits_compaction
+    for _ in range(100):
         request = rpc.DeleteRangeRequest(key=VALUE)  # a large entry that needs no space
-        assert scene.ask(scene.leader, "KV/DeleteRange", request).succeeded
-    assert (state.applied_index > applied) == is_needed
+        assert scene.ask(scene.leader, "KV/DeleteRange", request, within_s=1).succeeded

@@ -33,6 +33,7 @@ class CompactionWait:
         is_freeing_space: Callable[[], bool],
     ) -> None:
         self._state = context.state
+        self._raft = context.raft
         self._members = context.members
         self._network = context.ports
         self._store = stores.kv
@@ -65,12 +66,19 @@ class CompactionWait:
         if state.is_leader or state.replaying or not self._is_freeing_space():
             return False
         # At the limit this member drops new entries, and a quorum that needs it commits nothing.
-        return 2 * state.unapplied_bytes < UNAPPLIED_BYTES_MAX or self._others_have_quorum()
+        if 2 * state.unapplied_bytes < UNAPPLIED_BYTES_MAX:
+            return True
+        # Connected members may wait too, so they must have shown that they commit without this one.
+        is_overtaken = state.known_committed > self._raft.log.last_index
+        has_room = state.unapplied_bytes < UNAPPLIED_BYTES_MAX
+        return (has_room or is_overtaken) and self._others_have_quorum()
 
     def _others_have_quorum(self) -> bool:
-        voters, peers = self._members.voters, self._network.peers
+        """The leader always counts: after an outage, old requests to it still fail for a while."""
+        voters, peers, leader = self._members.voters, self._network.peers, self._state.leader
         others = [one.id for one in voters if one.id != self._members.local]
-        return 2 * sum([peers.active_since(one) > 0 for one in others]) > len(voters)
+        reachable = [one for one in others if one == leader or peers.active_since(one) > 0]
+        return 2 * len(reachable) > len(voters)
 
     def _is_outrun(self, running: Compaction) -> bool:
         """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
