@@ -18,7 +18,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -97,7 +97,8 @@ class Run:
                 yield stage
             finally:
                 stage.remove_files()
-            stage.tidy()
+                with suppress(ClusterError):  # the step's own failure says more
+                    stage.tidy()
             for member in cluster.members.values():
                 member.terminate()
                 member.wait(self._timeout_s)
@@ -173,7 +174,8 @@ class Run:
                 self._prepare(jobs, left[at + 1 :])
                 results[step] = self._step(jobs)
             except (measure.LoadFailed, ClusterError, subprocess.SubprocessError) as error:
-                results[step] = {"failed": " ".join(str(error).split())[:200]}
+                print(error, file=sys.stderr)
+                results[step] = {"failed": str(error).partition("\n")[0][:200]}
             save()
             self._report(step, results[step].get("failed") or f"{time.monotonic() - began:.0f} s")
             if not self._filled.exists():

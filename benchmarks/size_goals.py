@@ -10,7 +10,8 @@ KINDS = ("put", "page", "renewal")
 RENEWAL_MS_MAX = 250
 PUT_MS_MAX = 500
 SLOWER_MAX = 1.5
-HEAP_MIB_MAX = 300e6 / 2**20
+HEAP_MB_MAX = 300
+MB_PER_MIB = 2**20 / 1e6
 GROWTH_MAX = 0.02
 UNTIMED = "scrub"
 """It has no end, and Go's etcd has none: Go's figures beside it are those without a scrub."""
@@ -66,13 +67,15 @@ class _Table:
         def judged(name: str, limit: float | None, form: str = ",.0f") -> str:
             return self._cell(ours[name], go.get(name), limit, form)
 
+        heap_mb = ours["heap_mib"] * MB_PER_MIB
+        go_heap_mb = go["heap_mib"] * MB_PER_MIB if "heap_mib" in go else None
         row = {"jobs": step} | self._times(step, ours, go)
         for kind in KINDS:
             row[f"{kind} p99"] = judged(f"{kind}_p99_ms", go.get(f"{kind}_p99_ms"), ",.1f")
         return row | {
             "longest put": judged("put_max_ms", None if deletes else PUT_MS_MAX),
             "longest renewal": judged("renewal_max_ms", RENEWAL_MS_MAX),
-            "heap MiB": judged("heap_mib", None if deletes else HEAP_MIB_MAX),
+            "heap MB": self._cell(heap_mb, go_heap_mb, None if deletes else HEAP_MB_MAX, ",.0f"),
             "file growth": judged("growth", GROWTH_MAX, ".1%") if compacts else "",
         }
 
