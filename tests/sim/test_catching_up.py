@@ -132,31 +132,6 @@ def test_a_follower_catches_up_although_compactions_stay_slow() -> None:
     assert lags[-5:] == [0] * 5, lags
 
 
-def limit_unapplied(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
-    for module in (drive, compaction_wait):
-        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", size)
-
-
-@pytest.mark.interpreted
-def test_a_follower_waits_for_more_history_than_it_holds(monkeypatch: pytest.MonkeyPatch) -> None:
-    limit_unapplied(monkeypatch, MIB)
-    scene = ClusterScene(
-        segment_bytes=8 * MIB,
-        quota_bytes=8 * QUOTA_BYTES,
-        compaction_rows=1,
-        compaction_pause_ns=60 * NS_PER_S,
-    )
-    follower, leader = scene.followers[0], scene.leader.name
-    scene.cluster.fabric.cut_links([(follower.name, leader), (leader, follower.name)])
-    scene.cluster.fabric.break_between(follower.name, leader)
-    for _ in range(35):
-        write_and_compact(scene, 4)
-    scene.heal()
-    scene.wait(5)
-    assert follower.node.state.awaits_compaction
-    assert follower.node.state.unapplied_bytes >= MIB
-
-
 def make_wait(scene: ClusterScene, follower: Machine) -> None:
     follower.pause(3_600 * NS_PER_S)
     for _ in range(6):
@@ -165,25 +140,45 @@ def make_wait(scene: ClusterScene, follower: Machine) -> None:
     scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
 
 
-@pytest.mark.interpreted
-@pytest.mark.parametrize("trouble", ["is cut off", "waits too"])
-def test_a_waiting_follower_never_holds_up_its_quorum(
-    monkeypatch: pytest.MonkeyPatch, trouble: str
-) -> None:
-    limit_unapplied(monkeypatch, 4 * MIB)
+@pytest.fixture
+def waiting(monkeypatch: pytest.MonkeyPatch) -> ClusterScene:
+    """A cluster whose first follower waits, and holds at most 4 MiB of entries."""
+    for module in (drive, compaction_wait):
+        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", 4 * MIB)
     scene = ClusterScene(
         segment_bytes=8 * MIB,
         quota_bytes=4 * QUOTA_BYTES,
         compaction_rows=1,
         compaction_pause_ns=60 * NS_PER_S,
     )
-    follower, other = scene.followers
-    make_wait(scene, follower)
-    if trouble == "is cut off":
-        scene.cut_off(other)
-    else:
-        make_wait(scene, other)
-    assert follower.node.state.awaits_compaction
-    for _ in range(100):
-        request = rpc.DeleteRangeRequest(key=VALUE)  # a large entry that needs no space
+    make_wait(scene, scene.followers[0])
+    return scene
+
+
+def commit_large_entries(scene: ClusterScene, count: int) -> None:
+    for _ in range(count):
+        request = rpc.DeleteRangeRequest(key=VALUE)  # it needs no space
         assert scene.ask(scene.leader, "KV/DeleteRange", request, within_s=1).succeeded
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("trouble", [ClusterScene.cut_off, make_wait])
+def test_a_waiting_follower_never_holds_up_its_quorum(waiting: ClusterScene, trouble) -> None:
+    follower, other = waiting.followers
+    trouble(waiting, other)
+    assert follower.node.state.awaits_compaction
+    commit_large_entries(waiting, 100)
+
+
+@pytest.mark.interpreted
+def test_a_waiting_follower_is_ready_for_the_failure_of_another(waiting: ClusterScene) -> None:
+    """A member whose log hangs stays connected, so nothing tells the follower that it is needed."""
+    follower, other = waiting.followers
+    pair = (follower.name, waiting.leader.name)
+    waiting.cluster.fabric.cut_links([pair, pair[::-1]])
+    waiting.cluster.fabric.break_between(*pair)
+    commit_large_entries(waiting, 300)
+    waiting.heal()
+    waiting.wait(5)
+    other.log_hangs_until_ns = waiting.world.now_ns + 3_600 * NS_PER_S
+    commit_large_entries(waiting, 1)

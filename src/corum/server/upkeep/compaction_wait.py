@@ -33,9 +33,6 @@ class CompactionWait:
         is_freeing_space: Callable[[], bool],
     ) -> None:
         self._state = context.state
-        self._raft = context.raft
-        self._members = context.members
-        self._network = context.ports
         self._store = stores.kv
         self._space = space
         self._commits = commits
@@ -61,24 +58,14 @@ class CompactionWait:
             self._waited_at = state.applied_index, state.known_committed
 
     def _may_wait(self) -> bool:
-        """Whether waiting frees space, and the cluster goes on without this member."""
+        """Whether waiting frees space, and this member still takes the leader's entries.
+
+        At the limit it would drop them, and it cannot know whether a quorum needs it.
+        """
         state = self._state
         if state.is_leader or state.replaying or not self._is_freeing_space():
             return False
-        # At the limit this member drops new entries, and a quorum that needs it commits nothing.
-        if 2 * state.unapplied_bytes < UNAPPLIED_BYTES_MAX:
-            return True
-        # Connected members may wait too, so they must have shown that they commit without this one.
-        is_overtaken = state.known_committed > self._raft.log.last_index
-        has_room = state.unapplied_bytes < UNAPPLIED_BYTES_MAX
-        return (has_room or is_overtaken) and self._others_have_quorum()
-
-    def _others_have_quorum(self) -> bool:
-        """The leader always counts: after an outage, old requests to it still fail for a while."""
-        voters, peers, leader = self._members.voters, self._network.peers, self._state.leader
-        others = [one.id for one in voters if one.id != self._members.local]
-        reachable = [one for one in others if one == leader or peers.active_since(one) > 0]
-        return 2 * len(reachable) > len(voters)
+        return 4 * state.unapplied_bytes < 3 * UNAPPLIED_BYTES_MAX
 
     def _is_outrun(self, running: Compaction) -> bool:
         """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
