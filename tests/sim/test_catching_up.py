@@ -132,29 +132,53 @@ def test_a_follower_catches_up_although_compactions_stay_slow() -> None:
     assert lags[-5:] == [0] * 5, lags
 
 
-@pytest.mark.interpreted
-@pytest.mark.parametrize("is_needed", [False, True])
-def test_a_waiting_follower_never_holds_up_its_quorum(
-    monkeypatch: pytest.MonkeyPatch, is_needed: bool
-) -> None:
+def make_wait(scene: ClusterScene, follower: Machine) -> None:
+    follower.pause(3_600 * NS_PER_S)
+    for _ in range(6):
+        write_and_compact(scene, 4)
+    follower.go_on()
+    scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
+
+
+@pytest.fixture
+def waiting(monkeypatch: pytest.MonkeyPatch) -> ClusterScene:
+    """A cluster whose first follower waits, and holds at most 4 MiB of entries."""
     for module in (drive, compaction_wait):
-        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", 2 * MIB)
+        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", 4 * MIB)
     scene = ClusterScene(
         segment_bytes=8 * MIB,
-        quota_bytes=QUOTA_BYTES,
+        quota_bytes=4 * QUOTA_BYTES,
         compaction_rows=1,
         compaction_pause_ns=60 * NS_PER_S,
     )
-    follower, other = scene.followers
-    state = follower.node.state
-    follower.pause(NS_PER_S // 2)
-    for _ in range(4):
-        write_and_compact(scene, 3)
-    scene.until(lambda: state.awaits_compaction, "the follower does not wait")
-    applied = state.applied_index
-    if is_needed:
-        scene.cut_off(other)
-    for _ in range(50):
-        request = rpc.DeleteRangeRequest(key=VALUE)  # a large entry that needs no space
-        assert scene.ask(scene.leader, "KV/DeleteRange", request).succeeded
-    assert (state.applied_index > applied) == is_needed
+    make_wait(scene, scene.followers[0])
+    return scene
+
+
+def commit_large_entries(scene: ClusterScene, count: int) -> None:
+    for _ in range(count):
+        request = rpc.DeleteRangeRequest(key=VALUE)  # it needs no space
+        assert scene.ask(scene.leader, "KV/DeleteRange", request, within_s=1).succeeded
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("trouble", [ClusterScene.cut_off, make_wait])
+def test_a_waiting_follower_never_holds_up_its_quorum(waiting: ClusterScene, trouble) -> None:
+    follower, other = waiting.followers
+    trouble(waiting, other)
+    assert follower.node.state.awaits_compaction
+    commit_large_entries(waiting, 100)
+
+
+@pytest.mark.interpreted
+def test_a_waiting_follower_is_ready_for_the_failure_of_another(waiting: ClusterScene) -> None:
+    """A member whose log hangs stays connected, so nothing tells the follower that it is needed."""
+    follower, other = waiting.followers
+    pair = (follower.name, waiting.leader.name)
+    waiting.cluster.fabric.cut_links([pair, pair[::-1]])
+    waiting.cluster.fabric.break_between(*pair)
+    commit_large_entries(waiting, 300)
+    waiting.heal()
+    waiting.wait(5)
+    other.log_hangs_until_ns = waiting.world.now_ns + 3_600 * NS_PER_S
+    commit_large_entries(waiting, 1)
