@@ -132,6 +132,17 @@ def test_a_follower_catches_up_although_compactions_stay_slow() -> None:
     assert lags[-5:] == [0] * 5, lags
 
 
+@pytest.mark.interpreted
+def test_more_history_than_a_follower_holds_stays_within_the_quota(monkeypatch) -> None:
+    limit_unapplied(monkeypatch, MIB // 4)
+    test_old_entries_wait_for_their_compactions(is_paused=False)
+
+
+def limit_unapplied(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+    for module in (drive, compaction_wait):
+        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", size)
+
+
 def make_wait(scene: ClusterScene, follower: Machine) -> None:
     follower.pause(3_600 * NS_PER_S)
     for _ in range(6):
@@ -143,8 +154,7 @@ def make_wait(scene: ClusterScene, follower: Machine) -> None:
 @pytest.fixture
 def waiting(monkeypatch: pytest.MonkeyPatch) -> ClusterScene:
     """A cluster whose first follower waits, and holds at most 4 MiB of entries."""
-    for module in (drive, compaction_wait):
-        monkeypatch.setattr(module, "UNAPPLIED_BYTES_MAX", 4 * MIB)
+    limit_unapplied(monkeypatch, 4 * MIB)
     scene = ClusterScene(
         segment_bytes=8 * MIB,
         quota_bytes=4 * QUOTA_BYTES,
@@ -166,6 +176,7 @@ def commit_large_entries(scene: ClusterScene, count: int) -> None:
 def test_a_waiting_follower_never_holds_up_its_quorum(waiting: ClusterScene, trouble) -> None:
     follower, other = waiting.followers
     trouble(waiting, other)
+    waiting.wait(1)
     assert follower.node.state.awaits_compaction
     commit_large_entries(waiting, 100)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from corum.common.values import NS_PER_S
 from corum.mvcc.compaction import Compaction
 from corum.server.core.context import NodeContext
 from corum.server.core.space import Space
@@ -19,6 +20,8 @@ from corum.server.writes.backend_commits import Commits
 
 ROOM_PARTS_MIN: Final = 5
 """A full store counts as having this fraction of its quota left, so a few writes delay nothing."""
+FULL_WAIT_NS: Final = NS_PER_S
+"""A follower without room for more entries waits only for this first part of a compaction."""
 
 
 class CompactionWait:
@@ -38,6 +41,7 @@ class CompactionWait:
         self._commits = commits
         self._is_freeing_space = is_freeing_space
         self._running: Compaction | None = None
+        self._began_ns = 0
         self._began_bytes = 0
         """The data's size when that compaction began, or when this member was last caught up."""
         self._waited_at: tuple[int, int] | None = None
@@ -46,6 +50,8 @@ class CompactionWait:
     def update(self) -> None:
         """Begin or end the wait. Call it in each turn of a compaction, and after its end."""
         running, state = self._store.compaction, self._state
+        if running is not None and running is not self._running:
+            self._began_ns = state.now_ns
         if running is not None and (running is not self._running or state.is_caught_up):
             self._began_bytes = self._commits.data_bytes()
         self._running = running
@@ -58,14 +64,15 @@ class CompactionWait:
             self._waited_at = state.applied_index, state.known_committed
 
     def _may_wait(self) -> bool:
-        """Whether waiting frees space, and this member still takes the leader's entries.
+        """Whether waiting frees space, and delays the cluster only briefly.
 
-        At the limit it would drop them, and it cannot know whether a quorum needs it.
+        At the limit this member drops new entries, and it cannot know whether a quorum needs it.
         """
         state = self._state
         if state.is_leader or state.replaying or not self._is_freeing_space():
             return False
-        return 4 * state.unapplied_bytes < 3 * UNAPPLIED_BYTES_MAX
+        has_room = 4 * state.unapplied_bytes < 3 * UNAPPLIED_BYTES_MAX
+        return has_room or state.now_ns < self._began_ns + FULL_WAIT_NS
 
     def _is_outrun(self, running: Compaction) -> bool:
         """Whether a newer compaction waits, and writes have taken a quarter of the quota that was
