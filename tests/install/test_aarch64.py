@@ -55,15 +55,16 @@ def test_the_wheel_runs_compiled(emulated: Program, tmp_path: Path) -> None:
 
 
 def test_a_member_follows_and_leads_beside_x86_64_and_go(
-    emulated: Program, our_program: Program, newest: Program, go_tools: Path, tmp_path: Path
+    emulated: Program, our_program: Program, newest: Program, tmp_path: Path
 ) -> None:
     """The main job: Go's etcdctl writes with TLS and a login, through a kill of the leader."""
     flags = ("--election-timeout=5000", "--heartbeat-interval=250")
     with production.running(tmp_path, *flags, programs=(our_program, newest, emulated)) as cluster:
         other, _, member = cluster.members.values()
+        tool = Path(newest.argv[0]).with_name("etcdctl")  # 3.5.1 cannot move a leader in this way
 
         def etcdctl(via: production.TlsServer, *words: str) -> str:
-            command = [go_tools / "etcdctl", "--dial-timeout=60s", "--command-timeout=60s", *words]
+            command = [tool, "--dial-timeout=60s", "--command-timeout=60s", *words]
             return subprocess.check_output(command, env=cluster.environment(via), text=True)
 
         def lead(server: production.TlsServer) -> None:
