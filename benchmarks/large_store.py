@@ -96,7 +96,6 @@ class Run:
             try:
                 yield stage
             finally:
-                stage.remove_files()
                 with suppress(ClusterError):  # the step's own failure says more
                     stage.tidy()
             for member in cluster.members.values():
