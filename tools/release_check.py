@@ -18,7 +18,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -29,8 +29,12 @@ LONG: Final = f"{PYTEST} -m '(long or longer) and not interpreted'"
 OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install")
 """The folders of tests that have a step of their own."""
 TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
-PAGE: Final = re.compile(r"\w+\.md|docs/(?!reference/).*")
-"""These count as tests of the folder "docs". Other tests read the reference too."""
+READ_BY: Final = {
+    "docs": re.compile(r"(?!README)\w+\.md|docs/(?!reference/).*"),  # others read the reference too
+    "readme": re.compile(r"README\.md"),  # it is also the packages' description
+    "deploy": re.compile(r"deploy/corum/.*|tests/support/(kubernetes|pods)\.py"),
+}
+"""Files that few steps read. They count as tests of a folder with that name."""
 
 
 class Step(NamedTuple):
@@ -39,6 +43,8 @@ class Step(NamedTuple):
     """For the shell, in the checkout."""
     uses: Callable[[str], bool] = lambda folder: False
     """Whether it runs the tests of this folder."""
+    built: str = ""
+    """A pattern for the files of another step that it tests."""
 
 
 def _only(*folders: str) -> Callable[[str], bool]:
@@ -84,11 +90,12 @@ STEPS: Final = {
     ),
     "chaos": Step("an hour of faults", "make chaos MINUTES=60"),
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
-    "packages": Step("the files in dist/ build", "make dist", _only("docs")),
+    "packages": Step("the files in dist/ build", "make dist", _only("readme")),
     "installs": Step(
         "dist/ with pip, uv, pipx, apt, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
-        _only("install", "docs"),
+        _only("install", "readme"),
+        "dist/corum[-_]*",
     ),
 }
 
@@ -105,18 +112,22 @@ class Results:
     """The steps' results for the present state of the source, each in a folder of its own."""
 
     def __init__(self, steps: Mapping[str, Step], root: Path, folder: Path) -> None:
-        self._steps = steps
-        digests = _digests(root)
-        self._folders = {
-            name: folder / f"{name}-{_source_id(digests, step)}" for name, step in steps.items()
-        }
+        self._steps, self._root, self._parent = steps, root, folder
+        self._source = _digests(root, _source_files(root))
+
+    def _folder(self, name: str) -> Path:
+        step, root = self._steps[name], self._root
+        used = {file: digest for file, digest in self._source.items() if _uses(step, file)}
+        if step.built:
+            used |= _digests(root, (str(path.relative_to(root)) for path in root.glob(step.built)))
+        return self._parent / f"{name}-{hashlib.sha256(repr(used).encode()).hexdigest()[:12]}"
 
     def of(self, name: str) -> Result:
-        file = self._folders[name] / "result.json"
+        file = self._folder(name) / "result.json"
         return Result(*json.loads(file.read_text())) if file.exists() else Result()
 
     def run(self, name: str) -> None:
-        folder, runs, start = self._folders[name], self.of(name).runs + 1, time.monotonic()
+        folder, runs, start = self._folder(name), self.of(name).runs + 1, time.monotonic()
         folder.mkdir(parents=True, exist_ok=True)
         log, part = folder / f"run-{runs}.log", folder / "result.part"
         print(f"{name}: running; its output is in {log}", flush=True)
@@ -160,23 +171,21 @@ def _succeeds(command: str, log: Path) -> bool:
             raise
 
 
-def _digests(root: Path) -> dict[str, bytes]:
-    """Return a hash of each file that git tracks or would add."""
+def _source_files(root: Path) -> list[str]:
+    """Return the files that git tracks or would add."""
     listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    names = sorted(os.fsdecode(subprocess.check_output(listing, cwd=root)).split("\0"))
-    files = (name for name in names if (root / name).is_file())
+    return os.fsdecode(subprocess.check_output(listing, cwd=root)).split("\0")
+
+
+def _digests(root: Path, names: Iterable[str]) -> dict[str, bytes]:
+    files = (name for name in sorted(names) if (root / name).is_file())
     return {name: hashlib.sha256((root / name).read_bytes()).digest() for name in files}
 
 
-def _source_id(digests: Mapping[str, bytes], step: Step) -> str:
-    """Return a hash of all files but the tests and pages that the step does not use."""
-    digest = hashlib.sha256()
-    for name, content in digests.items():
-        test = TEST_FILE.fullmatch(name)
-        folder = test[1] if test else "docs" if PAGE.fullmatch(name) else None
-        if folder is None or step.uses(folder):
-            digest.update(os.fsencode(name) + content)
-    return digest.hexdigest()[:12]
+def _uses(step: Step, file: str) -> bool:
+    if test := TEST_FILE.fullmatch(file):
+        return step.uses(test[1])
+    return all(step.uses(folder) for folder, files in READ_BY.items() if files.fullmatch(file))
 
 
 def check(steps: Mapping[str, Step], wanted: Sequence[str], root: Path, folder: Path) -> int:

@@ -43,22 +43,26 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
     ("changed", "repeated"),
     [
         ("built", ""),
-        ("src/new.py", "chaos compat long"),
-        ("tests/support/servers.py", "chaos compat long"),
-        ("tests/compat/e2e/failures.txt", "chaos compat long"),
+        ("dist/corum-1.whl", "installs"),
+        ("src/new.py", "chaos compat chart long installs"),
+        ("tests/support/servers.py", "chaos compat chart long installs"),
+        ("tests/compat/e2e/failures.txt", "chaos compat chart long installs"),
+        ("deploy/corum/values.yaml", "chart"),
         ("tests/compat/neighbours/test_patroni.py", "compat"),
         ("tests/client/test_streams.py", "long"),
         ("docs/operating/install.md", "long"),
-        ("docs/reference/differences.md", "chaos compat long"),
+        ("README.md", "long installs"),
+        ("docs/reference/differences.md", "chaos compat chart long installs"),
     ],
 )
 def test_a_change_repeats_the_steps_that_use_the_file(
     tool: ModuleType, tmp_path: Path, changed: str, repeated: str
 ) -> None:
-    root, ran, names = tmp_path / "clone", tmp_path / "ran", ["chaos", "compat", "long"]
+    root, ran = tmp_path / "clone", tmp_path / "ran"
+    names = ["chaos", "compat", "chart", "long", "installs"]
     (root / changed).parent.mkdir(parents=True)
     output(("git", "init"), root)
-    (root / ".gitignore").write_text("built\n")
+    (root / ".gitignore").write_text("built\ndist\n")
     steps = {name: tool.STEPS[name]._replace(command=f"echo {name} >> {ran}") for name in names}
     for _ in range(2):
         tool.check(steps, names, root, tmp_path / "results")
