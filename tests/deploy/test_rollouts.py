@@ -121,6 +121,19 @@ def test_the_command_of_the_notes_gives_a_restore_to_all_members(kube: Kubernete
     assert all("CORUM_RESTORE_FROM" in str(pod) for pod in kube.api.members().values())
 
 
+def test_the_job_for_users_holds_up_no_upgrade_without_a_quorum(kube: Kubernetes) -> None:
+    kube.kubelet.failing = {"a"}
+    assert kube.upgrade("--set=image.tag=a,backup.claim=backups", AUTH, "--timeout=5s").returncode
+    succeeds(kube.kubectl("delete", "job", "--all"))  # the failed hook
+    for value in ("backup.mountInMembers=true", "restore.enabled=true"):
+        succeeds(kube.upgrade("--reuse-values", f"--set={value}", WAIT[1]))
+    kube.kubelet.failing = set()
+    succeeds(kube.kubectl("wait", "--for=condition=complete", "job", "--all", WAIT[1]))
+    kube.expect("a", "a", "a")
+    succeeds(kube.upgrade("--reuse-values", "--set=restore.enabled=false", *WAIT))
+    assert "kind: Job" in kube.helm("get", "hooks", "corum").stdout
+
+
 def test_the_chart_installs_under_a_quota(kube: Kubernetes) -> None:
     quota = {"metadata": {"name": "team"}, "spec": {"hard": {"limits.memory": "64Gi"}}}
     kube.api.create(f"{NAMESPACE}/resourcequotas", quota)

@@ -119,7 +119,7 @@ def tag(pod: Manifest) -> str:
 
 
 class Kubelet:
-    """Reports members as ready and Jobs as done. Only the restart Job of release 0.4.0 is run."""
+    """Reports members as ready, and then Jobs as done. Only the restart Job of 0.4.0 is run."""
 
     def __init__(self, api: ApiServer, folder: Path) -> None:
         self._api, self._folder = api, folder
@@ -136,15 +136,18 @@ class Kubelet:
                         patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
                         self._api.call(f"{PODS}/{name}/status", patch, "PATCH")
 
+    def _is_ready(self, pod: Manifest) -> bool:
+        return self.failing.isdisjoint((pod["metadata"]["name"], tag(pod)))
+
     def _status(self, pod: Manifest, processes: contextlib.ExitStack) -> Manifest:
         name = pod["metadata"]["name"]
         if "job-name" not in pod["metadata"]["labels"]:
-            is_ready = self.failing.isdisjoint((name, tag(pod)))
-            ready = {"type": "Ready", "status": str(is_ready), "lastProbeTime": None}
+            ready = {"type": "Ready", "status": str(self._is_ready(pod)), "lastProbeTime": None}
             ready["lastTransitionTime"] = "2020-01-01T00:00:00Z"  # skips minReadySeconds
             return {"phase": "Running", "conditions": [ready]}
         if pod["spec"]["containers"][0]["name"] != "restart":
-            return {"phase": "Succeeded"}
+            members = [self._is_ready(one) for one in self._api.members().values()]
+            return {"phase": "Succeeded" if 2 * sum(members) > len(members) else "Running"}
         if name not in self._jobs:
             self._jobs[name] = processes.enter_context(self._restart_job(name, pod["spec"]))
         return {"phase": {None: "Running", 0: "Succeeded"}.get(self._jobs[name].poll(), "Failed")}

@@ -14,6 +14,14 @@ must have the places already: they restart only after new replicas have started.
 {{- end }}
 {{- end -}}
 
+{{/* Values that come from an earlier chart lack tls.certManager, and the security contexts. One
+key of those would then take the place of all their defaults. */}}
+{{- define "corum.checkReusedValues" -}}
+{{- if and (not (hasKey .Values.tls "certManager")) (or .Values.podSecurityContext .Values.securityContext) }}
+{{- fail "--reuse-values from an earlier chart leaves out the defaults of the security contexts: use --reset-then-reuse-values" }}
+{{- end }}
+{{- end -}}
+
 {{/* A rolling update restarts the pods from the highest number down, and waits only for those that
 it has restarted. So it would stop a ready member while one with a lower number is missing.
 The arguments are the chart's context and the hash of the members' new pod template. */}}

@@ -27,15 +27,21 @@ spec:
 {{- end }}
 {{- if .Values.auth.rootPasswordSecret }}
 {{- $pod := include "corum.enableAuth" . }}
+{{- /* Helm waits for a hook, and the Job waits for a quorum. So an upgrade that finds none,
+such as one that prepares a restore, leaves the Job running in the background. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
+{{- $isHook := gt (dig "status" "readyReplicas" 0 $installed | mul 2) (dig "spec" "replicas" -1 $installed | int64) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's template cannot change, so `kubectl apply` needs another name for another template.
-  name: {{ include "corum.name" . | trunc 44 | trimSuffix "-" }}-enable-auth-{{ print (include "corum.name" .) $pod | sha256sum | trunc 6 }}
+  name: {{ include "corum.name" . | trunc 44 | trimSuffix "-" }}-enable-auth-{{ print (include "corum.name" .) $pod (ternary "" (toString .Release.Revision) $isHook) | sha256sum | trunc 6 }}
   labels: {{- include "corum.labels" . | nindent 4 }}
+  {{- if $isHook }}
   annotations:
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- end }}
 spec:
   activeDeadlineSeconds: 1800
   ttlSecondsAfterFinished: 3600  # `helm uninstall` leaves hooks behind

@@ -2,6 +2,7 @@
 {{- $domain := include "corum.domain" . }}
 {{- $peer := include "corum.peerScheme" . }}
 {{- include "corum.checkReadReplicas" . }}
+{{- include "corum.checkReusedValues" . }}
 {{- $members := list }}
 {{- range until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $peer $name . $domain) }}
