@@ -23,7 +23,7 @@ from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
 from corum.backend.lmdb_map import create_lock, lock_of
 from corum.backend.lmdb_writer import finish_copy
 from corum.common import system
-from corum.common.files import is_same_file
+from corum.common.files import give_to_owner, is_same_file
 from corum.common.steps import complete
 
 if TYPE_CHECKING:
@@ -167,6 +167,7 @@ def _open(path: Path) -> Environment:
     }
     if os.access(path.parent, os.W_OK):
         create_lock(path)
+        give_to_owner(path, lock_of(path))
     try:
         return lmdb.open(os.fspath(path), **words)
     except (lmdb.ReadonlyError, lmdb.LockError, lmdb.Error):

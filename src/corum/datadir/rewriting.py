@@ -104,15 +104,19 @@ def applied(backend: Backend) -> tuple[int, int]:
 def new_directory(target: DataDir, source: DataDir) -> Generator[None]:
     """Create a data directory for the block to fill, and remove its files if the block fails.
 
-    The files get the owner of `source`.
+    The files, and the folders that were missing or empty, get the owner of `source`.
     """
-    made = () if target.path.exists() else (target.path,)
+    path = target.path.resolve()  # or "new/.." would count as missing
+    made = [one for one in (path, *path.parents, *target.wal.resolve().parents) if not one.exists()]
+    if path.is_dir() and not any(path.iterdir()):
+        made.append(path)
     try:
         target.create()
+        give_to_owner(source.member, *made)  # they stay if the block fails
         if target.wal.exists():
             target.wal.rmdir()  # `Wal.create` creates it atomically
         yield
-        give_to_owner(source.member, target.member, target.wal, *made)
+        give_to_owner(source.member, target.member, target.wal)
     except BaseException:
         shutil.rmtree(target.member, ignore_errors=True)
         shutil.rmtree(target.wal, ignore_errors=True)

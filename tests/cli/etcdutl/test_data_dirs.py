@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from corum.backend.lmdb_map import lock_of
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
 from corum.wal import DataDir
@@ -362,3 +363,17 @@ def test_root_leaves_files_that_the_service_can_use(filled: Server, run: Run) ->
         done = run(*words, f"--data-dir={filled.data_dir}")
         assert done.code == 0 or words == ("copy-v2",), done.err  # it refuses some of Go's
         assert {(path.stat().st_uid, path.stat().st_gid) for path in files()} == {(100, 101)}, words
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="does not apply: only root can change owners")
+def test_root_gives_away_the_folders_and_the_lock_that_it_creates(filled: Server, run: Run) -> None:
+    folder, data = filled.folder, DataDir(filled.data_dir)
+    for path in folder.rglob("*"):
+        os.chown(path, 100, 101)
+    lock_of(data.backend).unlink(missing_ok=True)
+    (folder / "empty").mkdir()
+    backup = ("backup", f"--data-dir={data.path}")
+    assert run(*backup, f"--backup-dir={folder}/empty").code == 0
+    assert run(*backup, f"--backup-dir={folder}/a/b", f"--backup-wal-dir={folder}/c/d").code == 0
+    assert run(*backup, f"--backup-dir={folder}/failed", f"--wal-dir={folder}/none").code
+    assert {path.stat().st_uid for path in folder.rglob("*")} == {100}
