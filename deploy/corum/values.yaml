@@ -10,8 +10,8 @@ maxLearners: 1
 # If all volumes are lost after that, the pods wait for a restore instead of starting an empty cluster.
 bootstrap: true
 
-# `helm upgrade` refuses to restart a member while another is missing. Its error names a number that
-# overrides this, for that one upgrade.
+# `helm upgrade` refuses to restart a member while another is missing, and to turn the peer port's TLS
+# on or off. Its error names a number that overrides this, for that one upgrade.
 upgradeDegraded: 0
 
 image:

@@ -121,17 +121,30 @@ def test_the_command_of_the_notes_gives_a_restore_to_all_members(kube: Kubernete
     assert all("CORUM_RESTORE_FROM" in str(pod) for pod in kube.api.members().values())
 
 
-def test_the_job_for_users_holds_up_no_upgrade_without_a_quorum(kube: Kubernetes) -> None:
+def test_the_job_for_users_holds_up_no_restore(kube: Kubernetes) -> None:
     kube.kubelet.failing = {"a"}
     assert kube.upgrade("--set=image.tag=a,backup.claim=backups", AUTH, "--timeout=5s").returncode
     succeeds(kube.kubectl("delete", "job", "--all"))  # the failed hook
+    assert "hooks failed" in kube.upgrade("--reuse-values", "--timeout=5s").stderr  # no restore
+    succeeds(kube.kubectl("delete", "job", "--all"))
     for value in ("backup.mountInMembers=true", "restore.enabled=true"):
-        succeeds(kube.upgrade("--reuse-values", f"--set={value}", WAIT[1]))
+        done = kube.upgrade("--reuse-values", f"--set={value}", WAIT[1])
+        succeeds(done)
+        assert "etcdctl auth status" in done.stdout
     kube.kubelet.failing = set()
     succeeds(kube.kubectl("wait", "--for=condition=complete", "job", "--all", WAIT[1]))
     kube.expect("a", "a", "a")
     succeeds(kube.upgrade("--reuse-values", "--set=restore.enabled=false", *WAIT))
     assert "kind: Job" in kube.helm("get", "hooks", "corum").stdout
+
+
+def test_an_upgrade_keeps_the_peer_urls_of_a_running_cluster(kube: Kubernetes) -> None:
+    succeeds(kube.upgrade(*WAIT))
+    tls = ("--reuse-values", "--set=tls.peerSecret=peers")
+    assert "keep their peer URLs" in kube.upgrade(*tls).stderr
+    succeeds(kube.upgrade(*tls, "--set=upgradeDegraded=2", *WAIT))
+    succeeds(kube.upgrade("--reuse-values", "--set=tls.clientSecret=clients"))
+    assert "keep their peer URLs" in kube.upgrade("--reuse-values", "--set=tls.peerSecret=").stderr
 
 
 def test_the_chart_installs_under_a_quota(kube: Kubernetes) -> None:

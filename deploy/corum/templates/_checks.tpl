@@ -18,7 +18,18 @@ must have the places already: they restart only after new replicas have started.
 key of those would then take the place of all their defaults. */}}
 {{- define "corum.checkReusedValues" -}}
 {{- if and (not (hasKey .Values.tls "certManager")) (or .Values.podSecurityContext .Values.securityContext) }}
-{{- fail "--reuse-values from an earlier chart leaves out the defaults of the security contexts: use --reset-then-reuse-values" }}
+{{- fail "--reuse-values from an earlier chart leaves out the defaults of the security contexts: use --reset-then-reuse-values instead" }}
+{{- end }}
+{{- end -}}
+
+{{/* The members store each other's URLs, so they would lose touch at the update's last restart. */}}
+{{- define "corum.checkPeerScheme" -}}
+{{- $name := include "corum.name" . }}
+{{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 }}
+{{- $members := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "ETCD_INITIAL_CLUSTER" "" }}
+{{- $changes := and $members (not (contains (printf "=%s://" (include "corum.peerScheme" .)) $members)) }}
+{{- if and $ready $changes (ne (int .Values.upgradeDegraded) .Release.Revision) }}
+{{- fail (printf "turning the peer port's TLS on or off would stop this cluster, whose members keep their peer URLs. Install a new release, and restore a backup into it. If you change the URLs yourself with etcdctl member update, add --set upgradeDegraded=%d" .Release.Revision) }}
 {{- end }}
 {{- end -}}
 

@@ -25,12 +25,17 @@ spec:
       volumeMounts: {{- include "corum.mounts" . | nindent 8 }}
   volumes: {{- include "corum.volumes" . | nindent 4 }}
 {{- end }}
+{{- /* Not empty in an upgrade that gives the backup to members without a quorum. Helm waits for a
+hook, and the Job waits for a quorum, so the Job then runs in the background. */}}
+{{- define "corum.awaitsRestore" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
+{{- if and $installed (or (.Values.restore | default dict).enabled .Values.backup.mountInMembers) }}
+{{- if le (dig "status" "readyReplicas" 0 $installed | mul 2) (int64 $installed.spec.replicas) }}yes{{ end }}
+{{- end }}
+{{- end }}
 {{- if .Values.auth.rootPasswordSecret }}
 {{- $pod := include "corum.enableAuth" . }}
-{{- /* Helm waits for a hook, and the Job waits for a quorum. So an upgrade that finds none,
-such as one that prepares a restore, leaves the Job running in the background. */}}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
-{{- $isHook := gt (dig "status" "readyReplicas" 0 $installed | mul 2) (dig "spec" "replicas" -1 $installed | int64) }}
+{{- $isHook := not (include "corum.awaitsRestore" .) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -43,7 +48,9 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
   {{- end }}
 spec:
+  {{- if $isHook }}
   activeDeadlineSeconds: 1800
+  {{- end }}
   ttlSecondsAfterFinished: 3600  # `helm uninstall` leaves hooks behind
   template: {{- $pod | nindent 4 }}
 {{- end }}

@@ -3,6 +3,7 @@
 {{- $peer := include "corum.peerScheme" . }}
 {{- include "corum.checkReadReplicas" . }}
 {{- include "corum.checkReusedValues" . }}
+{{- include "corum.checkPeerScheme" . }}
 {{- $members := list }}
 {{- range until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $peer $name . $domain) }}
