@@ -30,11 +30,16 @@ OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install")
 """The folders of tests that have a step of their own."""
 TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
 READ_BY: Final = {
-    "docs": re.compile(r"(?!README)\w+\.md|docs/(?!reference/).*"),  # others read the reference too
-    "readme": re.compile(r"README\.md"),  # it is also the packages' description
+    "docs": re.compile(r"\w+\.md|docs/(?!reference/).*"),  # other tests read the reference too
     "deploy": re.compile(r"deploy/corum/.*|tests/support/(kubernetes|pods)\.py"),
 }
-"""Files that few steps read. They count as tests of a folder with that name."""
+"""Files that count as tests of one folder, because the other steps do not read them."""
+DIST: Final = "dist/corum[-_]*"
+SHORTENING: Final = (
+    *("SEEDS", "MINUTES", "COMPARE", "CHAOS", "TARGETS", "PYTHONS", "RELEASES"),
+    *("MAKEFLAGS", "PYTEST_ADDOPTS"),
+)
+"""Variables that the steps do not get, because a shorter run would count as the whole step."""
 
 
 class Step(NamedTuple):
@@ -44,7 +49,7 @@ class Step(NamedTuple):
     uses: Callable[[str], bool] = lambda folder: False
     """Whether it runs the tests of this folder."""
     built: str = ""
-    """A pattern for the files of another step that it tests."""
+    """A pattern for files outside the source that it writes or tests."""
 
 
 def _only(*folders: str) -> Callable[[str], bool]:
@@ -90,12 +95,13 @@ STEPS: Final = {
     ),
     "chaos": Step("an hour of faults", "make chaos MINUTES=60"),
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
-    "packages": Step("the files in dist/ build", "make dist", _only("readme")),
+    # The sdist holds every file.
+    "packages": Step("the files in dist/ build", "make dist", lambda folder: True, DIST),
     "installs": Step(
         "dist/ with pip, uv, pipx, apt, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
-        _only("install", "readme"),
-        "dist/corum[-_]*",
+        _only("install"),
+        DIST,
     ),
 }
 
@@ -106,6 +112,8 @@ class Result(NamedTuple):
     passed: bool = False
     runs: int = 0
     seconds: float = 0.0
+    built: str = ""
+    """A hash of the step's `built` files after the run."""
 
 
 class Results:
@@ -113,18 +121,19 @@ class Results:
 
     def __init__(self, steps: Mapping[str, Step], root: Path, folder: Path) -> None:
         self._steps, self._root, self._parent = steps, root, folder
-        self._source = _digests(root, _source_files(root))
 
     def _folder(self, name: str) -> Path:
-        step, root = self._steps[name], self._root
-        used = {file: digest for file, digest in self._source.items() if _uses(step, file)}
-        if step.built:
-            used |= _digests(root, (str(path.relative_to(root)) for path in root.glob(step.built)))
-        return self._parent / f"{name}-{hashlib.sha256(repr(used).encode()).hexdigest()[:12]}"
+        used = (file for file in _source_files(self._root) if _uses(self._steps[name], file))
+        return self._parent / f"{name}-{_digest(self._root, used)}"
+
+    def _built(self, name: str) -> str:
+        pattern, root = self._steps[name].built, self._root
+        return pattern and _digest(root, (str(one.relative_to(root)) for one in root.glob(pattern)))
 
     def of(self, name: str) -> Result:
         file = self._folder(name) / "result.json"
-        return Result(*json.loads(file.read_text())) if file.exists() else Result()
+        stored = Result(*json.loads(file.read_text())) if file.exists() else Result()
+        return stored if stored.built == self._built(name) else Result()
 
     def run(self, name: str) -> None:
         folder, runs, start = self._folder(name), self.of(name).runs + 1, time.monotonic()
@@ -133,14 +142,18 @@ class Results:
         print(f"{name}: running; its output is in {log}", flush=True)
         passed = _succeeds(self._steps[name].command, log)
         print(f"{name}: {'passed' if passed else 'FAILED'}", flush=True)
-        part.write_text(json.dumps(Result(passed, runs, time.monotonic() - start)))
+        if folder != self._folder(name):
+            print(f"{name}: this does not count, because its files changed meanwhile", flush=True)
+            return
+        result = Result(passed, runs, time.monotonic() - start, self._built(name))
+        part.write_text(json.dumps(result))
         part.replace(part.with_suffix(".json"))
 
     def table(self) -> str:
         """Return a Markdown table. It shows which steps passed only after a failure."""
         rows = [("step", "checks", "result", "minutes")]
         for name, step in self._steps.items():
-            passed, runs, seconds = self.of(name)
+            passed, runs, seconds, _ = self.of(name)
             verdict = "passed" if passed else "FAILED" if runs else "not run"
             verdict += f" in run {runs}" if runs > 1 else ""
             rows.append((name, step.checks, verdict, f"{seconds / 60:.1f}" if runs else ""))
@@ -156,6 +169,7 @@ def _succeeds(command: str, log: Path) -> bool:
         subprocess.Popen(
             ["bash", "-c", command],
             cwd=ROOT,
+            env={name: value for name, value in os.environ.items() if name not in SHORTENING},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
@@ -177,9 +191,12 @@ def _source_files(root: Path) -> list[str]:
     return os.fsdecode(subprocess.check_output(listing, cwd=root)).split("\0")
 
 
-def _digests(root: Path, names: Iterable[str]) -> dict[str, bytes]:
-    files = (name for name in sorted(names) if (root / name).is_file())
-    return {name: hashlib.sha256((root / name).read_bytes()).digest() for name in files}
+def _digest(root: Path, names: Iterable[str]) -> str:
+    digest = hashlib.sha256()
+    for name in sorted(names):
+        if (root / name).is_file():
+            digest.update(os.fsencode(name) + hashlib.sha256((root / name).read_bytes()).digest())
+    return digest.hexdigest()[:12]
 
 
 def _uses(step: Step, file: str) -> bool:

@@ -43,23 +43,22 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
     ("changed", "repeated"),
     [
         ("built", ""),
-        ("dist/corum-1.whl", "installs"),
-        ("src/new.py", "chaos compat chart long installs"),
-        ("tests/support/servers.py", "chaos compat chart long installs"),
-        ("tests/compat/e2e/failures.txt", "chaos compat chart long installs"),
-        ("deploy/corum/values.yaml", "chart"),
-        ("tests/compat/neighbours/test_patroni.py", "compat"),
-        ("tests/client/test_streams.py", "long"),
-        ("docs/operating/install.md", "long"),
-        ("README.md", "long installs"),
-        ("docs/reference/differences.md", "chaos compat chart long installs"),
+        ("dist/corum-1.whl", "packages installs"),
+        ("src/new.py", "chaos compat chart long packages installs"),
+        ("tests/support/servers.py", "chaos compat chart long packages installs"),
+        ("tests/compat/e2e/failures.txt", "chaos compat chart long packages installs"),
+        ("deploy/corum/values.yaml", "chart packages"),
+        ("tests/compat/neighbours/test_patroni.py", "compat packages"),
+        ("tests/client/test_streams.py", "long packages"),
+        ("docs/operating/install.md", "long packages"),
+        ("docs/reference/differences.md", "chaos compat chart long packages installs"),
     ],
 )
 def test_a_change_repeats_the_steps_that_use_the_file(
     tool: ModuleType, tmp_path: Path, changed: str, repeated: str
 ) -> None:
     root, ran = tmp_path / "clone", tmp_path / "ran"
-    names = ["chaos", "compat", "chart", "long", "installs"]
+    names = ["chaos", "compat", "chart", "long", "packages", "installs"]
     (root / changed).parent.mkdir(parents=True)
     output(("git", "init"), root)
     (root / ".gitignore").write_text("built\ndist\n")
@@ -68,6 +67,22 @@ def test_a_change_repeats_the_steps_that_use_the_file(
         tool.check(steps, names, root, tmp_path / "results")
         (root / changed).touch()
     assert ran.read_text().split() == names + repeated.split()
+
+
+def test_only_a_whole_run_on_unchanged_files_counts(
+    tool: ModuleType, tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    root, results = tmp_path / "clone", tmp_path / "results"
+    output(("git", "init", root), tmp_path)
+    patch_io.setenv("SEEDS", "1")
+    steps = {
+        "whole": tool.Step("", 'test -z "$SEEDS"'),
+        "edits": tool.Step("", f"touch {root}/new.py"),
+    }
+    assert tool.check(steps, ["whole"], root, results) == 0
+    assert tool.check(steps, ["edits"], root, results) == 1
+    (root / "new.py").unlink()
+    assert not tool.Results(steps, root, results).of("edits").passed
 
 
 def test_the_steps_and_releases_match_the_makefile_and_the_workflow(tool: ModuleType) -> None:
