@@ -106,7 +106,7 @@ GROUPS = {
         refused("create the database", "openat", BACKEND),
         refused("write it", "pwrite64", BACKEND),
         refused("sync it", "fdatasync", BACKEND),
-        refused("size its lock file", "ftruncate", f"{BACKEND}-lock"),
+        refused("write its lock file", "write", f"{BACKEND}-lock"),
     ],
     "A later start": [
         refused("open the log", "openat", SEGMENT),
