@@ -13,6 +13,8 @@ from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import TOMBSTONE, stored_key
 from corum.mvcc.store import Store
 
+from . import stores
+
 
 def copied(store: Store) -> Store:
     """A store made of another one's `key` and `meta` buckets, as a member gets them."""
@@ -55,6 +57,20 @@ def test_no_deleted_key_is_alive_in_a_copy_made_during_a_compaction(seed: int) -
         while copy.compaction is not None:
             copy.compaction.step(1)
         assert alive(copy, keys) == alive(store, keys)
+
+
+@pytest.mark.parametrize("history", [("a b", "-a"), ("a b", "-a", "a"), stores.HISTORY])
+def test_a_copy_finishes_a_compaction_with_the_same_rows(history: tuple[str, ...]) -> None:
+    """A tombstone at the compacted revision stays for watchers, also if the copy lacks its put."""
+    for revision in range(2, len(history) + 2):
+        store, copies = stores.store_of(*history), list[Store]()
+        compaction = store.compact(revision)
+        while not compaction.step(1):
+            copies.append(copied(store))
+        for copy in copies:
+            while copy.compaction is not None:
+                copy.compaction.step()
+            assert copy.backend.range(schema.KEY) == store.backend.range(schema.KEY)
 
 
 @pytest.mark.parametrize("steps", range(4))

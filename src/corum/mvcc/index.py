@@ -16,7 +16,8 @@ by itself.
 
 A dead key's record is its tombstone's stored key followed by the record of its last put. Their
 history row is written only when the key is put again. So a deletion writes one row fewer, and its
-index record is a concatenation of two existing values.
+index record is a concatenation of two existing values. If the index was built after that put was
+compacted, the tombstone's own revision stands in for it, also in the history row.
 
 This module defines and reads the rows; `write` changes them, `compaction` removes them.
 """

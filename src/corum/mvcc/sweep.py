@@ -138,7 +138,8 @@ class Sweep:
         rows = self._reader(schema.DEAD).range(start, end, self._rows_max)
         records = self._reader(schema.CURRENT).get_many([key_of(kv) for _, kv in rows])
         assert None not in records, "a dead key has no record"
-        return [record[LAST_STORED] for record in records if record], after(rows, self._rows_max)
+        puts = [one[LAST_STORED] for one in records if one and one[LAST_STORED] != one[STORED]]
+        return puts, after(rows, self._rows_max)
 
     def _replaced(self, start: bytes) -> tuple[list[bytes], bytes | None]:
         """Return some superseded revisions of the history, and the place to continue at."""
@@ -146,7 +147,8 @@ class Sweep:
         rows = self._reader(schema.HISTORY).range(start, None, limit)
         ended = [row for _, row in rows if row[ENDED] <= bound]
         stones = [row[ENDED_BY][STORED] for row in ended if row[ENDED_BY] and row[NEXT] <= bound]
-        return [row[STORED] for row in ended] + stones, after(rows, limit)
+        puts = [row[STORED] for row in ended if row[STORED] != row[ENDED_BY][STORED]]
+        return puts + stones, after(rows, limit)
 
 
 def after(rows: list[Row], limit: int) -> bytes | None:
