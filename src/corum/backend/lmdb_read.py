@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -167,7 +168,8 @@ def _open(path: Path) -> Environment:
     }
     if os.access(path.parent, os.W_OK):
         create_lock(path)
-        give_to_owner(path, lock_of(path))
+        with suppress(PermissionError):  # root in a container may lack CAP_CHOWN
+            give_to_owner(path, lock_of(path))
     try:
         return lmdb.open(os.fspath(path), **words)
     except (lmdb.ReadonlyError, lmdb.LockError, lmdb.Error):

@@ -115,7 +115,9 @@ def give_to_owner(of: Path, *paths: Path) -> None:
             os.chown(name, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False)
 
     for path in (one for one in paths if one.exists()):
-        for _, folders, files, fd in os.fwalk(path) if path.is_dir() else ():
+        real = path.resolve()  # a link is followed only to a folder that the service owns
+        top = real if real.lstat().st_uid == owner.st_uid else path
+        for _, folders, files, fd in os.fwalk(top) if top.is_dir() else ():
             for name in (*folders, *files):
                 give(name, fd)
         give(path)

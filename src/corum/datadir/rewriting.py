@@ -19,7 +19,7 @@ from corum.backend.backend import Backend, Row
 from corum.backend.bbolt import Image, Source, commit, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import Saved, SavedBucket
-from corum.common.files import give_to_owner, sync_directory
+from corum.common.files import give_to_owner, make_directories, sync_directory
 from corum.common.values import value
 from corum.wal import DataDir, DataDirLocked
 
@@ -106,15 +106,17 @@ def new_directory(target: DataDir, source: DataDir) -> Generator[None]:
 
     The files, and the folders that were missing or empty, get the owner of `source`.
     """
-    path = target.path.resolve()  # or "new/.." would count as missing
-    made = [one for one in (path, *path.parents, *target.wal.resolve().parents) if not one.exists()]
+    path = target.path.resolve()
+    made = [one for one in (path, *path.parents, *target.wal.parents) if not one.exists()]
     if path.is_dir() and not any(path.iterdir()):
         made.append(path)
+    if target.wal.exists():
+        target.wal.rmdir()  # `Wal.create` creates it atomically
     try:
-        target.create()
+        # `DataDir.create` would close a mount point of root's to the service.
+        make_directories(target.snap)
+        make_directories(target.wal.parent)
         give_to_owner(source.member, *made)  # they stay if the block fails
-        if target.wal.exists():
-            target.wal.rmdir()  # `Wal.create` creates it atomically
         yield
         give_to_owner(source.member, target.member, target.wal)
     except BaseException:
@@ -164,7 +166,7 @@ def member_locked(data: DataDir, timeout_s: float) -> Generator[None]:
         yield
     finally:
         with suppress(OSError):  # such as a read-only copy
-            give_to_owner(data.member, data.member, data.wal)
+            give_to_owner(data.member, data.member, data.snap, data.wal)
         data.unlock()
 
 

@@ -34,14 +34,21 @@ class Contents(Enum):
     UNKNOWN = "unknown"  # other files are there; etcd logs a warning and continues
 
 
+def _reachable(path: Path) -> Path:
+    """Resolve "missing/../data", which would look absent until `create` has made "missing"."""
+    if ".." in path.parts and not os.path.exists(path):
+        return Path(os.path.realpath(path))
+    return path
+
+
 class DataDir:
     """Paths under one data directory, and the lock on it."""
 
     def __init__(self, path: Path, wal_dir: Path | None = None) -> None:
-        self.path = path
-        self.member = path / "member"
+        self.path = _reachable(path)
+        self.member = self.path / "member"
         self.snap = self.member / "snap"
-        self.wal = wal_dir if wal_dir is not None else self.member / "wal"
+        self.wal = _reachable(wal_dir) if wal_dir is not None else self.member / "wal"
         self.backend = self.snap / BACKEND_NAME
         self.bbolt = self.snap / "db"
         """etcd's name for the database: the file of a Go etcd, or a link to `backend`."""

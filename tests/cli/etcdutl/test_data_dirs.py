@@ -377,3 +377,30 @@ def test_root_gives_away_the_folders_and_the_lock_that_it_creates(filled: Server
     assert run(*backup, f"--backup-dir={folder}/a/b", f"--backup-wal-dir={folder}/c/d").code == 0
     assert run(*backup, f"--backup-dir={folder}/failed", f"--wal-dir={folder}/none").code
     assert {path.stat().st_uid for path in folder.rglob("*")} == {100}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="does not apply: only root can change owners")
+def test_root_leaves_other_disks_open_to_the_service(filled: Server, run: Run) -> None:
+    data, disk, mount = DataDir(filled.data_dir), filled.folder / "disk", filled.folder / "mount"
+    data.snap.symlink_to(data.snap.rename(disk))
+    for path in filled.folder.rglob("*"):
+        os.chown(path, 100, 101)
+    assert run("defrag", f"--data-dir={data.path}").code == 0
+    assert {path.stat().st_uid for path in disk.iterdir()} == {100}
+
+    (mount / "lost+found").mkdir(parents=True)
+    mount.chmod(0o755)
+    assert run("backup", f"--data-dir={data.path}", f"--backup-dir={mount}").code == 0
+    assert (mount.stat().st_mode & 0o777, (mount / "member").stat().st_uid) == (0o755, 100)
+
+
+def test_a_used_target_is_refused_also_behind_a_missing_folder(filled: Server, run: Run) -> None:
+    data, before = DataDir(filled.data_dir), sorted(filled.folder.rglob("*"))
+    target = data.path.with_name("missing") / ".." / data.path.name
+    for words in (
+        ("backup", f"--data-dir={data.path}", f"--backup-dir={target}"),
+        ("export", f"--data-dir={data.path}", f"--output-dir={target}"),
+        ("snapshot", "restore", data.bbolt, "--skip-hash-check", f"--data-dir={target}"),
+    ):
+        assert "empty" in run(*words).err
+        assert sorted(filled.folder.rglob("*")) == before
