@@ -56,7 +56,7 @@ def test_regression_seeds_pass() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(20 * LONG_SEEDS)
 def test_many_seeds_pass_and_cover_every_fault(long: bool) -> None:
     if not long:
         pytest.skip("takes minutes (--long)")

@@ -25,6 +25,7 @@ from corum.daemon.rejoin.admin import Blocked
 from corum.home import admissions, contents, layout, steps
 from corum.home.roster import KEY, Place, request_key
 from corum.membership import bootstrap
+from corum.membership.lineage import Successor
 from corum.pb import rpc
 from corum.sim.environment.machines import url_of
 from corum.sim.environment.world import World
@@ -267,18 +268,29 @@ class Operator(Site):
                 if is_idle or host in self.stale or "move the folder" in host.blocked:
                     self._discard(host)
                 elif "stop its members" in host.blocked:
-                    for other in self.all:
-                        other.power_off() if other.runs else None
-                    self.run(3)
+                    self._stop_members()
+                elif "If that cluster was given up" in host.blocked and self._is_gone(host.noted):
+                    host.note(None)
             return
         for host in self.all:
             if "Keep one" in host.blocked:
                 self._discard(host)
                 return
+            if "stop its members" in host.blocked:
+                self._stop_members()
+                return
         for wanted, host in itertools.product(("", "backup", *map(str, self.all)), self.all):
             with suppress(Refused):
                 self.recover(host, wanted)
                 return
+
+    def _is_gone(self, successor: Successor) -> bool:
+        return all(host.cluster_id() != successor.cluster for host in self.all)
+
+    def _stop_members(self) -> None:
+        for host in self.all:
+            host.power_off() if host.runs else None
+        self.run(3)
 
     def _discard(self, host: Host) -> None:
         if "Keep one" in host.blocked or "To give them up" in host.blocked:
