@@ -14,7 +14,7 @@ EVERYTHING = (
     *SECURE,
     *("serviceMonitor.enabled=true", "backup.enabled=true", "backup.store=s3://bucket/prefix"),
     *("backup.envSecret=aws", "backup.keySecret=key", "backup.mountInMembers=true"),
-    *("image.pullSecrets={registry}"),
+    "image.pullSecrets={registry}",
     *("serviceAccountName=default", "podAnnotations.role=backup"),
     *("extraVolumes[0].name=ca", "extraVolumes[0].configMap.name=ca"),
     *("extraVolumeMounts[0].name=ca", "extraVolumeMounts[0].mountPath=/etc/ca"),
@@ -79,3 +79,10 @@ def test_a_forgotten_bootstrap_ends_with_the_first_upgrade_of_a_running_cluster(
         status = {"status": {"replicas": 3, "readyReplicas": ready}}
         api.call("/apis/apps/v1/namespaces/store/statefulsets/corum/status", status, "PATCH")
     assert states == ["new", "new", "existing", "existing"]
+
+
+def test_an_upgrade_during_an_outage_keeps_the_peer_urls(api: ApiServer) -> None:
+    api.create_namespace()
+    words = ("upgrade", "--install", "corum", CHART, "--set=bootstrap=false")
+    assert helm(*words, "--set=tls.peerSecret=peers", kubeconfig=api.kubeconfig).returncode == 0
+    assert "keep their peer URLs" in helm(*words, kubeconfig=api.kubeconfig).stderr

@@ -92,8 +92,9 @@ def test_values_that_an_earlier_chart_lacked_have_their_defaults(tmp_path: Path)
     chart = shutil.copytree(CHART, tmp_path / "chart")
     (chart / "values.yaml").write_text(yaml.safe_dump(values))
     assert pod_templates(render(*ALL_PODS, chart=chart)) == pod_templates(render(*ALL_PODS))
-    done = helm("template", "corum", chart, "--set=podSecurityContext.runAsUser=1000")
-    assert "use --reset-then-reuse-values" in done.stderr
+    for other in ("replicas=3", "tls.certManager=false"):
+        done = helm("template", "corum", chart, f"--set=podSecurityContext.runAsUser=1000,{other}")
+        assert "use --reset-then-reuse-values" in done.stderr
 
 
 def test_an_extra_flag_takes_the_place_of_its_variable() -> None:

@@ -14,10 +14,11 @@ must have the places already: they restart only after new replicas have started.
 {{- end }}
 {{- end -}}
 
-{{/* Values that come from an earlier chart lack tls.certManager, and the security contexts. One
-key of those would then take the place of all their defaults. */}}
+{{/* Values that come from an earlier chart lack tls.certManager, backup.mountInMembers and the
+security contexts. One key of those would then take the place of all their defaults. */}}
 {{- define "corum.checkReusedValues" -}}
-{{- if and (not (hasKey .Values.tls "certManager")) (or .Values.podSecurityContext .Values.securityContext) }}
+{{- $isCurrent := and (hasKey .Values.tls "certManager") (hasKey .Values.backup "mountInMembers") }}
+{{- if and (not $isCurrent) (or .Values.podSecurityContext .Values.securityContext) }}
 {{- fail "--reuse-values from an earlier chart leaves out the defaults of the security contexts: use --reset-then-reuse-values instead" }}
 {{- end }}
 {{- end -}}
@@ -26,10 +27,12 @@ key of those would then take the place of all their defaults. */}}
 {{- define "corum.checkPeerScheme" -}}
 {{- $name := include "corum.name" . }}
 {{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 }}
-{{- $members := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "ETCD_INITIAL_CLUSTER" "" }}
+{{- $settings := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" dict }}
+{{- $members := get $settings "ETCD_INITIAL_CLUSTER" }}
+{{- $founded := or $ready (eq (get $settings "ETCD_INITIAL_CLUSTER_STATE") "existing") }}
 {{- $changes := and $members (not (contains (printf "=%s://" (include "corum.peerScheme" .)) $members)) }}
-{{- if and $ready $changes (ne (int .Values.upgradeDegraded) .Release.Revision) }}
-{{- fail (printf "turning the peer port's TLS on or off would stop this cluster, whose members keep their peer URLs. Install a new release, and restore a backup into it. If you change the URLs yourself with etcdctl member update, add --set upgradeDegraded=%d" .Release.Revision) }}
+{{- if and $founded $changes (ne (int .Values.upgradeDegraded) .Release.Revision) }}
+{{- fail (printf "turning the peer port's TLS on or off would stop this cluster, whose members keep their peer URLs. Install a new release, and restore a backup into it. If this undoes such a change, or you change the URLs yourself with etcdctl member update, add --set upgradeDegraded=%d, and then delete the pods of all members" .Release.Revision) }}
 {{- end }}
 {{- end -}}
 
