@@ -37,6 +37,7 @@ from steps import (
     StepFailed,
     locked,
     step,
+    stop_signals,
     succeeds,
     system_packages,
 )
@@ -48,7 +49,7 @@ BACKGROUND_LOG: Final = BUILD / "optimise.log"
 PIP: Final = "pip>=25.2"
 """An older one writes launchers that import `re`, which takes a sixth of `etcdctl get`."""
 USUAL_PORT: Final = 2379
-STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+STOP_SIGNALS: Final = stop_signals()
 
 
 def build(*, for_tests: bool = False) -> None:

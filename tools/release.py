@@ -22,10 +22,15 @@ import cross
 import debian_package
 from record_commit import record_commit
 from requirements import SETTINGS
-from steps import StepFailed, conda
+from steps import Stamp, StepFailed, conda
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 COMPILED: Final = ROOT / "src/corum/_compiled"
+RECIPE: Final = (
+    *("pyproject.toml", "tools/constraints.txt"),
+    *("tools/compile_modules.py", "tools/mypyc_source.py"),
+)
+"""The files that say how modules are compiled."""
 # The Debian package lacks the newest Python until all dependencies have wheels for it.
 PYTHONS: Final = (*debian_package.PYTHONS, "3.15")
 # Rust's name of each target, and the platform tag that its wheel gets. maturin refuses to write
@@ -57,15 +62,15 @@ def missing_tools() -> list[str]:
     return missing
 
 
-def compile_modules(target: str, pythons: Sequence[str]) -> None:
-    """Leave only those compiled modules in the source tree that belong into this target's wheel."""
-    shutil.rmtree(COMPILED, ignore_errors=True)
+def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
+    """Return the folders of a wheel's compiled modules. They are kept for the next build."""
     if not target.endswith("-gnu"):
         print("  runs interpreted: conda-forge has no Python for that target")
-        return
+        return []
     machine = target.partition("-")[0]
     glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
+    folders = []
     for version in pythons:
         options = []
         if machine != os.uname().machine:  # mypyc writes the same C for both machines
@@ -76,10 +81,17 @@ def compile_modules(target: str, pythons: Sequence[str]) -> None:
                 f"--machine={machine}",
                 f"--headers={cross.python_headers(version, machine)}",
             ]
+        out = cross.FOLDER / f"compiled-{version}-{machine}"
+        recipe = Stamp(out.name, cc, os.environ.get("CFLAGS", ""), *map(ROOT.joinpath, RECIPE))
+        if not recipe.is_current():  # the script itself notices changed sources
+            shutil.rmtree(out, ignore_errors=True)
+            recipe.finish()
         with tempfile.TemporaryDirectory() as folder:
             python = _python_with_mypyc(version, Path(folder, "environment"))
-            command = [python, ROOT / "tools/compile_modules.py", *options]
+            command = [python, ROOT / "tools/compile_modules.py", f"--out={out}", *options]
             subprocess.run(command, env=os.environ | {"CC": cc}, check=True)
+        folders += out.iterdir()
+    return folders
 
 
 def _is_installed(version: str) -> bool:
@@ -132,7 +144,10 @@ def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
     # This machine comes last, so that the checkout keeps its compiled modules.
     for target in sorted(targets, key=f"{os.uname().machine}-unknown-linux-gnu".__eq__):
         print(f"wheel for {target}", flush=True)
-        compile_modules(target, pythons)
+        folders = compile_modules(target, pythons)
+        shutil.rmtree(COMPILED, ignore_errors=True)
+        for folder in folders:
+            shutil.copytree(folder, COMPILED / folder.name)
         wheel = build_wheel(target, out, environments[target])
         if target.endswith("-gnu"):
             print(f"Debian package for {target}", flush=True)

@@ -1,8 +1,10 @@
 """Run the checks that a release needs beyond `.ci/run`, and print one table (`make release-check`).
 
 A step that has passed is repeated only after a change to a file that it uses. So a second call
-continues an interrupted or failed one, and a mended test repeats only its own step. Calls with
-different steps may run side by side. Results and logs are in .build/release-check.
+continues an interrupted or failed one, and a mended test repeats only its own step. On unchanged
+files, a step that ran all its tests repeats only the failed ones. Calls with different steps may
+run side by side, but not beside `packages`, which replaces the checkout's compiled modules.
+Results and logs are in .build/release-check.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -22,9 +25,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from steps import BUILD, ROOT
+from steps import BUILD, ROOT, stop_signals
 
-PYTEST: Final = f"{shlex.quote(sys.executable)} -m pytest -q --long --require-tools"
+RESUMING: Final = '-o "cache_dir=$STEP_CACHE" --last-failed'
+"""With an empty cache, pytest runs all tests."""
+TESTS_FAILED: Final = 1
+"""pytest's exit status if it ran all tests, and some failed."""
+PYTEST: Final = f"{shlex.quote(sys.executable)} -m pytest -q --long --require-tools {RESUMING}"
 LONG: Final = f"{PYTEST} -m '(long or longer) and not interpreted'"
 OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install")
 """The folders of tests that have a step of their own."""
@@ -37,9 +44,9 @@ READ_BY: Final = {
 DIST: Final = "dist/corum[-_]*"
 SHORTENING: Final = (
     *("SEEDS", "MINUTES", "COMPARE", "CHAOS", "TARGETS", "PYTHONS", "RELEASES"),
-    *("MAKEFLAGS", "PYTEST_ADDOPTS"),
+    *("MAKEFLAGS", "PYTEST_ADDOPTS", "CORUM_TEST_SERVER", "CORUM_INTERPRETED"),
 )
-"""Variables that the steps do not get, because a shorter run would count as the whole step."""
+"""Variables that the steps do not get, because a shorter or different run would count."""
 
 
 class Step(NamedTuple):
@@ -109,11 +116,17 @@ STEPS: Final = {
 class Result(NamedTuple):
     """Of a step's last run that came to an end."""
 
-    passed: bool = False
+    status: int | None = None
+    """The command's exit status."""
     runs: int = 0
     seconds: float = 0.0
+    """Of all runs."""
     built: str = ""
     """A hash of the step's `built` files after the run."""
+
+    @property
+    def passed(self) -> bool:
+        return self.status == 0
 
 
 class Results:
@@ -136,25 +149,33 @@ class Results:
         return stored if stored.built == self._built(name) else Result()
 
     def run(self, name: str) -> None:
-        folder, runs, start = self._folder(name), self.of(name).runs + 1, time.monotonic()
+        folder, last, start = self._folder(name), self.of(name), time.monotonic()
+        runs, cache, kept = last.runs + 1, folder / "cache.part", folder / "cache"
         folder.mkdir(parents=True, exist_ok=True)
         log, part = folder / f"run-{runs}.log", folder / "result.part"
         print(f"{name}: running; its output is in {log}", flush=True)
-        passed = _succeeds(self._steps[name].command, log)
-        print(f"{name}: {'passed' if passed else 'FAILED'}", flush=True)
+        # Only a run that counts may say which tests are left.
+        shutil.rmtree(cache, ignore_errors=True)
+        if last.status == TESTS_FAILED and kept.exists():
+            shutil.copytree(kept, cache)
+        status = _run(self._steps[name].command, log, cache)
+        print(f"{name}: {'FAILED' if status else 'passed'}", flush=True)
         if folder != self._folder(name):
             print(f"{name}: this does not count, because its files changed meanwhile", flush=True)
             return
-        result = Result(passed, runs, time.monotonic() - start, self._built(name))
+        shutil.rmtree(kept, ignore_errors=True)
+        result = Result(status, runs, last.seconds + time.monotonic() - start, self._built(name))
         part.write_text(json.dumps(result))
         part.replace(part.with_suffix(".json"))
+        if cache.exists():
+            cache.rename(kept)
 
     def table(self) -> str:
         """Return a Markdown table. It shows which steps passed only after a failure."""
         rows = [("step", "checks", "result", "minutes")]
         for name, step in self._steps.items():
-            passed, runs, seconds, _ = self.of(name)
-            verdict = "passed" if passed else "FAILED" if runs else "not run"
+            status, runs, seconds, _ = self.of(name)
+            verdict = "passed" if status == 0 else "FAILED" if runs else "not run"
             verdict += f" in run {runs}" if runs > 1 else ""
             rows.append((name, step.checks, verdict, f"{seconds / 60:.1f}" if runs else ""))
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
@@ -162,14 +183,15 @@ class Results:
         return "\n".join(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows)
 
 
-def _succeeds(command: str, log: Path) -> bool:
-    """Run a command. After an interruption, let it stop its members before returning."""
+def _run(command: str, log: Path, cache: Path) -> int:
+    """Return a command's exit status. After an interruption, let it stop its members first."""
+    inherited = {name: value for name, value in os.environ.items() if name not in SHORTENING}
     with (
         log.open("wb") as output,
         subprocess.Popen(
             ["bash", "-c", command],
             cwd=ROOT,
-            env={name: value for name, value in os.environ.items() if name not in SHORTENING},
+            env=inherited | {"STEP_CACHE": str(cache)},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
@@ -177,7 +199,7 @@ def _succeeds(command: str, log: Path) -> bool:
         ) as process,
     ):
         try:
-            return process.wait() == 0
+            return process.wait()
         except KeyboardInterrupt:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGINT)
@@ -226,7 +248,7 @@ def main() -> int:
         parser.error(f"there is no step {unknown[0]}: choose from {', '.join(STEPS)}")
     if not (ROOT / ".git").exists():
         parser.error("run this in a git clone, whose history has the earlier releases")
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in stop_signals():
         signal.signal(number, signal.default_int_handler)
     return check(STEPS, wanted, ROOT, BUILD / "release-check")
 

@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import hashlib
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -31,6 +32,12 @@ INSTALL_COMMANDS: Final = {
 
 class StepFailed(Exception):
     """The message tells the user what failed and what to do."""
+
+
+def stop_signals() -> list[signal.Signals]:
+    """Return the signals that end a tool. Under nohup, SIGHUP is not one of them."""
+    hangup = [] if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else [signal.SIGHUP]
+    return [signal.SIGINT, signal.SIGTERM, *hangup]
 
 
 class Stamp:

@@ -2,6 +2,7 @@
 
 import importlib
 import re
+import sys
 from pathlib import Path
 from types import ModuleType
 
@@ -67,6 +68,35 @@ def test_a_change_repeats_the_steps_that_use_the_file(
         tool.check(steps, names, root, tmp_path / "results")
         (root / changed).touch()
     assert ran.read_text().split() == names + repeated.split()
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(("second", "expected"), [("pass", "abca"), ("pytest.exit('')", "ababc")])
+def test_only_a_step_that_ran_all_its_tests_continues_with_the_failed_ones(
+    tool: ModuleType, tmp_path: Path, second: str, expected: str
+) -> None:
+    ran, fixed, tests = tmp_path / "ran", tmp_path / "fixed", tmp_path / "test_three.py"
+    tests.write_text(
+        "import os, pytest\n"
+        + "".join(
+            f"def test_{name}():\n"
+            f"    os.system('printf {name} >> {ran}')\n"
+            f"    if not os.path.exists('{fixed}'): {fault}\n"
+            for name, fault in (("a", "assert 0"), ("b", second), ("c", "pass"))
+        )
+    )
+    steps = {"tests": tool.Step("", f"cd {tmp_path} && {sys.executable} -m pytest {tool.RESUMING}")}
+    assert tool.check(steps, ["tests"], REPOSITORY, tmp_path / "results") == 1
+    fixed.touch()
+    assert tool.check(steps, ["tests"], REPOSITORY, tmp_path / "results") == 0
+    assert ran.read_text() == expected
+
+
+@pytest.mark.process
+def test_under_nohup_a_hangup_stops_no_tool() -> None:
+    program = "import steps; print(*(one.name for one in steps.stop_signals()))"
+    said = output(("nohup", sys.executable, "-c", program), REPOSITORY / "tools")
+    assert said == "SIGINT SIGTERM\n"
 
 
 def test_only_a_whole_run_on_unchanged_files_counts(
