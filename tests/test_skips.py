@@ -8,7 +8,7 @@ import pytest
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(("reason", "status"), [("no nginx", 1), ("with --long", 0)])
+@pytest.mark.parametrize(("reason", "status"), [("no nginx", 4), ("with --long", 0)])
 def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int) -> None:
     file = tmp_path / "test_one.py"
     file.write_text(f"import pytest\ndef test_one(): pytest.skip({reason!r})")

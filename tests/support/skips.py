@@ -21,7 +21,8 @@ class Skips:
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if any(self._is_failure(reason) for reason, _ in self._counts):
-            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+            # After TESTS_FAILED, `make release-check` would repeat only the failed tests.
+            session.exitstatus = pytest.ExitCode.USAGE_ERROR
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         for (reason, file), count in sorted(self._counts.items()):
