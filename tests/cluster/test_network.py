@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import socket
@@ -84,6 +85,23 @@ def test_data_and_eof_are_relayed_both_ways(wires: Wires) -> None:
     assert near.recv(100) == b"answer"
     near.close()
     assert far.recv(1) == b""
+
+
+def test_data_that_arrives_while_the_relay_connects_is_kept(wires: Wires) -> None:
+    """One byte arrives in each turn of the relay's loop."""
+    loop, sent = wires.network._loop, bytes(range(50))
+
+    async def send() -> None:
+        near = wires.dial()
+        near.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for byte in sent:
+            near.sendall(bytes([byte]))
+            await asyncio.sleep(0)
+        near.close()
+
+    asyncio.run_coroutine_threadsafe(send(), loop).result(ANSWER_S)
+    with wires.accept().makefile("rb") as far:
+        assert far.read() == sent
 
 
 def test_one_direction_can_be_cut(wires: Wires) -> None:

@@ -200,7 +200,7 @@ class _Half(asyncio.Protocol):
         """Create the half that connects to the target of `caller`."""
         half = cls(caller._network, caller._source)
         half._source = caller._target
-        half.other, caller.other = caller, half
+        half.other = caller
         return half
 
     # ---- asyncio's calls
@@ -219,6 +219,7 @@ class _Half(asyncio.Protocol):
             self._source = source
             self.settle()
         else:
+            self.other.other = self  # only now can the caller's data be written
             self.settle()
             self.other.settle()
 
