@@ -110,7 +110,9 @@ class Bench:
             ports=SimpleNamespace(log=self.log, send=machine.send),
             config=SimpleNamespace(tick_ns=COMMIT_WAIT_NS),
         )
-        self.driver = Driver(context, storage, machine, machine, machine, machine.read_confirmed)
+        self.driver = Driver(
+            context, storage, machine, machine, machine, machine.read_confirmed, lambda: None
+        )
         self.proposals = proposals(HandClock())
 
     def turn(self, *messages: Message) -> None:

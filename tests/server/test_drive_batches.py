@@ -12,6 +12,8 @@ from corum import errors
 from corum.raft import (
     APPEND_THREAD,
     APPLY_THREAD,
+    ConfChange,
+    ConfChangeType,
     ConfState,
     Entry,
     EntryType,
@@ -21,6 +23,7 @@ from corum.raft import (
     MessageType,
     ProposalDropped,
     RaftError,
+    encode,
 )
 from corum.server import drive
 from corum.server.core.proposals import Proposals
@@ -48,7 +51,7 @@ class Driving(Stage):
         self.proposals = Proposals(self.state, RequestIds(ME, 0), 1_000, SECOND)
         config = SimpleNamespace(tick_ns=SECOND)
         context = SimpleNamespace(raft=self.raft, state=self.state, ports=self, config=config)
-        self.driver = Driver(context, self.storage, *[self.parts] * 4)
+        self.driver = Driver(context, self.storage, *[self.parts] * 4, self.parts.update_wait)
         self.last_index = 0
 
     def _ready(self) -> Any:
@@ -295,6 +298,18 @@ def test_a_start_applies_its_whole_log_in_one_turn() -> None:
     stage.parts.resume = lambda: stage.set(applied_index=stage.state.applied_index + 1)
     stage.pump(committed(14))
     assert (stage.state.applied_index, stage.driver.wants_turn) == (14, False)
+
+
+@pytest.mark.parametrize(
+    ("kind", "applied"), [(ConfChangeType.ADD_NODE, 10), (ConfChangeType.REMOVE_NODE, 14)]
+)
+def test_a_start_waits_for_compactions_unless_its_log_ends_with_a_removal(kind, applied) -> None:
+    stage, last = Driving().set(replaying=True), Entry(2, 14, *encode(ConfChange(kind, 2)))
+    stage.parts.add.return_value = False
+    stage.parts.update_wait.side_effect = lambda: stage.set(awaits_compaction=True)
+    stage.parts.resume = lambda: stage.set(applied_index=stage.state.applied_index + 1)
+    stage.pump(Message(MessageType.STORAGE_APPLY, to=APPLY_THREAD, entries=[last]))
+    assert (stage.state.applied_index, stage.driver.wants_turn) == (applied, False)
 
 
 def test_later_commit_indexes_do_not_postpone_the_write_of_the_first() -> None:

@@ -59,6 +59,24 @@ def test_old_entries_wait_for_their_compactions(is_paused: bool) -> None:
     scene.converge()
 
 
+def test_a_follower_that_restarts_while_it_waits_stays_within_the_quota() -> None:
+    scene, follower = behind(compaction_rows=1, compaction_pause_ns=100 * NS_PER_MS)
+    scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
+    scene.wait(0.5)
+    follower.crash(power=False)
+    scene.until(lambda: follower.is_up, "the follower does not start")
+    state, sizes = follower.node.state, []
+    assert state.first_commit - state.consistent_index > 30
+
+    def has_caught_up() -> bool:
+        sizes.append(follower.node.context.backend.size_in_use)
+        return state.published and follower.node.stores.kv.compaction is None
+
+    scene.until(has_caught_up, "the follower does not catch up")
+    assert max(sizes) < QUOTA_BYTES * 3 // 4
+    scene.converge()
+
+
 def test_a_waiting_follower_applies_everything_once_it_leads() -> None:
     scene, follower = behind(compaction_rows=1, compaction_pause_ns=100 * NS_PER_MS)
     state = follower.node.state

@@ -18,10 +18,12 @@ from typing import Final, Protocol
 
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS
+from corum.pb import raftpb
 from corum.raft import (
     APPEND_THREAD,
     APPLY_THREAD,
     Entry,
+    EntryType,
     HardState,
     MemoryStorage,
     Message,
@@ -103,8 +105,9 @@ class Driver:
         snapshots: Installs,
         leadership: Follows,
         read_confirmed: Callable[[bytes, int], None],
+        update_wait: Callable[[], None],
     ) -> None:
-        """`read_confirmed` is `Reads.confirmed`."""
+        """The callbacks are `Reads.confirmed` and `CompactionWait.update`."""
         raft, state, ports = context.raft, context.state, context.ports
         self.raft = raft
         self.storage = storage
@@ -114,6 +117,7 @@ class Driver:
         self._snapshots = snapshots
         self._leadership = leadership
         self._read_confirmed = read_confirmed
+        self._update_wait = update_wait
         self._send = ports.send
         self._local = raft.id
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
@@ -199,13 +203,24 @@ class Driver:
         self._flush()
         if was_applying and not self._silent:
             self._resume()
-        while self._applying and self._state.replaying and not self._silent:
-            self._resume()  # the start needs the members, and no client is served yet
+        if self._state.replaying:
+            self._replay()
         if self._state.conf_state is not self._conf_state or self._state.now_ns >= self.due_ns:
             self._conf_state, self.due_ns = self._state.conf_state, NEVER
             self._is_commit_due = self._unsaved is not None
         if self._is_commit_due and (raft.peers or not self._was_alone):
             self._note_commit()
+
+    def _replay(self) -> None:
+        """Apply the log of a start in one turn, unless that would outrun its compactions."""
+        state, applying = self._state, self._applying
+        while applying and state.replaying and not self._silent:
+            # After --force-new-cluster, the former members must be gone before they can connect.
+            if not _removes_a_member(applying[-1].entries[-1]):
+                self._update_wait()
+            if state.awaits_compaction:
+                return
+            self._resume()
 
     def _propose_during_write(self, proposals: Proposals) -> None:
         """Submit proposals during a log write, so that this disk does not delay other members."""
@@ -453,6 +468,12 @@ class Driver:
 
 def _size_of(message: Message) -> int:
     return sum([ENTRY_BYTES + len(entry.data) for entry in message.entries])
+
+
+def _removes_a_member(entry: Entry) -> bool:
+    if entry.type != EntryType.CONF_CHANGE:
+        return False
+    return raftpb.ConfChange.FromString(entry.data).type == raftpb.ConfChangeRemoveNode
 
 
 def _changes_members(waits: Forwarded) -> bool:

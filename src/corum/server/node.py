@@ -143,6 +143,7 @@ class Node:
             self.installation,
             self.leadership,
             self.reads.confirmed,
+            self.maintenance.compactions.wait.update,
         )
         skipped = self.committed_entries.skipped
         self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)

@@ -241,7 +241,7 @@ def test_writes_count_only_since_the_follower_was_last_caught_up() -> None:
         assert stage.state.awaits_compaction == waits
 
 
-@pytest.mark.parametrize("end", ["commit", "is_leader", "replaying", "damage", "is_pinned"])
+@pytest.mark.parametrize("end", ["commit", "is_leader", "votes_alone", "damage", "is_pinned"])
 def test_entries_wait_only_while_that_frees_space_and_delays_nobody_else(end: str) -> None:
     stage = outrun(0, 999)
     stage.store.compacted = 9

@@ -69,7 +69,7 @@ class CompactionWait:
         At the limit this member drops new entries, and it cannot know whether a quorum needs it.
         """
         state = self._state
-        if state.is_leader or state.replaying or not self._is_freeing_space():
+        if state.is_leader or state.votes_alone or not self._is_freeing_space():
             return False
         has_room = 4 * state.unapplied_bytes < 3 * UNAPPLIED_BYTES_MAX
         return has_room or state.now_ns < self._began_ns + FULL_WAIT_NS

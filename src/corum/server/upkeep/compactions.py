@@ -74,7 +74,7 @@ class Compactions:
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
         self._began_ns = 0
-        self._wait = CompactionWait(context, stores, space, commits, self._is_freeing_space)
+        self.wait: Final = CompactionWait(context, stores, space, commits, self._is_freeing_space)
         self._is_busy = False
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
@@ -89,7 +89,7 @@ class Compactions:
             self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
-        self._wait.update()
+        self.wait.update()
 
     def _is_freeing_space(self) -> bool:
         is_running = self._store.compaction is not None or self._is_busy
