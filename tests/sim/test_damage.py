@@ -76,6 +76,24 @@ def test_random_damage_is_harmless_or_repaired(seed: int) -> None:
     assert all(scene.get(b"key39", at=machine) for machine in scene.cluster.members)
 
 
+def test_a_member_that_loses_the_file_of_a_received_snapshot_joins_again() -> None:
+    """Its log is intact, but ends before that snapshot."""
+    scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=2)
+    victim = scene.followers[0]
+    scene.cut_off(victim)
+    for number in range(20):
+        scene.put(b"key%d" % number, b"v")
+    scene.heal()
+    scene.converge()
+    victim.stay_away(NEVER_NS)
+    victim.crash(power=False)
+    del victim.disk.snapshots[max(victim.disk.snapshots)]
+    run = MemberRun(scene.cluster, victim)
+    assert (run.examine().state, run.run(), run.was_damaged()) == ("doubtful", "", True)
+    wait_for_three_voters(scene)
+    assert scene.get(b"key19", at=run.machine) == b"v"
+
+
 def find_damage(*machines: Machine) -> None:
     for machine in machines:
         machine.stay_away(NEVER_NS)

@@ -287,7 +287,7 @@ def open_newest(machine: Machine, segment_bytes: int) -> tuple[SimWal, Snapshot 
 
 def _open(machine: Machine, segment_bytes: int) -> tuple[SimWal, Snapshot | None]:
     disk = machine.disk
-    snapshot = disk.newest(_known_snapshots(disk, segment_bytes))
+    snapshot = disk.newest(known_snapshots(disk, segment_bytes))
     start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
     segments = disk.segments
     older = [one for one in segments if one.name.first_index <= start.index]
@@ -326,7 +326,7 @@ def _replay(segments: Sequence[Segment], start: WalSnapshot, segment_bytes: int)
     return Replay(reader.metadata, reader.hard_state, reader.entries, reader.last_index, crc, end)
 
 
-def _known_snapshots(disk: Disk, segment_bytes: int) -> list[WalSnapshot]:
+def known_snapshots(disk: Disk, segment_bytes: int) -> list[WalSnapshot]:
     """Return the snapshots that the log records, like `valid_snapshots`."""
     images = (one.image(segment_bytes) for one in reversed(disk.segments))
     segments = (records.decode(image, 0, is_last=True) for image in images)

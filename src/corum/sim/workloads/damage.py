@@ -128,11 +128,14 @@ class MemberRun:
         except WalError as error:
             return Examined("damaged", str(error))
         assert wal.replay is not None
-        if (snapshot.index if snapshot else 0) + len(wal.replay.entries) < consistent_index(
-            machine.databases.files.open(machine.config.thresholds)
-        ):
+        last = (snapshot.index if snapshot else 0) + len(wal.replay.entries)
+        applied = consistent_index(machine.databases.files.open(machine.config.thresholds))
+        if last >= applied:
+            return Examined("good")
+        recorded = log.known_snapshots(machine.disk, machine.segment_bytes)
+        if applied not in (one.index for one in recorded):
             raise Violation(f"{machine} takes damage for the end of its log")
-        return Examined("good")
+        return Examined("doubtful", "the log ends with a received snapshot, whose file is lost")
 
     def known_members(self) -> list[Any]:
         return []
