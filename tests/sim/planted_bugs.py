@@ -46,6 +46,8 @@ BUGS: dict[str, dict[str, str]] = {
     },
     "a member votes twice in a term": {
         "or (raft.vote == NO_MEMBER and raft.leader == NO_MEMBER)": "or raft.leader == NO_MEMBER",
+        # The log's own assertion would stop the member before a checker sees the second vote.
+        "assert after.term > before.term or not before.vote,": "assert True,",
     },
     "a candidate with an outdated log gets votes": {
         "if not free or not raft.log.is_up_to_date(msg.index, msg.log_term):": "if not free:",
