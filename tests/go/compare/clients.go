@@ -226,11 +226,13 @@ func (c *client) hold(lease clientv3.LeaseID) {
 
 // bystander runs a modest program beside every shape: it writes, reads, watches and holds a lease.
 func (r *run) bystander() {
-	c := r.mustConnect(options{})
+	// A client takes the members in turn. With one for both kinds of call, a disturbed member out of
+	// four would get nearly only writes, or nearly only reads.
+	c, reader := r.mustConnect(options{}), r.mustConnect(options{})
 	c.hold(c.grant(10))
 	// A read does not wait for a write: a server that stalls its writes would be spared the reads.
 	r.repeat(100*time.Millisecond, func() { c.do("put", callTimeout, clientv3.OpPut("bystander", "value")) })
-	r.repeat(100*time.Millisecond, func() { c.do("get", callTimeout, clientv3.OpGet("bystander")) })
+	r.repeat(100*time.Millisecond, func() { reader.do("get", callTimeout, clientv3.OpGet("bystander")) })
 	r.background.Go(func() {
 		for range c.Watch(r.ctx, "bystander") {
 		}
