@@ -39,7 +39,7 @@ WRITE, CHANGE = Entry(data=b"write"), Entry(type=EntryType.CONF_CHANGE, data=b"c
 class Driving(Stage):
     """A member in term 2 with an idle log. `parts` stands for what applies and follows."""
 
-    def __init__(self, *, leader: int = ME, peers: tuple[int, ...] = (2, 3)) -> None:
+    def __init__(self, *, leader: int = ME, peers: tuple[int, ...] = (2, 3), log=()) -> None:
         super().__init__()
         self.set(leader=leader, now_ns=SECOND, conf_state=ConfState((ME, *peers)))
         self.readies: list[list[Message]] = []
@@ -48,6 +48,9 @@ class Driving(Stage):
         self.raft.log = Mock(last_index=0, committed=0, **{"unstable.offset": 0})
         self.raft.uncommitted_bytes = 0
         self.log, self.parts, self.storage = Mock(full=None), Mock(), MemoryStorage()
+        if log:
+            self.storage.append(log)
+            self.storage.set_hard_state(HardState(2, 0, len(log)))
         self.proposals = Proposals(self.state, RequestIds(ME, 0), 1_000, SECOND)
         config = SimpleNamespace(tick_ns=SECOND)
         context = SimpleNamespace(raft=self.raft, state=self.state, ports=self, config=config)
@@ -300,15 +303,17 @@ def test_a_start_applies_its_whole_log_in_one_turn() -> None:
     assert (stage.state.applied_index, stage.driver.wants_turn) == (14, False)
 
 
-@pytest.mark.parametrize(
-    ("kind", "applied"), [(ConfChangeType.ADD_NODE, 10), (ConfChangeType.REMOVE_NODE, 14)]
-)
-def test_a_start_waits_for_compactions_unless_its_log_ends_with_a_removal(kind, applied) -> None:
-    stage, last = Driving().set(replaying=True), Entry(2, 14, *encode(ConfChange(kind, 2)))
+@pytest.mark.parametrize(("removed", "applied"), [((2,), 0), ((2, 3), 5)])
+def test_a_start_waits_for_no_compaction_before_a_forced_removal(removed, applied) -> None:
+    changes = [ConfChange(ConfChangeType.ADD_NODE, member) for member in (ME, 2, 3)]
+    changes += [ConfChange(ConfChangeType.REMOVE_NODE, member) for member in removed]
+    changes.append(ConfChange(ConfChangeType.ADD_NODE, 4))
+    log = [Entry(2, index, *encode(change)) for index, change in enumerate(changes, 1)]
+    stage = Driving(log=log).set(replaying=True, applied_index=0)
     stage.parts.add.return_value = False
     stage.parts.update_wait.side_effect = lambda: stage.set(awaits_compaction=True)
     stage.parts.resume = lambda: stage.set(applied_index=stage.state.applied_index + 1)
-    stage.pump(Message(MessageType.STORAGE_APPLY, to=APPLY_THREAD, entries=[last]))
+    stage.pump(Message(MessageType.STORAGE_APPLY, to=APPLY_THREAD, entries=log))
     assert (stage.state.applied_index, stage.driver.wants_turn) == (applied, False)
 
 

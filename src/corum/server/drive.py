@@ -131,6 +131,7 @@ class Driver:
         self._token = 0
         self._streak = 0
         known = storage.initial_state()[0]
+        self._left_alone_at = _left_alone_at(storage, known.commit, raft.id)
         self._promised = (known.term, known.vote)
         """Term and vote as last written."""
         self._unsaved: HardState | None = None
@@ -216,7 +217,7 @@ class Driver:
         state, applying = self._state, self._applying
         while applying and state.replaying and not self._silent:
             # After --force-new-cluster, the former members must be gone before they can connect.
-            if not _removes_a_member(applying[-1].entries[-1]):
+            if state.applied_index >= self._left_alone_at:
                 self._update_wait()
             if state.awaits_compaction:
                 return
@@ -470,10 +471,22 @@ def _size_of(message: Message) -> int:
     return sum([ENTRY_BYTES + len(entry.data) for entry in message.entries])
 
 
-def _removes_a_member(entry: Entry) -> bool:
-    if entry.type != EntryType.CONF_CHANGE:
-        return False
-    return raftpb.ConfChange.FromString(entry.data).type == raftpb.ConfChangeRemoveNode
+def _left_alone_at(storage: MemoryStorage, commit: int, local: int) -> int:
+    """Return the index of the last committed removal that leaves no other member, or 0."""
+    snapshot, index = storage.snapshot(), 0
+    if commit <= snapshot.index:
+        return 0
+    members = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
+    for entry in storage.entries(snapshot.index + 1, min(commit, storage.last_index()) + 1):
+        if entry.type != EntryType.CONF_CHANGE:
+            continue
+        change = raftpb.ConfChange.FromString(entry.data)
+        if change.type == raftpb.ConfChangeRemoveNode:
+            members.discard(change.node_id)
+            index = entry.index if members <= {local} else index
+        elif change.type != raftpb.ConfChangeUpdateNode:
+            members.add(change.node_id)
+    return index
 
 
 def _changes_members(waits: Forwarded) -> bool:
