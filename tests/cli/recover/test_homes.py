@@ -85,7 +85,8 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         until(lambda: any(store.glob("log/*/*")))
         with machines.client("m1") as client:
             wait_saved(Log(open_store(str(store)), read_key(Path(key))), client)
-        store = shutil.copytree(store, tmp_path / "outdated")
+        unfinished = shutil.ignore_patterns("*.corum-part")  # the agent is still writing
+        store = shutil.copytree(store, tmp_path / "outdated", ignore=unfinished)
         ok("access", "add", "late", "--admin", "--output", tmp_path / "late", *machines.at("m1"))
         machines.kill("m2")
         shutil.rmtree(tmp_path / "m2")
