@@ -4,9 +4,9 @@ from pathlib import Path
 
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.daemon import boot
-from corum.datadir.force_new_cluster import members_after
 from corum.datadir.stopped import read_log
 from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, encode
+from corum.server.core.members_in_log import members_after
 from corum.wal import DataDir
 from corum.wal.segments import write_all
 

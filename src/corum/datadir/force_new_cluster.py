@@ -16,6 +16,7 @@ from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import etcdserver, raftpb
 from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, encode
+from corum.server.core.members_in_log import members_after
 from corum.wal import Wal
 from corum.wal.errors import naming
 from corum.wal.segments import write_all
@@ -75,19 +76,3 @@ def _as_learner(local: int, stored: list[Member], unapplied: list[Entry]) -> Mem
             if change.node_id == local and change.type == raftpb.ConfChangeAddLearnerNode:
                 learner = Member.from_json(change.context)
     return learner
-
-
-def members_after(snapshot: Snapshot | None, entries: list[Entry]) -> set[int]:
-    """Return the ids of all voters and learners after applying `entries` to `snapshot`."""
-    members: set[int] = set()
-    if snapshot is not None:
-        members = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
-    for entry in entries:
-        if entry.type != EntryType.CONF_CHANGE:
-            continue
-        change = raftpb.ConfChange.FromString(entry.data)
-        if change.type == raftpb.ConfChangeRemoveNode:
-            members.discard(change.node_id)
-        elif change.type != raftpb.ConfChangeUpdateNode:
-            members.add(change.node_id)
-    return members

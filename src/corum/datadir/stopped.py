@@ -15,13 +15,13 @@ from corum import v2store
 from corum.backend import schema
 from corum.backend.saved import Saved, open_saved, value_in
 from corum.common.values import ClusterId, MemberId, value
-from corum.datadir.force_new_cluster import members_after
 from corum.membership.members import Member, Members
 from corum.pb import raftpb
 from corum.pb.codec.log import decode_metadata
 from corum.pb.codec.raft_values import Entry, EntryType, Snapshot
 from corum.pb.lenient import internal_request
 from corum.server.cluster.v2_members import V2Members
+from corum.server.core.members_in_log import members_after
 from corum.server.core.v2_entries import decode as decode_v2
 from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX, Request

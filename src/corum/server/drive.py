@@ -18,12 +18,10 @@ from typing import Final, Protocol
 
 from corum import errors
 from corum.common.values import MIB, NS_PER_MS
-from corum.pb import raftpb
 from corum.raft import (
     APPEND_THREAD,
     APPLY_THREAD,
     Entry,
-    EntryType,
     HardState,
     MemoryStorage,
     Message,
@@ -37,6 +35,7 @@ from corum.raft import (
 )
 from corum.server.core.commit_race import CommitRace
 from corum.server.core.context import NodeContext
+from corum.server.core.members_in_log import left_alone_at
 from corum.server.core.proposals import Forwarded, Proposals
 from corum.server.core.tasks import NEVER
 
@@ -131,7 +130,7 @@ class Driver:
         self._token = 0
         self._streak = 0
         known = storage.initial_state()[0]
-        self._left_alone_at = _left_alone_at(storage, known.commit, raft.id)
+        self._left_alone_at = left_alone_at(storage, known.commit, raft.id)
         self._promised = (known.term, known.vote)
         """Term and vote as last written."""
         self._unsaved: HardState | None = None
@@ -469,24 +468,6 @@ class Driver:
 
 def _size_of(message: Message) -> int:
     return sum([ENTRY_BYTES + len(entry.data) for entry in message.entries])
-
-
-def _left_alone_at(storage: MemoryStorage, commit: int, local: int) -> int:
-    """Return the index of the last committed removal that leaves no other member, or 0."""
-    snapshot, index = storage.snapshot(), 0
-    if commit <= snapshot.index:
-        return 0
-    members = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
-    for entry in storage.entries(snapshot.index + 1, min(commit, storage.last_index()) + 1):
-        if entry.type != EntryType.CONF_CHANGE:
-            continue
-        change = raftpb.ConfChange.FromString(entry.data)
-        if change.type == raftpb.ConfChangeRemoveNode:
-            members.discard(change.node_id)
-            index = entry.index if members <= {local} else index
-        elif change.type != raftpb.ConfChangeUpdateNode:
-            members.add(change.node_id)
-    return index
 
 
 def _changes_members(waits: Forwarded) -> bool:
