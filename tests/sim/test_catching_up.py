@@ -8,7 +8,7 @@ from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server import drive
 from corum.server.upkeep import compaction_wait
-from corum.sim.environment.machines import Machine
+from corum.sim.environment.machines import Machine, url_of
 
 from .cluster_scenes import ClusterScene
 from .test_read_replicas import with_replica
@@ -167,6 +167,33 @@ def make_wait(scene: ClusterScene, follower: Machine) -> None:
         write_and_compact(scene, 4)
     follower.go_on()
     scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_waiting_follower_applies_a_change_of_members_to_be_elected(restarts: bool) -> None:
+    scene = ClusterScene(
+        segment_bytes=8 * MIB,
+        quota_bytes=4 * QUOTA_BYTES,
+        compaction_rows=1,
+        compaction_pause_ns=60 * NS_PER_S,
+    )
+    leader, (follower, other) = scene.leader, scene.followers
+    make_wait(scene, follower)
+    for _ in range(6):
+        write_and_compact(scene, 4)
+    scene.cut_off(other)
+    update = rpc.MemberUpdateRequest(ID=other.node.raft.id, peerURLs=[url_of(other.name)])
+    assert scene.ask(leader, "Cluster/MemberUpdate", update).succeeded
+    scene.wait(1)
+    if restarts:
+        follower.crash(power=False)
+        scene.until(lambda: follower.is_up, "the follower does not start")
+    scene.wait(10)
+    state = follower.node.state
+    assert (state.awaits_compaction, state.replaying) == (True, restarts)
+    scene.heal()
+    scene.cut_off(leader)
+    scene.until(lambda: state.is_leader, "nobody leads", within_s=10)
 
 
 @pytest.fixture

@@ -289,6 +289,14 @@ class RawNode:
         return self.raft.election_elapsed
 
     @property
+    def must_apply_to_campaign(self) -> bool:
+        """Whether an unapplied change of members has prevented two campaigns since the last commit.
+
+        One says little: after a start, it can precede the leader's first message.
+        """
+        return self.log.applied < self.log.committed == self.raft.stalled_at
+
+    @property
     def uncommitted_bytes(self) -> int:
         return self.raft.uncommitted_bytes
 

@@ -82,6 +82,7 @@ class Raft:
     __slots__ = (
         "_handlers",
         "_randomized_ticks",
+        "_refused_at",
         "_roles",
         "acknowledged",
         "after_append",
@@ -102,6 +103,7 @@ class Raft:
         "read_states",
         "role",
         "role_changes",
+        "stalled_at",
         "term",
         "uncommitted_bytes",
         "vote",
@@ -130,6 +132,8 @@ class Raft:
         self.election_elapsed = 0
         self._randomized_ticks = config.election_ticks
         self.acknowledged = 0  # last index acknowledged to this term's leader
+        self._refused_at = 0  # commit index when an unapplied change last prevented a campaign
+        self.stalled_at = 0  # the same, if that happened twice
         # Leader only.
         self.lead_transferee = NO_MEMBER
         self.uncommitted_bytes = 0  # data appended and not applied; an estimate after elections
@@ -337,6 +341,9 @@ class Raft:
         if self.role == Role.LEADER or not self.is_promotable:
             return
         if self._has_unapplied_conf_change():
+            if self._refused_at == self.log.committed:
+                self.stalled_at = self._refused_at
+            self._refused_at = self.log.committed
             return  # the change may remove this member's vote
         if self.config.pre_vote and not transfer:
             self.become_pre_candidate()

@@ -36,6 +36,7 @@ class CompactionWait:
         is_freeing_space: Callable[[], bool],
     ) -> None:
         self._state = context.state
+        self._raft = context.raft
         self._store = stores.kv
         self._space = space
         self._commits = commits
@@ -71,6 +72,8 @@ class CompactionWait:
         state = self._state
         if state.is_leader or state.votes_alone or not self._is_freeing_space():
             return False
+        if self._raft.must_apply_to_campaign:
+            return False  # it may be the only member that can be elected
         has_room = 4 * state.unapplied_bytes < 3 * UNAPPLIED_BYTES_MAX
         return has_room or state.now_ns < self._began_ns + FULL_WAIT_NS
 
