@@ -329,3 +329,11 @@ def test_snapshots_get_time_for_a_large_database() -> None:
     split = only(answer(1), answer(1, "process_start_time_seconds 1"))
     for finding in (history, split):
         assert "--command-timeout=10m snapshot save" in finding.next_steps[1]
+
+
+@pytest.mark.parametrize(("applied", "blames_network"), [(4, False), (10, True)])
+def test_the_network_is_not_blamed_for_unapplied_entries(applied, blames_network) -> None:
+    waiting = replace(answer(3, applied=applied), has_quorum=False)
+    found = findings(answer(1), answer(2), waiting)
+    assert ("isolation" in [one.topic for one in found]) == blames_network
+    assert ("waits for its compactions" in repr(found)) != blames_network

@@ -167,10 +167,19 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Report members that run without contact to the quorum, or to one of its members."""
+    """Report members that run but do not serve, or lack contact to one of the others."""
     running = [observed(cluster, answer) for answer, _ in cluster.statuses]
-    for member in running if cluster.serving else ():
-        if member.is_cut_off:
+    if not cluster.serving:
+        return
+    for member, (_, status) in zip(running, cluster.statuses, strict=True):
+        if member.is_cut_off and status.leader and status.raft_applied_index < status.raft_index:
+            yield Finding(
+                "critical", "lag", member.name, "has received entries that it has not applied",
+                "Its clients get no writes and no linearizable reads.",
+                ("# A member that catches up waits for its compactions. A restart does not help.",
+                 "# If this lasts, look for a finding about its disk."),
+            )  # fmt: skip
+        elif member.is_cut_off:
             yield Finding(
                 "warning" if member.is_learner else "critical", "isolation",
                 member.name, "runs, but does not follow the leader of the others",
