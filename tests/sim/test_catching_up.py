@@ -238,3 +238,14 @@ def test_a_waiting_follower_is_ready_for_the_failure_of_another(waiting: Cluster
     waiting.wait(5)
     other.log_hangs_until_ns = waiting.world.now_ns + 3_600 * NS_PER_S
     commit_large_entries(waiting, 1)
+
+
+def test_the_alarm_of_a_restarted_member_ends_while_another_voter_is_down() -> None:
+    scene = ClusterScene(recovers_space=True)
+    member, other = scene.followers
+    scene.cut_off(other)
+    member.crash(power=False)  # it forgets which program the other runs
+    scene.until(lambda: member.is_up and member.node.state.published, "it does not start")
+    alarm = rpc.AlarmRequest(action="ACTIVATE", memberID=member.node.raft.id, alarm="NOSPACE")
+    assert scene.ask(member, "Maintenance/Alarm", alarm).succeeded
+    scene.until(lambda: not member.node.stores.alarms.no_space, "writes stay refused")

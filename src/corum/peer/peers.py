@@ -175,12 +175,8 @@ class Peers:
         return [peer.version for peer in self._peers.values() if not peer.is_corum]
 
     def runs_corum_only(self) -> bool:
-        """See `Peering`. A learner that was never reached, such as a dead replica, is ignored."""
-        listed = self._members.by_id
-        return all(
-            peer.is_corum or (not peer.version and listed[peer.id].is_learner)
-            for peer in self._peers.values()
-        )
+        """See `Peering`."""
+        return not any(self.go_versions())
 
     def statistics(self) -> dict[int, LinkStatistics]:
         """See `Peering`."""

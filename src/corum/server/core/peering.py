@@ -147,7 +147,7 @@ class Peering(Protocol):
         ...
 
     def runs_corum_only(self) -> bool:
-        """Whether every other member has identified itself as corum."""
+        """Whether every member that was reached since the start has identified itself as corum."""
         ...
 
     def statistics(self) -> dict[int, LinkStatistics]:
