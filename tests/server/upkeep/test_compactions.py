@@ -28,6 +28,7 @@ class Compacting(Stage):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self.set(is_caught_up=False, known_committed=0)
+        self.raft.must_apply_to_campaign = False
         self.compaction = Mock(revision=9, done=False, hash=HASH, will_hash=True)
         self.store = Mock(compaction=self.compaction, retained=3, compacted=9, revision=20)
         self.backend = self.parts = parts = Mock(damage=None, kv=self.store)
