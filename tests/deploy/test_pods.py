@@ -178,7 +178,7 @@ def test_all_volumes_are_lost_and_restored_from_a_claim(node: Node) -> None:
     enable_auth(node, *values)  # Helm runs it after each upgrade
     assert "Status: true" in etcdctl(node.pods["corum-1"], "auth status")
     until(lambda: newest_timeline(agent)["timeline"] == 2, complaint=agent.log.read_text)
-    assert not agent.execute("etcdctl", "put", "later", "new").returncode
+    etcdctl(agent, "put later new")
     assert "later" in agent.execute("corum", "export", "--time", wait_saved(agent)).stdout
 
     # The values stay set: one pod restarts, and another loses its volume.

@@ -33,7 +33,12 @@ def left_by_a_hang_up(words: Sequence[object], folder: Path) -> list[Path]:
     """Hang up on a command that has put keys into TMPDIR and never gets its answer."""
     folder.mkdir()
     command, variables = [CORUM, *map(str, words)], os.environ | {"TMPDIR": str(folder)}
-    with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE) as process:
+    inherited = signal.signal(signal.SIGHUP, lambda *_: None)  # under nohup, it would stay ignored
+    try:
+        process = subprocess.Popen(command, env=variables, stdin=subprocess.PIPE)
+    finally:
+        signal.signal(signal.SIGHUP, inherited)
+    with process:
         until(lambda: any(folder.glob("*/tls/members-ca.key")))
         process.send_signal(signal.SIGHUP)
         process.wait(WAIT_S)
