@@ -172,8 +172,8 @@ def test_the_alarm_stays_active_briefly_after_space_is_freed() -> None:
 
 def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
     class WithEtcd(NoPeers):
-        def runs_corum_only(self) -> bool:
-            return False
+        def go_versions(self) -> list[str]:
+            return ["3.7.3"]
 
     member = full_member()
     member.peers = WithEtcd()

@@ -169,16 +169,21 @@ def make_wait(scene: ClusterScene, follower: Machine) -> None:
     scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_waiting_follower_applies_a_change_of_members_to_be_elected(restarts: bool) -> None:
+def with_waiting_follower() -> ClusterScene:
     scene = ClusterScene(
         segment_bytes=8 * MIB,
         quota_bytes=4 * QUOTA_BYTES,
         compaction_rows=1,
         compaction_pause_ns=60 * NS_PER_S,
     )
+    make_wait(scene, scene.followers[0])
+    return scene
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_waiting_follower_applies_a_change_of_members_to_be_elected(restarts: bool) -> None:
+    scene = with_waiting_follower()
     leader, (follower, other) = scene.leader, scene.followers
-    make_wait(scene, follower)
     for _ in range(6):
         write_and_compact(scene, 4)
     scene.cut_off(other)
@@ -200,14 +205,7 @@ def test_a_waiting_follower_applies_a_change_of_members_to_be_elected(restarts: 
 def waiting(monkeypatch: pytest.MonkeyPatch) -> ClusterScene:
     """A cluster whose first follower waits, and holds at most 4 MiB of entries."""
     limit_unapplied(monkeypatch, 4 * MIB)
-    scene = ClusterScene(
-        segment_bytes=8 * MIB,
-        quota_bytes=4 * QUOTA_BYTES,
-        compaction_rows=1,
-        compaction_pause_ns=60 * NS_PER_S,
-    )
-    make_wait(scene, scene.followers[0])
-    return scene
+    return with_waiting_follower()
 
 
 def commit_large_entries(scene: ClusterScene, count: int) -> None:

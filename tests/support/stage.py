@@ -43,7 +43,6 @@ class Peers:
         self.since: dict[int, int] = {}
         """When each reachable member was connected."""
         self.versions: list[str] | None = []
-        self.are_corum = True
 
     def post(self, *arguments: Any, verb: str = "POST") -> None:
         self.posts.append(Post(*arguments, verb))
@@ -61,8 +60,8 @@ class Peers:
     def versions_of_others(self) -> list[str] | None:
         return self.versions
 
-    def runs_corum_only(self) -> bool:
-        return self.are_corum
+    def go_versions(self) -> list[str]:
+        return []
 
 
 class Stage:

@@ -174,10 +174,6 @@ class Peers:
         """See `Peering`."""
         return [peer.version for peer in self._peers.values() if not peer.is_corum]
 
-    def runs_corum_only(self) -> bool:
-        """See `Peering`."""
-        return not any(self.go_versions())
-
     def statistics(self) -> dict[int, LinkStatistics]:
         """See `Peering`."""
         for peer in self._peers.values():

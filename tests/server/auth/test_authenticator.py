@@ -39,7 +39,6 @@ class Authenticating(Stage):
     def __init__(self, **options: Any) -> None:
         super().__init__(**{"bcrypt_cost": 4} | options)
         self.backend, self.parts, tokens = MemoryBackend(), Mock(streams=[]), self.config.tokens()
-        self.peers.go_versions = list
         self.users = AuthStore(self.backend, tokens)
         stores = SimpleNamespace(
             tokens=tokens, users=self.users, lessor=Lessor(1), watch=self.parts, header=bytes

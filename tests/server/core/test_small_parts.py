@@ -187,7 +187,7 @@ def test_a_member_without_peers_reaches_nobody() -> None:
     peers, done = NoPeers(), Mock()
     peers.post(2, "/version", [], b"", 1, done)
     assert (done.mock_calls, peers.active_since(2)) == ([call(0, b"")], 0)
-    assert (peers.appends_sent.total, peers.unreadable, peers.runs_corum_only()) == (0, {}, True)
+    assert (peers.appends_sent.total, peers.unreadable, peers.go_versions()) == (0, {}, [])
 
 
 @pytest.mark.parametrize(("ticks", "ttl_s"), [(6, 1), (7, 1), (8, 2), (10, 2), (20, 3), (21, 4)])

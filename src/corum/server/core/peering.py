@@ -146,10 +146,6 @@ class Peering(Protocol):
         """Return the versions of the members that are not corum; "" for an unknown one."""
         ...
 
-    def runs_corum_only(self) -> bool:
-        """Whether every member that was reached since the start has identified itself as corum."""
-        ...
-
     def statistics(self) -> dict[int, LinkStatistics]:
         """Return the statistics of each peer, for `/v2/stats/leader`."""
         ...
@@ -193,9 +189,6 @@ class NoPeers:
 
     def go_versions(self) -> list[str]:
         return []
-
-    def runs_corum_only(self) -> bool:
-        return True
 
     def statistics(self) -> dict[int, LinkStatistics]:
         return {}

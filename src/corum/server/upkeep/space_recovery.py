@@ -110,7 +110,7 @@ class SpaceRecovery:
             self._warned = level
 
     def _may_end(self) -> bool:
-        """Whether this member can write, and all other members run corum.
+        """Whether this member can write, and has reached no Go etcd member since its start.
 
         An etcd member counts the free pages of its file as used, and would raise the alarm again.
         """
@@ -119,5 +119,5 @@ class SpaceRecovery:
             state.leader != 0
             and not (state.log_full or state.backend_full or state.stopping)
             and not self._commits.is_full
-            and self._network.peers.runs_corum_only()
+            and not any(self._network.peers.go_versions())
         )
