@@ -25,6 +25,15 @@ OUT = REPOSITORY / ".build/e2e"
 JOBS = 2
 EXPECTED = "Expected failures"
 TIMED = "Tests that depend on the machine's speed"
+ORDERED = "Tests whose members start in order"
+COMMANDS = Path(sys.executable).parent
+AFTER_THE_FIRST = f"""#!/bin/bash
+if [[ $1 == --name=*network_partitioned-test-[12] ]]; then
+    for _ in $(seq 300); do (: </dev/tcp/127.0.0.1/20001) 2>/dev/null && break; sleep 0.1; done
+fi
+exec "{COMMANDS}/etcd" "$@"
+"""
+"""An `etcd` that waits until the first member listens on its peer port."""
 
 
 def go(*words: str) -> str:
@@ -49,18 +58,26 @@ def was_too_slow(name: str) -> bool:
     return any(message in output for message in messages)
 
 
+def ordered_commands(folder: Path) -> Path:
+    for name in ("etcdctl", "etcdutl"):
+        (folder / name).symlink_to(COMMANDS / name)
+    (folder / "etcd").write_text(AFTER_THE_FIRST)
+    (folder / "etcd").chmod(0o755)
+    return folder
+
+
 def run(source: Path, name: str) -> str:
     """Return PASS, FAIL or SKIP. Namespaces give the test its fixed ports and end its processes."""
     isolate = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
     isolate += ["sh", "-c", f'{tools.need("ip")} link set lo up && "$@"', "-"]
     limit = "1m" if name in listed(EXPECTED) else "5m"  # some wait for a log line without a limit
     test = [OUT / "e2e.test", "-test.v", f"-test.timeout={limit}", f"-test.run=^{name}$"]
-    test += [f"-bin-dir={Path(sys.executable).parent}"]
     log = OUT / f"{name}.log"
     with tempfile.TemporaryDirectory() as folder, log.open("w") as out:
         Path(folder, "fixtures").symlink_to(source.with_name("fixtures"))
         work = Path(folder, "e2e")
         work.mkdir()
+        test += [f"-bin-dir={ordered_commands(work) if name in listed(ORDERED) else COMMANDS}"]
         environment = plain_environment({"TMPDIR": folder, "PYTHONWARNINGS": ""})
         subprocess.run(
             [*isolate, *test], cwd=work, env=environment, stdout=out, stderr=out, check=False
