@@ -181,7 +181,7 @@ def with_waiting_follower() -> ClusterScene:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_waiting_follower_applies_a_change_of_members_to_be_elected(restarts: bool) -> None:
+def test_a_waiting_follower_applies_a_change_of_members_only_to_be_elected(restarts: bool) -> None:
     scene = with_waiting_follower()
     leader, (follower, other) = scene.leader, scene.followers
     for _ in range(6):
@@ -195,6 +195,9 @@ def test_a_waiting_follower_applies_a_change_of_members_to_be_elected(restarts: 
         scene.until(lambda: follower.is_up, "the follower does not start")
     scene.wait(10)
     state = follower.node.state
+    assert (state.awaits_compaction, state.replaying) == (True, restarts)
+    scene.cut_off(follower)  # the others may have a leader, for all it knows
+    scene.wait(10)
     assert (state.awaits_compaction, state.replaying) == (True, restarts)
     scene.heal()
     scene.cut_off(leader)

@@ -290,9 +290,11 @@ class RawNode:
 
     @property
     def must_apply_to_campaign(self) -> bool:
-        """Whether an unapplied change of members has prevented two campaigns since the last commit.
+        """Whether an unapplied change of members has prevented two campaigns, with no commit since
+        another member asked for a vote.
 
-        One says little: after a start, it can precede the leader's first message.
+        Without that request, this member may only be cut off. After one campaign, the others may
+        still elect one of themselves.
         """
         return self.log.applied < self.log.committed == self.raft.stalled_at
 

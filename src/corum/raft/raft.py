@@ -80,6 +80,7 @@ class Raft:
     """
 
     __slots__ = (
+        "_asked_at",
         "_handlers",
         "_randomized_ticks",
         "_refused_at",
@@ -132,7 +133,8 @@ class Raft:
         self.election_elapsed = 0
         self._randomized_ticks = config.election_ticks
         self.acknowledged = 0  # last index acknowledged to this term's leader
-        self._refused_at = 0  # commit index when an unapplied change last prevented a campaign
+        self._asked_at = 0  # commit index when another member last asked for a vote
+        self._refused_at = 0  # the same, once an unapplied change has then prevented a campaign
         self.stalled_at = 0  # the same, if that happened twice
         # Leader only.
         self.lead_transferee = NO_MEMBER
@@ -275,6 +277,7 @@ class Raft:
         candidate.
         """
         if msg.type in (MessageType.VOTE, MessageType.PRE_VOTE):
+            self._asked_at = self.log.committed
             leased = self.leader != NO_MEMBER and self.election_elapsed < self.config.election_ticks
             if leased and msg.context != CAMPAIGN_TRANSFER:
                 return False
@@ -341,9 +344,7 @@ class Raft:
         if self.role == Role.LEADER or not self.is_promotable:
             return
         if self._has_unapplied_conf_change():
-            if self._refused_at == self.log.committed:
-                self.stalled_at = self._refused_at
-            self._refused_at = self.log.committed
+            self.stalled_at, self._refused_at = self._refused_at, self._asked_at
             return  # the change may remove this member's vote
         if self.config.pre_vote and not transfer:
             self.become_pre_candidate()
