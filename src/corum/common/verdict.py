@@ -26,14 +26,22 @@ class Observed:
     """Whether it has served a linearizable read. Only voting members are asked for one."""
     is_behind: bool = False
     """Whether it is a read replica that sends its clients away."""
+    has_backlog: bool = False
+    """Whether it has committed entries that it has not applied."""
     peers: tuple[str, ...] = ()
     """The ids of the members that it is connected to; empty if that is unknown."""
     alarms: tuple[str, ...] = ()
 
     @property
+    def is_catching_up(self) -> bool:
+        """Whether it is a voter whose reads wait for entries that it already has."""
+        return self.has_leader and self.has_backlog and not (self.serves or self.is_learner)
+
+    @property
     def is_cut_off(self) -> bool:
         """Whether it runs without following a leader. A voter may name one that it has lost."""
-        return self.answers and not (self.has_leader if self.is_learner else self.serves)
+        follows = self.has_leader if self.is_learner else self.serves or self.is_catching_up
+        return self.answers and not follows
 
     def unconnected(self, members: Sequence[Observed]) -> list[str]:
         """Return the names of the serving members that this one has no connection to."""
@@ -70,6 +78,8 @@ def verdict_of(members: Sequence[Observed]) -> Verdict:
         reserve = f"One {more}failure may stop writes."
     elif spare:
         reserve = f"The cluster tolerates {spare} {more}failure{'s' if spare > 1 else ''}."
+    elif any(one.is_catching_up for one in voters):  # it may still acknowledge entries
+        reserve = f"One {more}failure may stop writes."
     else:
         reserve = f"One {more}failure stops writes."
     if not problems:
@@ -110,7 +120,7 @@ def _problems(members: Sequence[Observed]) -> tuple[list[str], list[str]]:
             "Check the peer URLs, firewall and disk of {}.",
         ),
         (
-            [one for one in members if one.is_behind and not one.is_cut_off],
+            [one for one in members if one.is_catching_up or (one.is_behind and one.has_leader)],
             "behind",
             "Check the disk, CPU and network of {}.",
         ),

@@ -169,14 +169,12 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report members that run but do not serve, or lack contact to one of the others."""
     running = [observed(cluster, answer) for answer, _ in cluster.statuses]
-    if not cluster.serving:
-        return
-    for member, (_, status) in zip(running, cluster.statuses, strict=True):
-        if member.is_cut_off and status.leader and status.raft_applied_index < status.raft_index:
+    for member in running if cluster.serving else ():
+        if member.is_catching_up:
             yield Finding(
                 "critical", "lag", member.name, "has received entries that it has not applied",
                 "Its clients get no writes and no linearizable reads.",
-                ("# A member that catches up waits for its compactions. A restart does not help.",
+                ("# A member that catches up waits for its compactions, also after a restart.",
                  "# If this lasts, look for a finding about its disk."),
             )  # fmt: skip
         elif member.is_cut_off:

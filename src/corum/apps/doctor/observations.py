@@ -23,6 +23,7 @@ def observed(cluster: Cluster, answer: Answer) -> Observed:
         has_leader=status.leader != 0,
         serves=answer.has_quorum,
         is_behind=answer.metrics.total("corum_replica_behind") > 0,
+        has_backlog=status.raft_applied_index < status.raft_index,
         peers=tuple(f"{peer:x}" for peer in answer.page.active_peers),
         alarms=tuple(re.findall(r"alarm:(\w+)", " ".join(status.errors))),
     )

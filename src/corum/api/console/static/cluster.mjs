@@ -72,6 +72,7 @@ export async function verdictOf(found, signal) {
     has_leader: Boolean(status && hasLeader(status)),
     serves: Boolean(member.serves),
     is_behind: Boolean(member.isBehind),
+    has_backlog: BigInt(status?.raftAppliedIndex ?? 0) < BigInt(status?.raftIndex ?? 0),
     peers: labelsOf(member.metrics ?? "", "etcd_network_active_peers", "Remote"),
     alarms: (status?.errors ?? []).flatMap((text) => /alarm:(\w+)/.exec(text)?.[1] ?? []),
   }));
