@@ -54,6 +54,8 @@ type found struct {
 
 // runner runs ops on both sides and keeps the book of differences.
 type runner struct {
+	compacted time.Time // of the last compaction that was not waited for
+
 	ref, sut *Side
 	gen      *gen // nil in a replay
 	n        int
@@ -179,6 +181,14 @@ func (r *runner) hasRangeStream() bool {
 
 // step runs one op on both, compares, and starts afresh when the histories have parted.
 func (r *runner) step(o *Op) error {
+	switch req := o.Req.(type) {
+	case *pb.CompactionRequest:
+		if !req.Physical {
+			defer func() { r.compacted = time.Now() }()
+		}
+	case *pb.HashKVRequest: // the answer depends on whether that compaction has ended
+		time.Sleep(time.Second - time.Since(r.compacted))
+	}
 	r.n++
 	_, compact := o.Req.(*pb.CompactionRequest)
 	if compact || mayRevoke(o) || o.Path == gatewayPath("KV.Compact") || slices.Contains([]string{"cancel", "close", "open", "progress", "restart", "settle", "expire"}, o.Verb) || r.n%40 == 0 {
