@@ -37,6 +37,7 @@ def members(states: str) -> list[Observed]:
         ("up up stuck", "critical",
          "m3 is cut off from the leader. One more failure stops writes."),
         ("up up waiting", "critical", "m3 is behind. One more failure may stop writes."),
+        ("up waiting waiting", "critical", "m2, m3 are behind."),
         ("up dead-replica", "warning", "m2 is unreachable. One failure stops writes."),
         ("up slow-replica", "warning", "m2 is behind. One failure stops writes."),
         ("alone alone down", "critical", "The cluster has no leader, so writes fail."),

@@ -94,8 +94,11 @@ def _without_majority(members: Sequence[Observed], voters: Sequence[Observed]) -
     silent = [one for one in voters if not one.answers]
     is_followed = any(one.is_learner and one.has_leader for one in members) and not running
     if is_followed or any(one.serves for one in voters):
-        names = _names([one for one in voters if not one.serves])
-        text = f"The cluster has a leader, but {names} cannot be examined from here."
+        others = [one for one in voters if not one.serves]
+        if any(one.is_catching_up for one in others):
+            problems, steps = _problems(members)
+            return Verdict("critical", " ".join(problems), " ".join(steps))
+        text = f"The cluster has a leader, but {_names(others)} cannot be examined from here."
         return Verdict("warning", text, "Check their client URLs, firewalls and --cors.")
     if running <= len(voters) // 2:
         verb = "is" if running == 1 else "are"

@@ -95,6 +95,32 @@ def test_the_leader_and_the_alarms_are_shown_if_the_browser_cannot_reach_the_lea
         follower.ask("maintenance/alarm", {"action": "DEACTIVATE", "alarm": "NOSPACE"})
 
 
+@pytest.mark.parametrize("has_status", [True, False], ids=["running", "starting"])
+def test_a_member_that_catches_up_is_shown_as_behind(
+    page: Page, cluster: corum.LocalCluster, has_status: bool
+) -> None:
+    name = cluster.followers()[0]
+    member = cluster.members[name]
+    status = member.ask("maintenance/status", {}) | {"raftAppliedIndex": "1"}
+    values = ("has_leader 1", "proposals_applied_total 1", "proposals_committed_total 9")
+    bodies = {"metrics": "".join(f"etcd_server_{line}\n" for line in values)}
+    bodies |= {"status": json.dumps(status)} if has_status else {}
+
+    def answer(route) -> None:
+        if body := bodies.get(route.request.url.rsplit("/", 1)[1]):
+            route.fulfill(body=body, headers={"access-control-allow-origin": "*"})
+        else:
+            route.abort()
+
+    page.tab.route(f"{member.client_url}/**", answer)
+    try:
+        page.open(f"{cluster.members[cluster.leader()].client_url}/console/")
+        page.sees(f"{name} is behind. One more failure may stop writes.")
+        page.wait(f"/{name}\\s+behind/.test(document.querySelector('table').innerText)")
+    finally:
+        page.tab.unroute(f"{member.client_url}/**")
+
+
 def test_a_members_url_is_not_broken_inside_its_port(
     page: Page, cluster: corum.LocalCluster
 ) -> None:

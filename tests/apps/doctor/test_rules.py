@@ -64,6 +64,13 @@ def test_a_healthy_cluster_has_no_findings() -> None:
     assert findings(answer(1), answer(2), answer(3)) == []
 
 
+@pytest.mark.parametrize("count", [1, 2])
+def test_members_that_catch_up_are_not_reported_as_missing(count: int) -> None:
+    waiting = [replace(answer(3 - n, applied=5), has_quorum=False) for n in range(count)]
+    found = findings(*map(answer, range(1, 4 - count)), *waiting)
+    assert [one.topic for one in found] == ["lag"] * count
+
+
 def test_a_read_replica_is_reported_only_if_it_lags_or_leaves_no_place() -> None:
     def cluster(limit: int, behind: int = 0) -> list[Finding]:
         metrics = f"{QUIET}corum_learners_max {limit}\n"

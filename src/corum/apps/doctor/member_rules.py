@@ -136,12 +136,13 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report clusters that have a quorum, but survive fewer failures than they should."""
     voters = sum(not member.is_learner for member in cluster.members)
     serving, needed = len(cluster.serving), voters // 2 + 1
+    behind = sum(observed(cluster, answer).is_catching_up for answer, _ in cluster.statuses)
     grow = "# On each new machine: corum member run --endpoints=THESE -- ITS-FLAGS"
     repair = (
         "# If the missing member has lost its data, it needs corum member run. "
         f"If its machine is lost: {REPLACE}"
     )
-    if not serving:
+    if not serving or (behind and serving + behind > needed):  # `cut_off` reports those
         return
     if serving <= needed and voters > 1:
         yield Finding(

@@ -8,6 +8,7 @@ import { fetchMember } from "./relay.mjs";
 /** The base URL of the API. It is relative to the page, because a proxy may add a path. */
 export const ROOT = new URL("..", location.href.split("#")[0]).href;
 const TIMEOUT_MS = 15_000;
+const AUTH_STATUS_MS = 3_000; // the first page waits for it, and a member that is behind answers late
 const TXN_OPS_MAX = 128;
 const RETRY_MS = 1_000;
 /** Codes worth a retry: no connection, gRPC timeout or no leader, v2 Raft errors, proxy errors. */
@@ -305,7 +306,7 @@ export async function isAuthOn(options) {
 
 /** Prompt for a login if authentication is on, even if the first calls would not need one. */
 export async function requireLogin() {
-  if (!session.token && (await isAuthOn())) await waitForLogin(null);
+  if (!session.token && (await isAuthOn({ timeout: AUTH_STATUS_MS }))) await waitForLogin(null);
 }
 
 // ---- v2

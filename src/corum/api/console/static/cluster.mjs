@@ -25,6 +25,8 @@ function rootOf(urls = []) {
 
 export const hasLeader = (status) => BigInt(status.leader ?? 0) !== 0n;
 
+const hasBacklog = (status) => BigInt(status.raftAppliedIndex ?? 0) < BigInt(status.raftIndex ?? 0);
+
 /** Return all members, each with its `status`, or with an error text in `problem`. */
 export async function cluster(signal) {
   const found = await members({ signal });
@@ -46,11 +48,21 @@ export async function cluster(signal) {
   );
 }
 
+/** True if a member's metrics show a leader and entries to apply. After a start, it answers no
+ * calls until it has applied them. */
+async function isStarting({ root }, signal) {
+  const now = sums(await metrics(root, signal).catch(() => ""));
+  const backlog =
+    now.etcd_server_proposals_committed_total - now.etcd_server_proposals_applied_total;
+  return now.etcd_server_has_leader > 0 && backlog > 0;
+}
+
 /** Like `cluster`, with each member's `metrics`, their `sums`, and whether it `serves` a
  * linearizable read. A member that is cut off or stuck may still name a leader. */
 export async function examined(signal) {
   const examine = async (member) => {
-    if (!member.status) return member;
+    if (!member.root) return member;
+    if (!member.status) return { ...member, isStarting: await isStarting(member, signal) };
     const options = { root: member.root, signal, timeout: STATUS_MS };
     const read = () => call("cluster/member/list", { linearizable: true }, options);
     const [text, serves] = await Promise.all([
@@ -68,11 +80,11 @@ export async function verdictOf(found, signal) {
     member_id: hexId(member.ID),
     name: member.root ? member.name : member.peerURLs[0], // a new member has no name yet
     is_learner: Boolean(member.isLearner),
-    answers: Boolean(status),
-    has_leader: Boolean(status && hasLeader(status)),
+    answers: Boolean(status || member.isStarting),
+    has_leader: Boolean(status ? hasLeader(status) : member.isStarting),
     serves: Boolean(member.serves),
-    is_behind: Boolean(member.isBehind),
-    has_backlog: BigInt(status?.raftAppliedIndex ?? 0) < BigInt(status?.raftIndex ?? 0),
+    is_behind: Boolean(member.isBehind || member.isStarting),
+    has_backlog: Boolean(status ? hasBacklog(status) : member.isStarting),
     peers: labelsOf(member.metrics ?? "", "etcd_network_active_peers", "Remote"),
     alarms: (status?.errors ?? []).flatMap((text) => /alarm:(\w+)/.exec(text)?.[1] ?? []),
   }));
@@ -108,7 +120,11 @@ export async function alarms(found, signal) {
   return answer.alarms ?? [];
 }
 
-/** True if a member answers, but follows no leader. */
+/** True if a member's calls wait for entries that it already has. */
+export const isCatchingUp = (member) =>
+  member.isStarting || (isCutOff(member) && hasLeader(member.status) && hasBacklog(member.status));
+
+/** True if a member answers, but follows no leader or does not keep up with it. */
 export const isCutOff = ({ status, serves, isLearner }) =>
   Boolean(status) && (!hasLeader(status) || (serves === false && !isLearner));
 

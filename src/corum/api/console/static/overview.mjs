@@ -1,7 +1,7 @@
 // The Overview page: the verdict, members, alarms, latency and load.
 
 import { chartCards } from "./charts.mjs";
-import { alarms, examined, isCutOff, lag, leaderOf, verdictOf } from "./cluster.mjs";
+import { alarms, examined, isCatchingUp, isCutOff, lag, leaderOf, verdictOf } from "./cluster.mjs";
 import { badge, card, facts, h, patchChildren, renew, repeat, table } from "./dom.mjs";
 import { integrityOf } from "./integrity.mjs";
 import { bytes, hexId, labelsOf, whole } from "./numbers.mjs";
@@ -83,6 +83,7 @@ function alarmOf({ memberID, alarm }, found) {
 
 export function roleOf(member) {
   if (!member.root) return badge("not started", "warn");
+  if (isCatchingUp(member)) return badge("behind", "bad");
   if (member.problem) return badge("unreachable", "bad");
   if (isCutOff(member) && !member.isReplica) return badge("no leader", "bad");
   if (member.isLeader) return badge("leader", "good");
