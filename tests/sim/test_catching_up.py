@@ -180,6 +180,46 @@ def with_waiting_follower() -> ClusterScene:
     return scene
 
 
+def update_member(scene: ClusterScene, member: Machine) -> None:
+    update = rpc.MemberUpdateRequest(ID=member.node.raft.id, peerURLs=[url_of(member.name)])
+    assert scene.ask(scene.leader, "Cluster/MemberUpdate", update).succeeded
+    scene.wait(1)
+
+
+def test_followers_that_all_wait_before_a_change_of_members_elect_a_leader() -> None:
+    scene = with_waiting_follower()
+    make_wait(scene, scene.followers[1])
+    states = [one.node.state for one in scene.followers]
+    update_member(scene, scene.leader)
+    scene.cut_off(scene.leader)
+    scene.until(lambda: any(one.is_leader for one in states), "nobody leads", within_s=10)
+
+
+def test_a_waiting_follower_leads_once_all_others_are_removed() -> None:
+    scene = with_waiting_follower()
+    leader, (follower, other) = scene.leader, scene.followers
+    scene.wait(6)
+    for member in (other, leader):
+        scene.ask(leader, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=member.node.raft.id))
+    scene.wait(1)
+    scene.cut_off(leader)  # a removed leader of Go's etcd exits now
+    scene.until(lambda: follower.node.state.is_leader, "nobody leads", within_s=10)
+
+
+@pytest.mark.parametrize("minority", [True, False], ids=["in a minority", "from the leader"])
+def test_a_follower_that_is_cut_off_keeps_waiting_and_names_no_leader(minority: bool) -> None:
+    scene, follower = behind(members=5, compaction_rows=1, compaction_pause_ns=NS_PER_S)
+    scene.until(lambda: follower.node.state.awaits_compaction, "the follower does not wait")
+    leader, followers = scene.leader, scene.followers
+    update_member(scene, leader)
+    away = [leader, *followers[2:]] if minority else [leader]
+    links = [(one.name, other.name) for one in followers[:2] for other in away]
+    scene.cluster.fabric.cut_links([*links, *[(to, sender) for sender, to in links]])
+    scene.wait(10)
+    assert follower.node.state.awaits_compaction
+    assert not follower.node.raft.leader
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_waiting_follower_applies_a_change_of_members_only_to_be_elected(restarts: bool) -> None:
     scene = with_waiting_follower()
@@ -187,9 +227,7 @@ def test_a_waiting_follower_applies_a_change_of_members_only_to_be_elected(resta
     for _ in range(6):
         write_and_compact(scene, 4)
     scene.cut_off(other)
-    update = rpc.MemberUpdateRequest(ID=other.node.raft.id, peerURLs=[url_of(other.name)])
-    assert scene.ask(leader, "Cluster/MemberUpdate", update).succeeded
-    scene.wait(1)
+    update_member(scene, other)
     if restarts:
         follower.crash(power=False)
         scene.until(lambda: follower.is_up, "the follower does not start")

@@ -290,12 +290,7 @@ class RawNode:
 
     @property
     def must_apply_to_campaign(self) -> bool:
-        """Whether an unapplied change of members has prevented two campaigns, with no commit since
-        another member asked for a vote.
-
-        Without that request, this member may only be cut off. After one campaign, the others may
-        still elect one of themselves.
-        """
+        """Whether only an unapplied change of members keeps this member from being elected."""
         return self.log.applied < self.log.committed == self.raft.stalled_at
 
     @property

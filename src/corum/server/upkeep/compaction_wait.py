@@ -37,6 +37,7 @@ class CompactionWait:
     ) -> None:
         self._state = context.state
         self._raft = context.raft
+        self._logger = context.ports.logger
         self._store = stores.kv
         self._space = space
         self._commits = commits
@@ -62,6 +63,7 @@ class CompactionWait:
             self._waited_at = None
         elif running and self._is_outrun(running) and self._has_gained() and self._may_wait():
             state.awaits_compaction = True
+            self._logger("info", "applying no entries until the compactions have ended")
             self._waited_at = state.applied_index, state.known_committed
 
     def _may_wait(self) -> bool:

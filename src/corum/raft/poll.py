@@ -1,0 +1,45 @@
+"""Finds out whether a follower would be elected, had it applied its changes of members.
+
+Until it has, it must not campaign. It may ask for pre-votes, because they bind nobody. The result
+only tells the application that applying is urgent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from corum.pb.codec.raft_values import Entry
+from corum.raft.configuration import Configuration, VoteResult, decode
+from corum.raft.log import Log
+from corum.raft.messages import ConfChangeCorrupt, ConfChangeRefused
+
+_SCAN_BYTES_MAX: Final = 1024 * 1024
+"""Bytes read at a time when scanning committed entries for configuration changes."""
+
+
+def unapplied_changes(log: Log) -> Iterator[Entry]:
+    lo = log.applied + 1
+    while lo <= log.committed:
+        entries = log.slice(lo, log.committed + 1, _SCAN_BYTES_MAX)
+        yield from (entry for entry in entries if entry.type)
+        lo += len(entries)
+
+
+class Poll:
+    """One round of pre-votes among the voters that the committed changes lead to."""
+
+    def __init__(self, applied: Configuration, log: Log) -> None:
+        self._coming = applied
+        for entry in unapplied_changes(log):
+            with suppress(ConfChangeCorrupt, ConfChangeRefused):  # applying it reports that
+                self._coming = self._coming.after(decode(entry))
+        self.asked = self._coming.voters & (applied.voters | applied.learners)
+        # A new member cannot be reached before its addition is applied, and may grant its vote.
+        self._votes = dict.fromkeys(self._coming.voters - self.asked, True)
+
+    def record(self, member: int, granted: bool) -> bool:
+        """Record an answer, and return whether a majority has granted its vote."""
+        self._votes[member] = granted
+        return self._coming.vote_result(self._votes) == VoteResult.WON
