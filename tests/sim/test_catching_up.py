@@ -206,6 +206,26 @@ def test_a_waiting_follower_leads_once_all_others_are_removed() -> None:
     scene.until(lambda: follower.node.state.is_leader, "nobody leads", within_s=10)
 
 
+def test_a_waiting_follower_counts_only_new_members_that_answer() -> None:
+    scene = with_waiting_follower()
+    leader, (follower, other) = scene.leader, scene.followers
+    scene.wait(6)
+    removal = rpc.MemberRemoveRequest(ID=other.node.raft.id)
+    assert scene.ask(leader, "Cluster/MemberRemove", removal).succeeded
+    other = scene.add(learner=False)
+    scene.wait(5)
+    scene.cut_off(follower)
+    scene.wait(10)
+    assert follower.node.state.awaits_compaction
+    scene.heal()
+    scene.wait(10)
+    scene.cut_off(other)
+    scene.put(b"k", b"the other member lacks this")
+    scene.heal()
+    scene.cut_off(leader)
+    scene.until(lambda: follower.node.state.is_leader, "nobody leads", within_s=10)
+
+
 @pytest.mark.parametrize("minority", [True, False], ids=["in a minority", "from the leader"])
 def test_a_follower_that_is_cut_off_keeps_waiting_and_names_no_leader(minority: bool) -> None:
     scene, follower = behind(members=5, compaction_rows=1, compaction_pause_ns=NS_PER_S)

@@ -153,12 +153,18 @@ class RawNode:
             if msg.type in _LOCAL:
                 raise StepLocalMessage("raft: cannot step raft local message")
             is_unknown = msg.sender not in self.raft.progress and msg.sender != self.raft.id
-            if is_unknown and msg.type in _ANSWERS:
+            if is_unknown and msg.type in _ANSWERS and not self._answers_poll(msg):
                 raise StepPeerNotFound("raft: cannot step as peer not found")
             if not msg.term and msg.type not in WITHOUT_TERM:
                 # Term 0 skips the term checks, so peers may not use it.
                 raise MessageInvalid(f"{msg.type.name} without a term")
         self.raft.step(msg)
+
+    def _answers_poll(self, msg: Message) -> bool:
+        poll = self.raft.poll
+        if poll is None or msg.type != MessageType.PRE_VOTE_RESP:
+            return False
+        return msg.sender in poll.asked
 
     def campaign(self) -> None:
         """Start an election, unless this member is the leader or is not eligible."""

@@ -28,18 +28,21 @@ def unapplied_changes(log: Log) -> Iterator[Entry]:
 
 
 class Poll:
-    """One round of pre-votes among the voters that the committed changes lead to."""
+    """One round of pre-votes among the voters before and after the committed changes.
+
+    A majority of either wins, because the application may still withdraw the changes.
+    """
 
     def __init__(self, applied: Configuration, log: Log) -> None:
-        self._coming = applied
+        coming = applied
         for entry in unapplied_changes(log):
             with suppress(ConfChangeCorrupt, ConfChangeRefused):  # applying it reports that
-                self._coming = self._coming.after(decode(entry))
-        self.asked = self._coming.voters & (applied.voters | applied.learners)
-        # A new member cannot be reached before its addition is applied, and may grant its vote.
-        self._votes = dict.fromkeys(self._coming.voters - self.asked, True)
+                coming = coming.after(decode(entry))
+        self.asked = applied.voters | coming.voters
+        self._configurations = applied, coming
+        self._votes: dict[int, bool] = {}
 
     def record(self, member: int, granted: bool) -> bool:
         """Record an answer, and return whether a majority has granted its vote."""
         self._votes[member] = granted
-        return self._coming.vote_result(self._votes) == VoteResult.WON
+        return any(one.vote_result(self._votes) == VoteResult.WON for one in self._configurations)
