@@ -7,6 +7,8 @@ import os
 import shutil
 import signal
 import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
@@ -143,11 +145,17 @@ def wipe(cluster: Cluster, rng: Random) -> None:
     _add(cluster, rng, wiped)
 
 
-def _member_run(cluster: Cluster, member: Member) -> None:
+@contextmanager
+def _member_run(cluster: Cluster, member: Member) -> Iterator[None]:
+    """Start the member with `corum member run`. After the block, it starts as plain `etcd`."""
+    own_list = member.initial_cluster  # with another, a wiped founder would found another cluster
     member.program = Program(TESTED, (str(cluster.builds[TESTED] / "corum"), "member", "run", "--"))
     member.environment = cluster.credentials.environment([m.client_url for m in cluster.members])
     member.initial_cluster = cluster.peer_urls()
     member.launch()
+    yield
+    member.program, member.environment = cluster.program(TESTED), {}
+    member.initial_cluster = own_list
 
 
 def _await_vote(cluster: Cluster, member: Member) -> None:
@@ -182,20 +190,20 @@ def damage(cluster: Cluster, rng: Random) -> None:
     if kind != "database in use":
         _alter(max(data.wal.glob("*.wal")) if kind == "log" else data.backend, rng)
         notes.DAMAGED.write(data, "a large database is checked only after a sign of damage")
-    _member_run(cluster, member)
-    _await_vote(cluster, member)
-    if kind == "database in use":
-        _alter(data.backend, rng)
-        cluster.run_for(rng.uniform(1, 5))
-        status = member.root.status
-        cluster.wait(f"{member.name} runs", lambda: record.exists() or status(timeout_s=3))
-        if not record.exists():
-            os.kill(member.pid, signal.SIGBUS)  # nothing has read that place; leave none unchecked
-        cluster.wait(f"{member.name} is checked", record.exists)
+    with _member_run(cluster, member):
         _await_vote(cluster, member)
+        if kind == "database in use":
+            _alter(data.backend, rng)
+            cluster.run_for(rng.uniform(1, 5))
+            status = member.root.status
+            cluster.wait(f"{member.name} runs", lambda: record.exists() or status(timeout_s=3))
+            if not record.exists():
+                # Nothing has read that place; leave none unchecked.
+                os.kill(member.pid, signal.SIGBUS)
+            cluster.wait(f"{member.name} is checked", record.exists)
+            _await_vote(cluster, member)
     for kept in data.path.glob("member.damaged-*"):
         shutil.rmtree(kept)
-    member.program, member.environment = cluster.program(TESTED), {}
 
 
 def wipe_and_run(cluster: Cluster, rng: Random) -> None:
@@ -205,19 +213,18 @@ def wipe_and_run(cluster: Cluster, rng: Random) -> None:
     old_id = cluster.retry(member.root.status).header.member_id
     member.kill()
     shutil.rmtree(member.data_dir)
-    _member_run(cluster, member)
-    if rng.random() < 0.5:
-        cluster.run_for(rng.uniform(0.5, 8))
-        member.kill()
-        cluster.poll()
-        member.launch()
-    if member in cluster.replicas:
-        cluster.await_members()
-    else:
-        _await_vote(cluster, member)
+    with _member_run(cluster, member):
+        if rng.random() < 0.5:
+            cluster.run_for(rng.uniform(0.5, 8))
+            member.kill()
+            cluster.poll()
+            member.launch()
+        if member in cluster.replicas:
+            cluster.await_members()
+        else:
+            _await_vote(cluster, member)
     if cluster.retry(member.root.status).header.member_id == old_id:
         raise Finding(f"operations: the wiped {member.name} runs under its old id")
-    member.program, member.environment = cluster.program(TESTED), {}
 
 
 def upgrade(cluster: Cluster, rng: Random) -> None:
