@@ -181,17 +181,15 @@ func (r *runner) hasRangeStream() bool {
 
 // step runs one op on both, compares, and starts afresh when the histories have parted.
 func (r *runner) step(o *Op) error {
-	switch req := o.Req.(type) {
-	case *pb.CompactionRequest:
-		if !req.Physical {
-			defer func() { r.compacted = time.Now() }()
-		}
-	case *pb.HashKVRequest: // the answer depends on whether that compaction has ended
+	compact := o.calls("KV.Compact")
+	if req, _ := o.Req.(*pb.CompactionRequest); compact && !req.GetPhysical() {
+		defer func() { r.compacted = time.Now() }()
+	}
+	if o.calls("Maintenance.HashKV") { // the answer depends on whether that compaction has ended
 		time.Sleep(time.Second - time.Since(r.compacted))
 	}
 	r.n++
-	_, compact := o.Req.(*pb.CompactionRequest)
-	if compact || mayRevoke(o) || o.Path == gatewayPath("KV.Compact") || slices.Contains([]string{"cancel", "close", "open", "progress", "restart", "settle", "expire"}, o.Verb) || r.n%40 == 0 {
+	if compact || mayRevoke(o) || slices.Contains([]string{"cancel", "close", "open", "progress", "restart", "settle", "expire"}, o.Verb) || r.n%40 == 0 {
 		if err := r.settle(); err != nil {
 			return err
 		}
