@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from corum.pb.codec.raft_values import Entry
-from corum.raft.configuration import Configuration, VoteResult, decode
+from corum.raft.configuration import Configuration, decode
 from corum.raft.log import Log
 from corum.raft.messages import ConfChangeCorrupt, ConfChangeRefused
 
@@ -28,21 +28,24 @@ def unapplied_changes(log: Log) -> Iterator[Entry]:
 
 
 class Poll:
-    """One round of pre-votes among the voters before and after the committed changes.
+    """One round of pre-votes among all who are voters at some point of the committed changes.
 
-    A majority of either wins, because the application may still withdraw the changes.
+    The application may still withdraw any of the changes. So the poll assumes the best outcome: a
+    member that they add or remove counts only if it grants its vote.
     """
 
     def __init__(self, applied: Configuration, log: Log) -> None:
         coming = applied
+        self.asked = self._staying = applied.voters
         for entry in unapplied_changes(log):
             with suppress(ConfChangeCorrupt, ConfChangeRefused):  # applying it reports that
                 coming = coming.after(decode(entry))
-        self.asked = applied.voters | coming.voters
-        self._configurations = applied, coming
+            self.asked |= coming.voters
+            self._staying &= coming.voters
         self._votes: dict[int, bool] = {}
 
     def record(self, member: int, granted: bool) -> bool:
         """Record an answer, and return whether a majority has granted its vote."""
         self._votes[member] = granted
-        return any(one.vote_result(self._votes) == VoteResult.WON for one in self._configurations)
+        granting = {one for one in self.asked if self._votes.get(one)}
+        return len(granting) > len(self._staying - granting)
