@@ -85,7 +85,8 @@ def go_server(
     go_program: servers.Program, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[servers.Server]:
     folder: Path = tmp_path_factory.mktemp("gateway")
-    with servers.running(go_program, folder) as server:
+    # A timed commit between two status calls would change the database's size.
+    with servers.running(go_program, folder, "--backend-batch-interval=24h") as server:
         yield server
 
 
