@@ -45,17 +45,37 @@ def join(
 
     `version` is the newest cluster version that this member understands.
     """
-    running = next(ask_members(_others(mine), tls, JOIN_MS, local_address), None)
-    if running is None:
-        raise BootstrapError(
-            "cannot fetch cluster info from peer urls: "
-            "could not retrieve cluster information from the given URLs"
-        )
-    if len(running.members) != len(mine.members):
-        raise _refused(running, "member count is unequal")
+    first = first_that_fits(mine, ask_members(_others(mine), tls, JOIN_MS, local_address), resolve)
     known_version = cluster_version(_others(mine), tls, local_address)
     if known_version is not None and major_minor(version) < major_minor(known_version):
         raise BootstrapError("incompatible with current running cluster")
+    return first
+
+
+def first_that_fits(mine: FirstList, answers: Iterator[Running], resolve: Resolve) -> FirstList:
+    """Try each answer, because a member that is behind reports an outdated list."""
+    refusal = BootstrapError(
+        "cannot fetch cluster info from peer urls: "
+        "could not retrieve cluster information from the given URLs"
+    )
+    heard: list[Running] = []
+    for running in answers:
+        heard.append(running)
+        try:
+            first = _assign_ids(mine, running, resolve)
+            for one in heard:  # the list that fits may be the outdated one
+                _check_never_ran(first.local, one)
+        except BootstrapError as error:
+            if not isinstance(refusal, AlreadyBootstrapped):
+                refusal = error
+        else:
+            return first
+    raise refusal
+
+
+def _assign_ids(mine: FirstList, running: Running, resolve: Resolve) -> FirstList:
+    if len(running.members) != len(mine.members):
+        raise _refused(running, "member count is unequal")
     left = list(running.members)
     members: list[Member] = []
     local = MemberId(0)
@@ -67,7 +87,6 @@ def join(
         if member.id == mine.local:
             local = known.id
         members.append(known)
-    _check_never_ran(local, running)
     return FirstList(running.cluster, local, tuple(members))
 
 
