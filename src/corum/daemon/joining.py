@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Sequence
+from contextlib import closing
 from typing import Any, Final
 
 from corum import _transport
@@ -18,6 +19,7 @@ from corum.membership.bootstrap import (
     difference,
 )
 from corum.membership.members import Member
+from corum.peer.rules import MIN_VERSION
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 JOIN_MS: Final = 10_000
@@ -34,6 +36,25 @@ class Running:
     members: list[Member]
 
 
+@value
+class Others:
+    """The members that a joining member asks."""
+
+    urls: Sequence[str]
+    tls: _transport.ClientTls | None = None
+    local_address: str | None = None
+
+    def lists(self, timeout_ms: int) -> Generator[Running]:
+        return ask_members(self.urls, self.tls, timeout_ms, self.local_address)
+
+    def have_removed(self, cluster: int, member: int) -> bool:
+        """A request without a recipient opens no stream, but it gets 410 for a removed id."""
+        path = f"/raft/stream/message/{member:x}"
+        headers = [(CLUSTER_ID, f"{cluster:x}"), ("x-server-version", MIN_VERSION)]
+        answers = ask_all(self.urls, path, JOIN_MS, self.tls, self.local_address, headers=headers)
+        return any(answer.status == 410 for _, answer in answers)
+
+
 def join(
     mine: FirstList,
     version: str,
@@ -45,31 +66,34 @@ def join(
 
     `version` is the newest cluster version that this member understands.
     """
-    first = first_that_fits(mine, ask_members(_others(mine), tls, JOIN_MS, local_address), resolve)
+    first = first_that_fits(mine, Others(_others(mine), tls, local_address), resolve)
     known_version = cluster_version(_others(mine), tls, local_address)
     if known_version is not None and major_minor(version) < major_minor(known_version):
         raise BootstrapError("incompatible with current running cluster")
     return first
 
 
-def first_that_fits(mine: FirstList, answers: Iterator[Running], resolve: Resolve) -> FirstList:
+def first_that_fits(mine: FirstList, others: Others, resolve: Resolve) -> FirstList:
     """Try each answer, because a member that is behind reports an outdated list."""
     refusal = BootstrapError(
         "cannot fetch cluster info from peer urls: "
         "could not retrieve cluster information from the given URLs"
     )
     heard: list[Running] = []
-    for running in answers:
-        heard.append(running)
-        try:
-            first = _assign_ids(mine, running, resolve)
-            for one in heard:  # the list that fits may be the outdated one
-                _check_never_ran(first.local, one)
-        except BootstrapError as error:
-            if not isinstance(refusal, AlreadyBootstrapped):
+    with closing(others.lists(JOIN_MS)) as answers:
+        for running in answers:
+            heard.append(running)
+            try:
+                first = _assign_ids(mine, running, resolve)
+            except BootstrapError as error:
                 refusal = error
-        else:
-            return first
+                continue
+            heard += others.lists(ASK_MS)  # the list that fits may be the outdated one
+            is_agreed = all(first.local in (m.id for m in one.members) for one in heard)
+            if is_agreed or not others.have_removed(first.cluster, first.local):
+                for one in heard:
+                    _check_never_ran(first.local, one)
+                return first
     raise refusal
 
 
@@ -133,7 +157,7 @@ def ask_members(
     tls: _transport.ClientTls | None,
     timeout_ms: int,
     local_address: str | None = None,
-) -> Iterator[Running]:
+) -> Generator[Running]:
     """Yield each URL's view of the cluster, in the order in which the answers arrive."""
     for _, answer in ask_all(urls, "/members", timeout_ms, tls, local_address):
         if (running := parse_members(answer)) is not None:
