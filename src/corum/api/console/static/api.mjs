@@ -21,7 +21,7 @@ let promptLogin = null;
 export const readLocally = (isOn) => (isLocal = isOn);
 export const currentUser = () => session.user;
 
-/** Set the function that prompts for a login. Its promise resolves after `logIn` succeeds. */
+/** Set the function that prompts for a login. Its promise resolves when the login changes. */
 export const onLogin = (prompt) => (promptLogin = prompt);
 
 /** A failed request; `message` is etcd's error text. */

@@ -15,7 +15,7 @@ openssl pkcs12 -export -in console.crt -inkey console.key -out console.p12
 etcdctl user add admin
 etcdctl user grant-role admin root`;
 
-/** Resolves after a successful login. The page stays below the dialog, so no edit is lost. */
+/** Resolves when the login changes. The page stays below the dialog, so no edit is lost. */
 export function login(cause) {
   if (cause && isCertificateRefused(cause)) return explainCertificate();
   return new Promise((done) => {
@@ -29,10 +29,7 @@ export function login(cause) {
       } catch (error) {
         problem.textContent = error.message;
         problem.hidden = false;
-        return;
       }
-      dialog.remove();
-      done();
     };
     const form = h(
       "form",
@@ -51,6 +48,12 @@ export function login(cause) {
       h("footer", null, h("button", { class: "primary" }, "Log in")),
     );
     const dialog = openDialog("login", form);
+    const close = () => {
+      dialog.remove();
+      done();
+    };
+    // Turning authentication on or off changes the login too, possibly below this dialog.
+    window.addEventListener("session", close, { once: true });
     showWhileLeaderless(outage);
   });
 }
