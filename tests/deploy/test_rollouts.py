@@ -134,6 +134,7 @@ def test_the_job_for_users_holds_up_no_restore(kube: Kubernetes) -> None:
     kube.kubelet.failing = set()
     succeeds(kube.kubectl("wait", "--for=condition=complete", "job", "--all", WAIT[1]))
     kube.expect("a", "a", "a")
+    succeeds(kube.kubectl("rollout", "status", "statefulset/corum", WAIT[1]))
     succeeds(kube.upgrade("--reuse-values", "--set=restore.enabled=false", *WAIT))
     assert "kind: Job" in kube.helm("get", "hooks", "corum").stdout
 
