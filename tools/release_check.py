@@ -39,6 +39,7 @@ TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
 READ_BY: Final = {
     "docs": re.compile(r"\w+\.md|docs/(?!reference/).*"),  # other tests read the reference too
     "deploy": re.compile(r"deploy/corum/.*|tests/support/(kubernetes|pods)\.py"),
+    "api": re.compile(r"src/corum/api/console/static/\w+\.mjs"),  # only a browser runs them
 }
 """Files that count as tests of one folder, because the other steps do not read them."""
 DIST: Final = "dist/corum[-_]*"

@@ -51,6 +51,7 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
         ("deploy/corum/values.yaml", "chart packages"),
         ("tests/compat/neighbours/test_patroni.py", "compat packages"),
         ("tests/client/test_streams.py", "long packages"),
+        ("src/corum/api/console/static/login.mjs", "long packages"),
         ("docs/operating/install.md", "long packages"),
         ("docs/reference/differences.md", "chaos compat chart long packages installs"),
     ],
