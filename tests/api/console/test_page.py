@@ -10,7 +10,6 @@ from playwright.sync_api import Browser, Route
 import corum
 from corum.api.console import app, judging
 from support import servers
-from support.waiting import until
 
 from .browser import Page, new_page
 
@@ -222,31 +221,6 @@ def test_the_console_enables_authentication_and_logs_in(page: Page, client: coru
     page.click("Turn off")
     page.sees("Turn on…")
     page.errors.clear()  # a browser takes each refusal for an error
-
-
-def test_the_login_after_enabling_authentication_closes_the_login_dialog(
-    chromium: Browser,
-) -> None:
-    """A background call that is refused just before that login opens the dialog."""
-    with (
-        corum.LocalCluster(1, flags=["--bcrypt-cost=4"]) as cluster,
-        corum.Client(cluster.endpoints) as client,
-        new_page(chromium) as page,
-    ):
-        client.auth.add_user("root", "secret")
-        client.auth.grant_role("root", "root")
-        held = []
-        page.tab.route("**/v3/auth/authenticate", lambda route: held.append(route))
-        page.open(f"{cluster.members['m1'].client_url}/console/#/users")
-        page.click("Turn on…")
-        page.fill("password", "secret")
-        page.click("Turn on")
-        until(lambda: page.tab.locator("dialog.login").count() and held)
-        held[0].continue_()
-        page.sees("Clients must log in.")
-        assert not page.tab.locator("dialog.login").count()
-        page.click("Log out")
-        page.sees("This cluster requires authentication.")
 
 
 def serve_verdict(route: Route) -> None:

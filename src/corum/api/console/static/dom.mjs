@@ -169,7 +169,7 @@ export function fieldOf({ name, label, type = "text", value, hint, options, ...m
     input = h(
       "select",
       props,
-      options.map((one) => h("option", { value: one[0] ?? one }, one[1] ?? one)),
+      options.map(([choice, text]) => h("option", { value: choice }, text)),
     );
     if (value !== undefined) input.value = value;
   } else if (type === "textarea") {

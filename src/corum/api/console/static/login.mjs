@@ -1,6 +1,6 @@
 // The login dialog.
 
-import { isCertificateRefused, logIn } from "./api.mjs";
+import { isCertificateRefused, logIn, logOut } from "./api.mjs";
 import { isLeaderless } from "./cluster.mjs";
 import { fieldOf, h, pause, valuesOf } from "./dom.mjs";
 
@@ -21,15 +21,19 @@ export function login(cause) {
   return new Promise((done) => {
     const problem = h("p", { class: "note bad", role: "alert", hidden: true });
     const outage = h("p", { class: "note bad", role: "alert", hidden: true }, NO_QUORUM);
+    const submit = h("button", { class: "primary" }, "Log in");
     const onsubmit = async (event) => {
       event.preventDefault();
       const { name, password } = valuesOf(event.target);
+      submit.disabled = true;
       try {
         await logIn(name, password);
       } catch (error) {
+        if (/authentication is not enabled/.test(error.message)) logOut(); // closes the dialog
         problem.textContent = error.message;
         problem.hidden = false;
       }
+      submit.disabled = false;
     };
     const form = h(
       "form",
@@ -45,7 +49,7 @@ export function login(cause) {
         autocomplete: "current-password",
       }),
       problem,
-      h("footer", null, h("button", { class: "primary" }, "Log in")),
+      h("footer", null, submit),
     );
     const dialog = openDialog("login", form);
     const close = () => {

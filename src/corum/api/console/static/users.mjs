@@ -2,7 +2,7 @@
 
 import { call, isAuthOn, isDenied, logIn, logOut } from "./api.mjs";
 import { fromBase64, parsed, rangeOf, toBase64 } from "./bytes.mjs";
-import { ask, badge, button, card, h, note, table } from "./dom.mjs";
+import { ask, badge, button, card, h, note, notify, table } from "./dom.mjs";
 import { ACCESS, rangeText } from "./permissions.mjs";
 
 export async function show(place, query, signal) {
@@ -91,7 +91,9 @@ function authCard(isOn, users, draw) {
       isDanger: true,
       run: async ({ password }) => {
         await call("auth/enable");
-        await logIn("root", password);
+        await logIn("root", password).catch((error) =>
+          notify(`Authentication is on, but the login failed: ${error.message}`, "bad"),
+        );
         await draw();
       },
     });
@@ -176,9 +178,9 @@ const chip = (text, title, work, draw) =>
   );
 
 function grant(user, roles, has, draw) {
-  const options = [...new Set(["root", ...roles.map((role) => role.name)])].filter(
-    (role) => !has.includes(role),
-  );
+  const others = roles.map((role) => role.name).filter((role) => role !== "root");
+  const names = user === "root" ? ["root", ...others] : [...others, "root"]; // the first is preset
+  const options = names.filter((role) => !has.includes(role)).map((role) => [role, role]);
   return change(
     draw,
     {

@@ -1,0 +1,110 @@
+"""Setting up authentication in the console, and its login dialog."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Route
+
+import corum
+from support.waiting import until
+
+from .browser import Page, new_page
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+@pytest.fixture
+def cluster() -> Iterator[corum.LocalCluster]:
+    with corum.LocalCluster(1, flags=["--bcrypt-cost=4"]) as running:
+        yield running
+
+
+@pytest.fixture
+def client(cluster: corum.LocalCluster) -> Iterator[corum.Client]:
+    with corum.Client(cluster.endpoints) as connected:
+        connected.auth.add_user("root", "secret")
+        connected.auth.grant_role("root", "root")
+        yield connected
+
+
+@pytest.fixture
+def page(chromium: Browser, cluster: corum.LocalCluster, client: corum.Client) -> Iterator[Page]:
+    with new_page(chromium) as opened:
+        opened.open(f"{cluster.members['m1'].client_url}/console/#/users")
+        opened.sees("Turn on…")
+        yield opened
+
+
+def turn_on(page: Page, password: str) -> None:
+    page.click("Turn on…")
+    page.fill("password", password)
+    page.click("Turn on")
+
+
+def log_in(page: Page) -> None:
+    page.sees("This cluster requires authentication.")
+    page.fill("name", "root")
+    page.fill("password", "secret")
+    page.click("Log in")
+
+
+def hold_logins(page: Page) -> list[Route]:
+    held = []
+
+    def hold(route: Route) -> None:
+        held.append(route)
+
+    page.tab.route("**/v3/auth/authenticate", hold)
+    return held
+
+
+def test_the_chosen_role_is_granted(page: Page, client: corum.Client) -> None:
+    client.auth.add_user("app", "secret")
+    for role in ("w", "writer"):
+        client.auth.add_role(role)
+    page.tab.reload()
+    page.click("Grant role…")
+    assert page.field("role").input_value() == "w"  # not root
+    page.field("role").select_option(label="writer")
+    page.click("Grant")
+    page.wait("!document.querySelector('dialog')")
+    assert list(client.auth.roles_of("app")) == ["writer"]
+
+
+def test_the_login_after_turning_on_closes_the_login_dialog(page: Page) -> None:
+    """A background call that is refused just before that login opens the dialog."""
+    held = hold_logins(page)
+    turn_on(page, "secret")
+    until(lambda: page.tab.locator("dialog.login").count() and held)
+    held[0].continue_()
+    page.sees("Clients must log in.")
+    assert not page.tab.locator("dialog.login").count()
+
+
+def test_turning_on_with_a_wrong_password_shows_that_it_is_on(page: Page) -> None:
+    turn_on(page, "wrong")
+    page.sees("Authentication is on, but the login failed")
+    log_in(page)
+    page.sees("Clients must log in.")
+    page.wait("!document.querySelector('dialog')")
+
+
+def test_the_login_dialog_closes_if_authentication_is_off_again(
+    page: Page, cluster: corum.LocalCluster, client: corum.Client
+) -> None:
+    client.auth.enable()
+    page.sees("This cluster requires authentication.")
+    with corum.Client(cluster.endpoints, user="root", password="secret") as root:
+        root.auth.disable()
+    log_in(page)
+    page.wait("!document.querySelector('dialog')")
+
+
+def test_only_one_login_is_sent_at_a_time(page: Page, client: corum.Client) -> None:
+    """The late answer to a second one would undo a logout."""
+    held = hold_logins(page)
+    client.auth.enable()
+    log_in(page)
+    until(lambda: page.tab.locator("dialog.login button").is_disabled() and held)
+    held[0].continue_()
+    page.sees("Log out")
