@@ -293,7 +293,10 @@ export async function logIn(name, password) {
   enter(name, token);
 }
 
-export const logOut = () => enter(null, null);
+export function logOut() {
+  session.v2 = null;
+  enter(null, null);
+}
 
 export async function isAuthOn(options) {
   try {

@@ -105,7 +105,7 @@ async function add(draw, joining) {
 
 /** The same lines that `etcdctl member add` prints. */
 function howToStart(name, kind, { member, members }) {
-  const nameOf = (one) => (one.ID === member.ID ? name : one.name);
+  const nameOf = (one) => (one.ID === member.ID ? name : (one.name ?? hexId(one.ID)));
   const initial = members.flatMap((one) => one.peerURLs.map((url) => `${nameOf(one)}=${url}`));
   const text = [
     `ETCD_NAME="${name}"`,

@@ -77,7 +77,10 @@ function authCard(isOn, users, draw) {
   const on = () =>
     ask({
       title: "Turn authentication on",
-      text: "Every client will need to log in.",
+      text: [
+        "Every client will need to log in.",
+        "Without root's password or certificate, you cannot undo this.",
+      ],
       fields: [
         {
           name: "password",
@@ -185,7 +188,7 @@ function grant(user, roles, has, draw) {
     draw,
     {
       title: `Grant a role to ${user}`,
-      fields: [{ name: "role", label: "Role", options }],
+      fields: [{ name: "role", label: "Role", options, required: true }],
       action: "Grant",
     },
     ({ role }) => ["auth/user/grant", { user, role }],

@@ -15,6 +15,7 @@ import {
   notify,
   valuesOf,
 } from "./dom.mjs";
+import { draft } from "./drafts.mjs";
 import { duration } from "./numbers.mjs";
 import { go, hrefOf, whenChanged } from "./route.mjs";
 import { valueField, valueView } from "./value.mjs";
@@ -34,7 +35,10 @@ export function show(place, query, signal) {
     onchange: () => go("v2", { path: clean(search.value) }),
   });
   const body = h("div");
-  place.append(h("h1", null, "v2 keys"), card(null, h("div", { class: "bar" }, search), body));
+  const login = h("div");
+  const open = () => login.replaceChildren(v2Login(() => login.replaceChildren()));
+  const bar = h("div", { class: "bar" }, search, button("v2 login…", open, { class: "quiet" }));
+  place.append(h("h1", null, "v2 keys"), card(null, bar, login, body));
   const update = whenChanged(["path"], signal, ([wanted], ended) => {
     const path = clean(wanted ?? "/");
     search.value = path;
@@ -154,7 +158,7 @@ function leaf(body, held) {
   };
   const edit = () => {
     held.isEditing = true;
-    body.replaceChildren(crumbs(node.key), editor(node, look));
+    body.replaceChildren(crumbs(node.key), draft(editor(node, look)));
   };
   const change = button("Edit", edit, { class: "primary" });
   return [

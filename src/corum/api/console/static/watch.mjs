@@ -14,7 +14,7 @@ export function show(place, query, signal) {
   const onsubmit = (event) => {
     event.preventDefault();
     const { prefix, from, old } = valuesOf(event.target);
-    go("watch", { prefix, from, old: old && "1" });
+    go("watch", { prefix, from, old: old ? "1" : null });
   };
   const form = h(
     "form",

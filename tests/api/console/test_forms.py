@@ -1,4 +1,4 @@
-"""Setting up authentication in the console, and its login dialog."""
+"""The console's forms and logins, each on a new cluster."""
 
 from collections.abc import Iterator
 
@@ -6,6 +6,7 @@ import pytest
 from playwright.sync_api import Browser, Route
 
 import corum
+from support.servers import free_port
 from support.waiting import until
 
 from .browser import Page, new_page
@@ -15,7 +16,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 @pytest.fixture
 def cluster() -> Iterator[corum.LocalCluster]:
-    with corum.LocalCluster(1, flags=["--bcrypt-cost=4"]) as running:
+    with corum.LocalCluster(1, flags=["--bcrypt-cost=4", "--max-learners=2"]) as running:
         yield running
 
 
@@ -106,5 +107,66 @@ def test_only_one_login_is_sent_at_a_time(page: Page, client: corum.Client) -> N
     client.auth.enable()
     log_in(page)
     until(lambda: page.tab.locator("dialog.login button").is_disabled() and held)
+    page.field("password").press("Enter")
     held[0].continue_()
     page.sees("Log out")
+    assert len(held) == 1
+
+
+def test_logging_out_ends_the_v2_login(page: Page) -> None:
+    turn_on(page, "secret")
+    page.click("v2 keys")
+    page.click("v2 login…")
+    page.fill("name", "root")
+    page.fill("password", "secret")
+    page.click("Log in")
+
+    def sends_password(path: str) -> bool:
+        with page.tab.expect_request(lambda request: f"/v2/keys/{path}" in request.url) as sent:
+            page.go(f"#/v2?path=/{path}")
+        return sent.value.headers["authorization"].startswith("Basic ")
+
+    assert sends_password("before")
+    page.click("Log out")
+    log_in(page)
+    page.sees("Log out")
+    assert not sends_password("after")
+
+
+def test_a_grant_needs_a_role(page: Page) -> None:
+    page.click("Grant role…")  # root has the only one
+    assert page.field("role").evaluate("(field) => field.validity.valueMissing")
+
+
+def test_the_v2_editor_asks_before_it_discards_an_edit(page: Page) -> None:
+    page.run("fetch('../v2/keys/a?value=old', {method: 'PUT'})")
+    page.go("#/v2?path=/a")
+    page.click("Edit")
+    page.fill("Value", "new")
+    page.click("Leases")
+    page.click("Keep editing")
+    assert page.field("Value").input_value() == "new"
+
+
+def test_a_watch_shows_previous_values_only_on_request(page: Page) -> None:
+    page.go("#/watch")
+    page.fill("prefix", "a")
+    page.field("prefix").press("Enter")
+    page.wait("location.hash.includes('prefix=a')")
+    page.tab.reload()
+    assert not page.field("old").is_checked()
+
+
+def test_the_settings_of_a_new_member_name_an_unstarted_one(
+    page: Page, client: corum.Client
+) -> None:
+    first, second = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    page.go("#/members")
+    for name, url in (("first", first), ("second", second)):
+        page.click("Add a member")
+        page.fill("name", name)
+        page.fill("urls", url)
+        page.click("Add")
+        page.sees(f"Start {name} now")
+    unstarted = next(member for member in client.members() if first in member.peer_urls)
+    assert f"{unstarted.member_id:x}={first}" in page.tab.locator("pre.value").inner_text()
