@@ -1,6 +1,7 @@
 """The console's forms and logins, each on a new cluster."""
 
 from collections.abc import Iterator
+from urllib.parse import urljoin
 
 import pytest
 from playwright.sync_api import Browser, Route
@@ -12,6 +13,8 @@ from support.waiting import until
 from .browser import Page, new_page
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+V2_PROMPT = "The v2 API requires a separate login."
 
 
 @pytest.fixture
@@ -42,11 +45,22 @@ def turn_on(page: Page, password: str) -> None:
     page.click("Turn on")
 
 
-def log_in(page: Page) -> None:
-    page.sees("This cluster requires authentication.")
+def log_in(page: Page, prompt: str = "This cluster requires authentication.") -> None:
+    page.sees(prompt)
     page.fill("name", "root")
     page.fill("password", "secret")
     page.click("Log in")
+
+
+def put_v2(page: Page, path: str, **options: object) -> None:
+    answer = page.tab.request.put(urljoin(page.tab.url, f"/v2/{path}"), **options)
+    assert answer.ok, answer.text()
+
+
+def refuse_v2_guests(page: Page) -> None:
+    put_v2(page, "auth/users/root", data={"user": "root", "password": "secret"})
+    put_v2(page, "auth/roles/guest", data={"role": "guest"})
+    put_v2(page, "auth/enable")
 
 
 def hold_logins(page: Page) -> list[Route]:
@@ -117,9 +131,7 @@ def test_logging_out_ends_the_v2_login(page: Page) -> None:
     turn_on(page, "secret")
     page.click("v2 keys")
     page.click("v2 login…")
-    page.fill("name", "root")
-    page.fill("password", "secret")
-    page.click("Log in")
+    log_in(page, V2_PROMPT)
 
     def sends_password(path: str) -> bool:
         with page.tab.expect_request(lambda request: f"/v2/keys/{path}" in request.url) as sent:
@@ -133,13 +145,37 @@ def test_logging_out_ends_the_v2_login(page: Page) -> None:
     assert not sends_password("after")
 
 
+def test_a_refused_v2_read_and_the_button_share_one_login(page: Page) -> None:
+    put_v2(page, "keys/a?value=private")
+    refuse_v2_guests(page)
+    page.go("#/v2?path=/a")
+    page.sees(V2_PROMPT)
+    page.click("v2 login…")
+    assert page.tab.get_by_text(V2_PROMPT).count() == 1
+    log_in(page, V2_PROMPT)
+    page.sees("private")
+    assert not page.tab.get_by_text(V2_PROMPT).count()
+
+
+def test_a_v2_edit_survives_a_login(page: Page) -> None:
+    put_v2(page, "keys/a?value=old&ttl=600")  # the page polls a node with a TTL
+    page.go("#/v2?path=/a")
+    page.click("Edit")
+    page.fill("Value", "edited")
+    refuse_v2_guests(page)
+    log_in(page, V2_PROMPT)
+    page.click("Save")
+    page.sees("Modified at index")
+    page.sees("edited")
+
+
 def test_a_grant_needs_a_role(page: Page) -> None:
     page.click("Grant role…")  # root has the only one
     assert page.field("role").evaluate("(field) => field.validity.valueMissing")
 
 
 def test_the_v2_editor_asks_before_it_discards_an_edit(page: Page) -> None:
-    page.run("fetch('../v2/keys/a?value=old', {method: 'PUT'})")
+    put_v2(page, "keys/a?value=old")
     page.go("#/v2?path=/a")
     page.click("Edit")
     page.fill("Value", "new")

@@ -288,6 +288,10 @@ function enter(user, token) {
   window.dispatchEvent(new Event("session"));
 }
 
+/** Resolves when the v3 or v2 login changes, unless `signal` aborts first. */
+export const nextLogin = (signal) =>
+  new Promise((done) => window.addEventListener("session", done, { once: true, signal }));
+
 export async function logIn(name, password) {
   const { token } = await call("auth/authenticate", { name, password });
   enter(name, token);
@@ -349,4 +353,5 @@ export async function v2(method, path, fields = {}, { signal, timeout } = {}) {
 export function useForV2(name, password) {
   const raw = new TextEncoder().encode(`${name}:${password}`);
   session.v2 = `Basic ${toBase64(raw)}`;
+  enter(session.user, session.token);
 }

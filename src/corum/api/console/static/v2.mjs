@@ -1,6 +1,6 @@
 // The v2 keys page: directories, TTLs and hidden nodes. Edits detect concurrent changes.
 
-import { useForV2, v2 } from "./api.mjs";
+import { nextLogin, useForV2, v2 } from "./api.mjs";
 import { textOf, utf8 } from "./bytes.mjs";
 import {
   ask,
@@ -36,13 +36,16 @@ export function show(place, query, signal) {
   });
   const body = h("div");
   const login = h("div");
-  const open = () => login.replaceChildren(v2Login(() => login.replaceChildren()));
+  const open = () => login.firstChild ?? login.append(v2Login());
+  const close = () => login.replaceChildren();
+  window.addEventListener("session", close, { signal });
   const bar = h("div", { class: "bar" }, search, button("v2 login…", open, { class: "quiet" }));
   place.append(h("h1", null, "v2 keys"), card(null, bar, login, body));
   const update = whenChanged(["path"], signal, ([wanted], ended) => {
     const path = clean(wanted ?? "/");
     search.value = path;
-    follow(body, path, ended);
+    close();
+    follow(body, path, open, ended);
   });
   update(query);
   return update;
@@ -53,7 +56,7 @@ const parentOf = (path) => clean(path.slice(0, path.lastIndexOf("/")));
 const nameOf = (path) => path.slice(path.lastIndexOf("/") + 1);
 
 /** Draw a node, and redraw it after changes unless it is being edited. */
-function follow(body, path, signal) {
+function follow(body, path, openLogin, signal) {
   const held = { path, node: null, isEditing: false };
   return repeat(
     async () => {
@@ -61,7 +64,11 @@ function follow(body, path, signal) {
       try {
         ({ node: held.node, index } = await v2("GET", path, { sorted: true }, { signal }));
       } catch (error) {
-        if (error.needsLogin) return new Promise((done) => body.replaceChildren(v2Login(done)));
+        if (error.needsLogin) {
+          if (!held.isEditing) body.replaceChildren(crumbs(path), note(error.message, "bad"));
+          openLogin();
+          return nextLogin(signal);
+        }
         if (error.code !== NOT_FOUND) throw error;
         held.node = null;
         ({ index } = error);
@@ -86,12 +93,11 @@ async function change(path, index, isTimed, signal) {
   }
 }
 
-function v2Login(done) {
+function v2Login() {
   const onsubmit = (event) => {
     event.preventDefault();
     const { name, password } = valuesOf(event.target);
     useForV2(name, password);
-    done();
   };
   return h(
     "form",
