@@ -14,6 +14,7 @@ from .browser import Page, new_page
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
+LOGINS = "**/v3/auth/authenticate"
 V2_PROMPT = "The v2 API requires a separate login."
 
 
@@ -45,9 +46,11 @@ def turn_on(page: Page, password: str) -> None:
     page.click("Turn on")
 
 
-def log_in(page: Page, prompt: str = "This cluster requires authentication.") -> None:
+def log_in(
+    page: Page, prompt: str = "This cluster requires authentication.", user: str = "root"
+) -> None:
     page.sees(prompt)
-    page.fill("name", "root")
+    page.fill("name", user)
     page.fill("password", "secret")
     page.click("Log in")
 
@@ -63,13 +66,13 @@ def refuse_v2_guests(page: Page) -> None:
     put_v2(page, "auth/enable")
 
 
-def hold_logins(page: Page) -> list[Route]:
+def hold_requests(page: Page, pattern: str) -> list[Route]:
     held = []
 
     def hold(route: Route) -> None:
         held.append(route)
 
-    page.tab.route("**/v3/auth/authenticate", hold)
+    page.tab.route(pattern, hold)
     return held
 
 
@@ -88,7 +91,7 @@ def test_the_chosen_role_is_granted(page: Page, client: corum.Client) -> None:
 
 def test_the_login_after_turning_on_closes_the_login_dialog(page: Page) -> None:
     """A background call that is refused just before that login opens the dialog."""
-    held = hold_logins(page)
+    held = hold_requests(page, LOGINS)
     turn_on(page, "secret")
     until(lambda: page.tab.locator("dialog.login").count() and held)
     held[0].continue_()
@@ -117,7 +120,7 @@ def test_the_login_dialog_closes_if_authentication_is_off_again(
 
 def test_only_one_login_is_sent_at_a_time(page: Page, client: corum.Client) -> None:
     """The late answer to a second one would undo a logout."""
-    held = hold_logins(page)
+    held = hold_requests(page, LOGINS)
     client.auth.enable()
     log_in(page)
     until(lambda: page.tab.locator("dialog.login button").is_disabled() and held)
@@ -163,10 +166,164 @@ def test_a_v2_edit_survives_a_login(page: Page) -> None:
     page.click("Edit")
     page.fill("Value", "edited")
     refuse_v2_guests(page)
+    page.sees(V2_PROMPT)
+    assert page.tab.get_by_text("Insufficient credentials").count()
     log_in(page, V2_PROMPT)
     page.click("Save")
     page.sees("Modified at index")
     page.sees("edited")
+
+
+def test_a_v2_login_repeats_a_pending_read(page: Page) -> None:
+    put_v2(page, "keys/a?value=private")
+    refuse_v2_guests(page)
+    held = hold_requests(page, "**/v2/keys/a?sorted=true")
+    page.go("#/v2?path=/a")
+    page.click("v2 login…")
+    log_in(page, V2_PROMPT)
+    page.tab.route("**/v2/keys/**", lambda route: route.continue_())
+    for route in held:
+        route.continue_()
+    page.sees("private")
+
+
+def test_a_wrong_v2_login_is_reported_while_the_page_waits_for_changes(page: Page) -> None:
+    turn_on(page, "secret")
+    page.sees("Clients must log in.")
+    with page.tab.expect_request(lambda request: "wait=true" in request.url):
+        page.go("#/v2")
+    page.click("v2 login…")
+    log_in(page, V2_PROMPT, user="nobody")
+    page.sees("Insufficient credentials")
+
+
+def test_another_user_does_not_inherit_the_v2_login(
+    page: Page, cluster: corum.LocalCluster, client: corum.Client
+) -> None:
+    client.auth.add_user("app", "secret")
+    turn_on(page, "secret")
+    page.sees("Clients must log in.")
+    page.click("v2 keys")
+    page.click("v2 login…")
+    log_in(page, V2_PROMPT)
+    with corum.Client(cluster.endpoints, user="root", password="secret") as root:
+        root.auth.change_password("root", "secret")  # ends root's tokens
+    log_in(page, user="app")
+    page.wait("!document.querySelector('dialog')")
+    page.go("#/v2?path=/a")
+    page.sees("Insufficient credentials")
+
+
+def test_a_late_login_does_not_undo_a_logout(page: Page) -> None:
+    held = hold_requests(page, LOGINS)
+    turn_on(page, "secret")
+    until(lambda: page.run("true") and held)
+    page.tab.route(LOGINS, lambda route: route.continue_())
+    log_in(page)
+    page.click("Cancel")
+    page.click("Log out")
+    page.sees("This cluster requires authentication.")
+    with page.tab.expect_request_finished(lambda request: request == held[0].request):
+        held[0].continue_()
+    page.run("fetch('../version').then(Boolean)")  # lets the page handle that answer
+    assert not page.tab.get_by_text("Log out").count()
+
+
+def test_a_v2_node_cannot_be_edited_while_the_next_one_loads(page: Page) -> None:
+    put_v2(page, "keys/a?value=old")
+    page.go("#/v2?path=/a")
+    page.sees("Modified at index")
+    held = hold_requests(page, "**/v2/keys/b?sorted=true")
+    page.go("#/v2?path=/b")
+    until(lambda: page.run("true") and held)
+    assert not page.tab.get_by_role("button", name="Edit").count()
+    held[0].continue_()
+
+
+def start_slow_v2_save(page: Page) -> list[Route]:
+    put_v2(page, "keys/a?value=old")
+    held = hold_requests(page, "**/v2/keys/a")
+    page.go("#/v2?path=/a")
+    page.click("Edit")
+    page.fill("Value", "new")
+    page.click("Save")
+    until(lambda: page.run("true") and held)
+    return held
+
+
+def test_a_late_v2_save_keeps_the_edit_of_another_node(page: Page) -> None:
+    put_v2(page, "keys/b?value=other")
+    held = start_slow_v2_save(page)
+    save = page.tab.get_by_role("button", name="Save").element_handle()
+    page.go("#/v2?path=/b")
+    page.click("Discard")
+    page.click("Edit")
+    page.fill("Value", "second")
+    with page.tab.expect_request_finished(lambda request: request.method == "PUT"):
+        held[0].continue_()
+    until(lambda: save.evaluate("(button) => !button.disabled"))
+    page.click("Save")
+    page.sees("second")
+
+
+def test_a_late_v3_save_keeps_the_next_edit(page: Page, client: corum.Client) -> None:
+    client.put("a", "old")
+    page.go("#/keys?key=a")
+    page.click("Edit")
+    page.fill("Value", "first")
+    held = []
+
+    def hold_puts(route: Route) -> None:
+        if "request_put" in route.request.post_data:
+            held.append(route)
+        else:
+            route.continue_()
+
+    page.tab.route("**/v3/kv/txn", hold_puts)
+    page.click("Save")
+    until(lambda: page.run("true") and held)
+    save = page.tab.get_by_role("button", name="Save").element_handle()
+    for text in ("Cancel", "Discard", "Edit"):
+        page.click(text)
+    page.fill("Value", "second")
+    held[0].continue_()
+    until(lambda: save.evaluate("(button) => !button.disabled"))
+    assert page.field("Value").count()
+    assert page.field("Value").input_value() == "second"
+
+
+def test_only_one_v2_save_is_sent_at_a_time(page: Page) -> None:
+    """A second one would conflict with the first, and report that nothing was saved."""
+    held = start_slow_v2_save(page)
+    page.field("ttl").press("Enter")
+    held[0].continue_()
+    page.sees("Modified at index")
+    assert len(held) == 1
+
+
+def test_the_v2_page_hides_its_error_when_the_member_answers_again(page: Page) -> None:
+    page.tab.route("**/v2/keys/**", lambda route: route.abort())
+    page.go("#/v2")
+    page.sees("Retrying…")
+    page.tab.unroute("**/v2/keys/**")
+    page.wait("document.getElementById('state').hidden")
+
+
+def test_a_token_that_expired_elsewhere_opens_no_login_without_a_leader(
+    page: Page, cluster: corum.LocalCluster, client: corum.Client
+) -> None:
+    client.put("a", "readable")
+    other = cluster.add("m2").client_url
+    page.tab.reload()  # the page's content policy must name m2
+    turn_on(page, "secret")
+    page.sees("Clients must log in.")
+    expired = {"code": 16, "message": "etcdserver: invalid auth token"}
+    cluster.kill("m2")
+    page.tab.route(f"{other}/v3/**", lambda route: route.fulfill(status=401, json=expired))
+    page.sees("your login has expired on other members")
+    page.go("#/keys?key=a")
+    page.sees("readable")
+    assert not page.tab.locator("dialog").count()
 
 
 def test_a_grant_needs_a_role(page: Page) -> None:
@@ -182,6 +339,10 @@ def test_the_v2_editor_asks_before_it_discards_an_edit(page: Page) -> None:
     page.click("Leases")
     page.click("Keep editing")
     assert page.field("Value").input_value() == "new"
+    page.fill("Path", "/b")
+    page.field("Path").press("Enter")
+    page.click("Keep editing")
+    until(lambda: page.field("Path").input_value() == "/a")
 
 
 def test_a_watch_shows_previous_values_only_on_request(page: Page) -> None:

@@ -9,6 +9,7 @@ import { fetchMember } from "./relay.mjs";
 export const ROOT = new URL("..", location.href.split("#")[0]).href;
 const TIMEOUT_MS = 15_000;
 const AUTH_STATUS_MS = 3_000; // the first page waits for it, and a member that is behind answers late
+const HEALTH_MS = 3_000;
 const TXN_OPS_MAX = 128;
 const RETRY_MS = 1_000;
 /** Codes worth a retry: no connection, gRPC timeout or no leader, v2 Raft errors, proxy errors. */
@@ -18,6 +19,7 @@ const session = { user: null, token: null, v2: null };
 let isLocal = false; // without a quorum only this member's own copy can be read
 let pendingLogin = null; // the promise of the open login dialog
 let promptLogin = null;
+let logouts = 0;
 export const readLocally = (isOn) => (isLocal = isOn);
 export const currentUser = () => session.user;
 
@@ -37,7 +39,7 @@ export class ApiError extends Error {
   }
 }
 
-const needsLogin = (error) =>
+export const needsLogin = (error) =>
   /user name is empty|invalid auth token|revision of auth store is old/.test(error.message);
 
 export const isCertificateRefused = (error) => /^CommonName of client/.test(error.message);
@@ -67,6 +69,16 @@ export async function fetchFrom(root, path, options) {
   }
 }
 
+/** True if this member reports that it has no leader. Needs no login. */
+export async function isLeaderless() {
+  try {
+    const path = "health?exclude=NOSPACE&exclude=CORRUPT";
+    return (await fetchFrom(ROOT, path, { timeout: HEALTH_MS })).status === 503;
+  } catch {
+    return false;
+  }
+}
+
 /** Send a request with the token, and repeat it after a login if the member requires one. */
 async function authorized(path, request, { root = ROOT, signal, timeout } = {}) {
   for (;;) {
@@ -76,6 +88,8 @@ async function authorized(path, request, { root = ROOT, signal, timeout } = {}) 
     if (answer.ok) return answer;
     const error = await errorOf(answer);
     if (!needsLogin(error) && !(root === ROOT && isCertificateRefused(error))) throw error;
+    // A token expires on each member separately, and without a leader no login can replace it.
+    if (root !== ROOT && (await isLeaderless())) throw error;
     await waitForLogin(token, error);
   }
 }
@@ -288,16 +302,16 @@ function enter(user, token) {
   window.dispatchEvent(new Event("session"));
 }
 
-/** Resolves when the v3 or v2 login changes, unless `signal` aborts first. */
-export const nextLogin = (signal) =>
-  new Promise((done) => window.addEventListener("session", done, { once: true, signal }));
-
 export async function logIn(name, password) {
+  const before = logouts;
   const { token } = await call("auth/authenticate", { name, password });
+  if (logouts !== before) return; // a late answer must not undo a logout
+  if (session.user && session.user !== name) session.v2 = null;
   enter(name, token);
 }
 
 export function logOut() {
+  logouts++;
   session.v2 = null;
   enter(null, null);
 }

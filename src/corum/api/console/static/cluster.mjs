@@ -1,6 +1,6 @@
 // Reads the members, their status, metrics and alarms, and gets the verdict on them.
 
-import { ROOT, call, errorOf, fetchFrom } from "./api.mjs";
+import { ROOT, call, errorOf, fetchFrom, needsLogin } from "./api.mjs";
 import { hexId, labelsOf, sums } from "./numbers.mjs";
 
 const STATUS_MS = 3_000;
@@ -42,7 +42,7 @@ export async function cluster(signal) {
         return { ...member, status, isLeader, isReplica: replica > 0, isBehind: behind > 0 };
       } catch (error) {
         if (signal?.aborted) throw error;
-        return { ...member, problem: error.message };
+        return { ...member, problem: error.message, needsLogin: needsLogin(error) };
       }
     }),
   );
@@ -76,6 +76,10 @@ export async function examined(signal) {
 
 /** Return {severity, text, step, has_quorum}, by the rules of `corum doctor`. */
 export async function verdictOf(found, signal) {
+  if (found.some((member) => member.needsLogin)) {
+    const text = "This member has no leader, and your login has expired on other members.";
+    return { severity: "warning", text, step: 'Run "corum doctor".' }; // they may have a quorum
+  }
   const observed = found.map(({ status, ...member }) => ({
     member_id: hexId(member.ID),
     name: member.root ? member.name : member.peerURLs[0], // a new member has no name yet
@@ -94,16 +98,6 @@ export async function verdictOf(found, signal) {
   // A load balancer may have picked a member of an earlier release.
   const text = `The verdict is unavailable: ${(await errorOf(answer)).message}.`;
   return { severity: "warning", text, step: 'Run "corum doctor".' };
-}
-
-/** True if this member reports that it has no leader. Needs no login. */
-export async function isLeaderless() {
-  try {
-    const path = "health?exclude=NOSPACE&exclude=CORRUPT";
-    return (await fetchFrom(ROOT, path, { timeout: STATUS_MS })).status === 503;
-  } catch {
-    return false;
-  }
 }
 
 export async function metrics(root, signal) {

@@ -47,7 +47,7 @@ export function editor({ key, prefix, record, value, done, cancel }) {
     }
     const end = () => {
       saved(form);
-      return done(where);
+      return form.isConnected && done(where); // otherwise another editor may be open
     };
     if (refused) {
       await held.release();

@@ -1,7 +1,6 @@
 // The login dialog.
 
-import { isCertificateRefused, logIn, logOut } from "./api.mjs";
-import { isLeaderless } from "./cluster.mjs";
+import { isCertificateRefused, isLeaderless, logIn, logOut } from "./api.mjs";
 import { fieldOf, h, pause, valuesOf } from "./dom.mjs";
 
 const REFRESH_MS = 2_000;

@@ -1,6 +1,6 @@
 // The v2 keys page: directories, TTLs and hidden nodes. Edits detect concurrent changes.
 
-import { nextLogin, useForV2, v2 } from "./api.mjs";
+import { useForV2, v2 } from "./api.mjs";
 import { textOf, utf8 } from "./bytes.mjs";
 import {
   ask,
@@ -37,16 +37,24 @@ export function show(place, query, signal) {
   const body = h("div");
   const login = h("div");
   const open = () => login.firstChild ?? login.append(v2Login());
+  const openAfter = (error) => {
+    open();
+    login.append(note(error.message, "bad"));
+  };
   const close = () => login.replaceChildren();
   window.addEventListener("session", close, { signal });
   const bar = h("div", { class: "bar" }, search, button("v2 login…", open, { class: "quiet" }));
   place.append(h("h1", null, "v2 keys"), card(null, bar, login, body));
-  const update = whenChanged(["path"], signal, ([wanted], ended) => {
+  const showPath = whenChanged(["path"], signal, ([wanted], ended) => {
     const path = clean(wanted ?? "/");
-    search.value = path;
     close();
-    follow(body, path, open, ended);
+    body.replaceChildren(); // the previous node must not be editable while this one loads
+    follow(body, path, openAfter, ended);
   });
+  const update = (wanted) => {
+    search.value = clean(wanted.get("path") ?? "/"); // also after "Keep editing"
+    showPath(wanted);
+  };
   update(query);
   return update;
 }
@@ -55,26 +63,42 @@ const clean = (path) => `/${path.split("/").filter(Boolean).join("/")}`;
 const parentOf = (path) => clean(path.slice(0, path.lastIndexOf("/")));
 const nameOf = (path) => path.slice(path.lastIndexOf("/") + 1);
 
-/** Draw a node, and redraw it after changes unless it is being edited. */
+/** Show a node, and start again after each login. An edit is kept. */
 function follow(body, path, openLogin, signal) {
   const held = { path, node: null, isEditing: false };
+  let running = null;
+  const refused = (error) => {
+    running.abort();
+    if (!held.isEditing) body.replaceChildren(crumbs(path));
+    openLogin(error);
+  };
+  const start = () => {
+    running?.abort();
+    running = new AbortController();
+    poll(body, held, refused, AbortSignal.any([signal, running.signal]));
+  };
+  window.addEventListener("session", start, { signal });
+  start();
+}
+
+/** Draw a node, and redraw it after changes unless it is being edited. */
+function poll(body, held, refused, signal) {
+  const { path } = held;
+  let changed = null;
   return repeat(
     async () => {
+      await changed; // a round ends after the read, because only then `repeat` hides its error
       let index;
       try {
         ({ node: held.node, index } = await v2("GET", path, { sorted: true }, { signal }));
       } catch (error) {
-        if (error.needsLogin) {
-          if (!held.isEditing) body.replaceChildren(crumbs(path), note(error.message, "bad"));
-          openLogin();
-          return nextLogin(signal);
-        }
+        if (error.needsLogin) return refused(error);
         if (error.code !== NOT_FOUND) throw error;
         held.node = null;
         ({ index } = error);
       }
       if (!held.isEditing) draw(body, held);
-      await change(held.node ? path : parentOf(path), index, expires(held.node), signal);
+      changed = change(held.node ? path : parentOf(path), index, expires(held.node), signal);
     },
     NO_OFTENER_MS,
     signal,
@@ -86,11 +110,8 @@ const expires = (node) => [node, ...(node?.nodes ?? [])].some((one) => one?.ttl 
 /** Resolves at the next change at or below `path`, or when TTLs need a refresh. */
 async function change(path, index, isTimed, signal) {
   const fields = { wait: true, recursive: true, waitIndex: Number(index) + 1 };
-  try {
-    await v2("GET", path, fields, { signal, timeout: isTimed ? TTL_MS : 0 });
-  } catch (error) {
-    if (signal.aborted) throw error; // after other errors, the caller reads the node again
-  }
+  const options = { signal, timeout: isTimed ? TTL_MS : 0 };
+  await v2("GET", path, fields, options).catch(() => null); // the caller reads the node again
 }
 
 function v2Login() {
@@ -190,18 +211,23 @@ function editor(node, done) {
     inputmode: "numeric",
     pattern: "[0-9]*",
   };
+  const save = h("button", { class: "primary" }, "Save");
   const onsubmit = async (event) => {
     event.preventDefault();
     const value = textOf(field.value());
     if (value === null) throw new Error("v2 values must be text.");
     const fields = { value, ttl: valuesOf(event.target).ttl, prevIndex: node.modifiedIndex };
+    save.disabled = true;
     try {
-      done((await v2("PUT", node.key, fields)).node);
+      const saved = await v2("PUT", node.key, fields);
+      if (save.isConnected) done(saved.node); // otherwise another editor may be open
     } catch (error) {
       if (error.code !== COMPARE_FAILED) throw error;
       throw new Error(
         "Another client changed this node. Your changes were not saved: copy them, then cancel to reload.",
       );
+    } finally {
+      save.disabled = false;
     }
   };
   return h(
@@ -212,7 +238,7 @@ function editor(node, done) {
     h(
       "footer",
       { class: "bar" },
-      h("button", { class: "primary" }, "Save"),
+      save,
       button("Cancel", () => done()),
     ),
   );
