@@ -148,6 +148,31 @@ def test_logging_out_ends_the_v2_login(page: Page) -> None:
     assert not sends_password("after")
 
 
+def log_in_to_v2_alone(page: Page) -> None:
+    put_v2(page, "keys/a?value=private")
+    refuse_v2_guests(page)
+    page.go("#/v2?path=/a")
+    log_in(page, V2_PROMPT)
+    page.sees("private")
+
+
+def test_a_v2_login_alone_can_be_ended(page: Page) -> None:
+    log_in_to_v2_alone(page)
+    page.click("Log out")
+    page.sees("Insufficient credentials")
+    assert not page.tab.get_by_text("private").count()
+    assert not page.tab.get_by_text("Log out").count()
+
+
+def test_the_first_v3_user_does_not_inherit_the_v2_login(page: Page, client: corum.Client) -> None:
+    client.auth.add_user("app", "secret")
+    log_in_to_v2_alone(page)
+    client.auth.enable()
+    log_in(page, user="app")
+    page.sees("Insufficient credentials")
+    assert not page.tab.get_by_text("private").count()
+
+
 def test_a_refused_v2_read_and_the_button_share_one_login(page: Page) -> None:
     put_v2(page, "keys/a?value=private")
     refuse_v2_guests(page)

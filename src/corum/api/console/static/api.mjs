@@ -23,6 +23,9 @@ let logouts = 0;
 export const readLocally = (isOn) => (isLocal = isOn);
 export const currentUser = () => session.user;
 
+/** The v3 user, or else the v2 user. */
+export const loginName = () => session.user ?? session.v2?.name;
+
 /** Set the function that prompts for a login. Its promise resolves when the login changes. */
 export const onLogin = (prompt) => (promptLogin = prompt);
 
@@ -306,7 +309,7 @@ export async function logIn(name, password) {
   const before = logouts;
   const { token } = await call("auth/authenticate", { name, password });
   if (logouts !== before) return; // a late answer must not undo a logout
-  if (session.user && session.user !== name) session.v2 = null;
+  if (loginName() !== name) session.v2 = null;
   enter(name, token);
 }
 
@@ -337,7 +340,7 @@ export async function v2(method, path, fields = {}, { signal, timeout } = {}) {
   const form = new URLSearchParams(fields);
   const where = `v2/keys${path.split("/").map(encodeURIComponent).join("/")}`;
   const inBody = method === "PUT" || method === "POST";
-  const authorization = session.v2 ?? session.token;
+  const authorization = session.v2?.authorization ?? session.token;
   const answer = await fetchFrom(ROOT, inBody ? where : `${where}?${form}`, {
     method,
     headers: authorization ? { authorization } : {},
@@ -366,6 +369,6 @@ export async function v2(method, path, fields = {}, { signal, timeout } = {}) {
 /** Set credentials for the v2 API, which may have its own users. The default is the v3 login. */
 export function useForV2(name, password) {
   const raw = new TextEncoder().encode(`${name}:${password}`);
-  session.v2 = `Basic ${toBase64(raw)}`;
+  session.v2 = { name, authorization: `Basic ${toBase64(raw)}` };
   enter(session.user, session.token);
 }

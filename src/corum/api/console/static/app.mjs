@@ -1,6 +1,6 @@
 // The application shell: navigation, login state, theme and error messages.
 
-import { requireLogin, logOut, onLogin, currentUser } from "./api.mjs";
+import { requireLogin, logOut, onLogin, loginName } from "./api.mjs";
 import * as clients from "./clients.mjs";
 import * as coordination from "./coordination.mjs";
 import { button, h, icon, state, notify } from "./dom.mjs";
@@ -102,7 +102,7 @@ async function begin() {
 }
 
 function showSession() {
-  const user = currentUser();
+  const user = loginName();
   const leaving = async () => {
     if (!(await mayLeave())) return null;
     logOut();
