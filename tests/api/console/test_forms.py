@@ -1,6 +1,6 @@
 """The console's forms and logins, each on a new cluster."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from urllib.parse import urljoin
 
 import pytest
@@ -199,6 +199,16 @@ def test_a_v2_edit_survives_a_login(page: Page) -> None:
     page.sees("edited")
 
 
+def test_cancel_does_not_show_a_v2_value_that_the_user_may_not_read(page: Page) -> None:
+    log_in_to_v2_alone(page)
+    page.click("Edit")
+    page.click("v2 login…")
+    log_in(page, V2_PROMPT, user="nobody")
+    page.sees("Insufficient credentials")
+    page.click("Cancel")
+    assert not page.tab.get_by_text("private").count()
+
+
 def test_a_v2_login_repeats_a_pending_read(page: Page) -> None:
     put_v2(page, "keys/a?value=private")
     refuse_v2_guests(page)
@@ -291,6 +301,17 @@ def test_a_late_v2_save_keeps_the_edit_of_another_node(page: Page) -> None:
     page.sees("second")
 
 
+def test_a_late_v2_save_keeps_a_newer_value(page: Page) -> None:
+    held = start_slow_v2_save(page)
+    answer = held[0].fetch()
+    after_newer = f"waitIndex={answer.json()['node']['modifiedIndex'] + 2}"
+    with page.tab.expect_request(lambda request: after_newer in request.url):
+        put_v2(page, "keys/a?value=newer")
+    held[0].fulfill(response=answer)
+    page.sees("Modified at index")
+    assert page.tab.get_by_text("newer").count()
+
+
 def test_a_late_v3_save_keeps_the_next_edit(page: Page, client: corum.Client) -> None:
     client.put("a", "old")
     page.go("#/keys?key=a")
@@ -317,6 +338,74 @@ def test_a_late_v3_save_keeps_the_next_edit(page: Page, client: corum.Client) ->
     assert page.field("Value").input_value() == "second"
 
 
+def save_with_slow_read(page: Page, client: corum.Client) -> Callable[[], None]:
+    """Save key `a` and close its editor. Return a function that ends the read after the save."""
+    client.put("a", "old")
+    page.go("#/keys?key=a")
+    page.click("Edit")
+    page.fill("Value", "first")
+    save = page.tab.get_by_role("button", name="Save").element_handle()
+    held = []
+
+    def hold_read(route: Route) -> None:
+        if "range_end" in route.request.post_data:
+            route.continue_()
+        else:
+            held.append((route, route.fetch()))
+
+    def deliver() -> None:
+        route, answer = held[0]
+        route.fulfill(response=answer)
+        until(lambda: save.evaluate("(button) => !button.disabled"))
+
+    page.tab.route("**/v3/kv/range", hold_read)
+    page.click("Save")
+    until(lambda: page.run("true") and held)
+    page.click("Cancel")
+    return deliver
+
+
+def test_a_late_read_after_a_save_keeps_the_next_edit(page: Page, client: corum.Client) -> None:
+    deliver = save_with_slow_read(page, client)
+    page.click("Edit")
+    page.fill("Value", "second")
+    deliver()
+    assert page.field("Value").count()
+    assert page.field("Value").input_value() == "second"
+
+
+def test_a_late_read_after_a_save_keeps_a_newer_value(page: Page, client: corum.Client) -> None:
+    deliver = save_with_slow_read(page, client)
+    client.put("a", "newer")
+    page.sees("newer")
+    deliver()
+    assert page.tab.get_by_text("newer").count()
+
+
+@pytest.mark.parametrize(
+    ("address", "saves"), [("#/v2?path=/a", "**/v2/keys/a"), ("#/keys?key=a", "**/v3/kv/txn")]
+)
+def test_an_editor_takes_no_input_until_its_save_fails(
+    page: Page, client: corum.Client, address: str, saves: str
+) -> None:
+    client.put("a", "old")
+    put_v2(page, "keys/a?value=old")
+    page.go(address)
+    page.click("Edit")
+    page.fill("Value", "new")
+    held = hold_requests(page, saves)
+    with page.tab.expect_request(lambda request: "value" in (request.post_data or "")) as save:
+        page.click("Save")
+    page.field("Value").press("x")
+    assert page.field("Value").input_value() == "new"
+    until(lambda: page.run("true") and any(route.request == save.value for route in held))
+    for route in held:
+        route.abort()
+    until(page.tab.get_by_role("button", name="Save").is_enabled)
+    page.field("Value").press("x")
+    assert "x" in page.field("Value").input_value()
+
+
 def test_only_one_v2_save_is_sent_at_a_time(page: Page) -> None:
     """A second one would conflict with the first, and report that nothing was saved."""
     held = start_slow_v2_save(page)
@@ -334,8 +423,9 @@ def test_the_v2_page_hides_its_error_when_the_member_answers_again(page: Page) -
     page.wait("document.getElementById('state').hidden")
 
 
-def test_a_token_that_expired_elsewhere_opens_no_login_without_a_leader(
-    page: Page, cluster: corum.LocalCluster, client: corum.Client
+@pytest.mark.parametrize("is_dialog_open", [False, True])
+def test_a_token_that_expired_elsewhere_needs_no_login_without_a_leader(
+    page: Page, cluster: corum.LocalCluster, client: corum.Client, is_dialog_open: bool
 ) -> None:
     client.put("a", "readable")
     other = cluster.add("m2").client_url
@@ -343,9 +433,13 @@ def test_a_token_that_expired_elsewhere_opens_no_login_without_a_leader(
     turn_on(page, "secret")
     page.sees("Clients must log in.")
     expired = {"code": 16, "message": "etcdserver: invalid auth token"}
-    cluster.kill("m2")
     page.tab.route(f"{other}/v3/**", lambda route: route.fulfill(status=401, json=expired))
+    if is_dialog_open:
+        page.go("#/members")
+        page.sees("This cluster requires authentication.")
+    cluster.kill("m2")
     page.sees("your login has expired on other members")
+    page.wait("!document.querySelector('dialog')")
     page.go("#/keys?key=a")
     page.sees("readable")
     assert not page.tab.locator("dialog").count()

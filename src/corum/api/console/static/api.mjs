@@ -26,7 +26,7 @@ export const currentUser = () => session.user;
 /** The v3 user, or else the v2 user. */
 export const loginName = () => session.user ?? session.v2?.name;
 
-/** Set the function that prompts for a login. Its promise resolves when the login changes. */
+/** Set the function that prompts for a login. Its promise resolves when the prompt closes. */
 export const onLogin = (prompt) => (promptLogin = prompt);
 
 /** A failed request; `message` is etcd's error text. */
@@ -49,7 +49,7 @@ export const isCertificateRefused = (error) => /^CommonName of client/.test(erro
 
 export const isDenied = (error) => /permission denied/.test(error.message);
 
-/** Wait for a token other than `token`. Concurrent calls share one login dialog. */
+/** Prompt for a token other than `token`. Concurrent calls share one login dialog. */
 async function waitForLogin(token, cause) {
   if (token !== session.token) return;
   pendingLogin ??= promptLogin(cause).finally(() => (pendingLogin = null));
@@ -92,7 +92,8 @@ async function authorized(path, request, { root = ROOT, signal, timeout } = {}) 
     const error = await errorOf(answer);
     if (!needsLogin(error) && !(root === ROOT && isCertificateRefused(error))) throw error;
     // A token expires on each member separately, and without a leader no login can replace it.
-    if (root !== ROOT && (await isLeaderless())) throw error;
+    error.isFromOtherMember = root !== ROOT;
+    if (error.isFromOtherMember && (await isLeaderless())) throw error;
     await waitForLogin(token, error);
   }
 }

@@ -11,6 +11,16 @@ export function draft(form) {
   return form;
 }
 
+/** Run `save` while only "Cancel" works in `form`. Later input would be lost when it closes. */
+export async function whileSaving(form, save) {
+  const lock = (isOn) => {
+    form.querySelector("footer .primary").disabled = isOn;
+    for (const part of form.querySelectorAll(":scope > :not(footer)")) part.inert = isOn;
+  };
+  lock(true);
+  await save().finally(() => lock(false));
+}
+
 /** Mark `form` as saved. */
 export const saved = (form) => edited.delete(form);
 

@@ -3,7 +3,7 @@
 import { call, changeIfSame } from "./api.mjs";
 import { parsed, shown, toBase64 } from "./bytes.mjs";
 import { button, card, fieldOf, h, note, notify, valuesOf } from "./dom.mjs";
-import { draft, saved } from "./drafts.mjs";
+import { draft, saved, whileSaving } from "./drafts.mjs";
 import { hexId, idOf } from "./numbers.mjs";
 import { valueField, valueView } from "./value.mjs";
 
@@ -51,16 +51,15 @@ export function editor({ key, prefix, record, value, done, cancel }) {
     };
     if (refused) {
       await held.release();
-      return conflict.replaceChildren(conflictOf(refused.theirs, put, end));
+      return conflict.replaceChildren(conflictOf(refused.theirs, save, end));
     }
     notify("Saved");
     return end();
   };
-  const onsubmit = async (event) => {
+  const save = (known) => whileSaving(form, () => put(known));
+  const onsubmit = (event) => {
     event.preventDefault();
-    const [go] = form.querySelectorAll("footer .primary");
-    go.disabled = true;
-    await put(record).finally(() => (go.disabled = false));
+    return save(record);
   };
   const form = h(
     "form",

@@ -3,7 +3,7 @@
 import { changeIfSame, get, watch } from "./api.mjs";
 import { shortened, shown } from "./bytes.mjs";
 import { ask, button, card, facts, h, note, notify } from "./dom.mjs";
-import { mayLeave } from "./drafts.mjs";
+import { isUnsaved, mayLeave } from "./drafts.mjs";
 import { editor } from "./editor.mjs";
 import { hexId } from "./numbers.mjs";
 import { historyCard } from "./historycard.mjs";
@@ -47,10 +47,14 @@ export async function keyView(place, key, { signal, close }) {
   };
   const cancel = async () => (await mayLeave()) && look();
   const read = async (isOpen = false) => {
+    const before = now;
     const { record, revision } = await get(key, {}, { signal });
-    now = record;
-    known = BigInt(revision);
-    look();
+    // During the read, the watch may deliver a newer record, and the user may start an edit.
+    if (now === before) {
+      now = record;
+      known = BigInt(revision);
+    }
+    if (!isUnsaved()) look();
     drawPast(isOpen);
   };
   let history = null;

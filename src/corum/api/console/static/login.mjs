@@ -14,7 +14,7 @@ openssl pkcs12 -export -in console.crt -inkey console.key -out console.p12
 etcdctl user add admin
 etcdctl user grant-role admin root`;
 
-/** Resolves when the login changes. The page stays below the dialog, so no edit is lost. */
+/** Resolves when the dialog closes. The page stays below it, so no edit is lost. */
 export function login(cause) {
   if (cause && isCertificateRefused(cause)) return explainCertificate();
   return new Promise((done) => {
@@ -57,7 +57,11 @@ export function login(cause) {
     };
     // Turning authentication on or off changes the login too, possibly below this dialog.
     window.addEventListener("session", close, { once: true });
-    showWhileLeaderless(outage);
+    pollLeader(dialog, (hasLeader) => {
+      outage.hidden = hasLeader;
+      // No login can succeed, but this member may still accept the token.
+      if (!hasLeader && cause?.isFromOtherMember) close();
+    });
   });
 }
 
@@ -68,9 +72,9 @@ function openDialog(kind, ...content) {
   return dialog;
 }
 
-async function showWhileLeaderless(warning) {
-  while (warning.isConnected) {
-    if (!document.hidden) warning.hidden = !(await isLeaderless());
+async function pollLeader(dialog, report) {
+  while (dialog.isConnected) {
+    if (!document.hidden) report(!(await isLeaderless()));
     await pause(REFRESH_MS);
   }
 }

@@ -15,7 +15,7 @@ import {
   notify,
   valuesOf,
 } from "./dom.mjs";
-import { draft } from "./drafts.mjs";
+import { draft, whileSaving } from "./drafts.mjs";
 import { duration } from "./numbers.mjs";
 import { go, hrefOf, whenChanged } from "./route.mjs";
 import { valueField, valueView } from "./value.mjs";
@@ -65,11 +65,12 @@ const nameOf = (path) => path.slice(path.lastIndexOf("/") + 1);
 
 /** Show a node, and start again after each login. An edit is kept. */
 function follow(body, path, openLogin, signal) {
-  const held = { path, node: null, isEditing: false };
+  const held = { path, node: null, isEditing: false, isRefused: false };
   let running = null;
   const refused = (error) => {
     running.abort();
-    if (!held.isEditing) body.replaceChildren(crumbs(path));
+    held.isRefused = true;
+    if (!held.isEditing) draw(body, held);
     openLogin(error);
   };
   const start = () => {
@@ -97,6 +98,7 @@ function poll(body, held, refused, signal) {
         held.node = null;
         ({ index } = error);
       }
+      held.isRefused = false;
       if (!held.isEditing) draw(body, held);
       changed = change(held.node ? path : parentOf(path), index, expires(held.node), signal);
     },
@@ -154,6 +156,7 @@ const hiddenOf = (node) => nameOf(node.key ?? "").startsWith("_") && badge("hidd
 
 function draw(body, held) {
   const { path, node } = held;
+  if (held.isRefused) return body.replaceChildren(crumbs(path));
   const foot = (...more) => h("footer", { class: "bar" }, more, createButtons(path));
   const parts = !node
     ? [note("This node does not exist.", "empty"), foot()]
@@ -179,8 +182,10 @@ function rowsOf({ nodes = [] }) {
 
 function leaf(body, held) {
   const { node } = held;
-  const look = (saved = held.node) => {
-    Object.assign(held, { node: saved, isEditing: false });
+  const look = (saved) => {
+    // The poll may have read a later change or a deletion already.
+    if (saved && held.node && saved.modifiedIndex > held.node.modifiedIndex) held.node = saved;
+    held.isEditing = false;
     draw(body, held);
   };
   const edit = () => {
@@ -211,24 +216,23 @@ function editor(node, done) {
     inputmode: "numeric",
     pattern: "[0-9]*",
   };
-  const save = h("button", { class: "primary" }, "Save");
-  const onsubmit = async (event) => {
-    event.preventDefault();
+  const put = async (form) => {
     const value = textOf(field.value());
     if (value === null) throw new Error("v2 values must be text.");
-    const fields = { value, ttl: valuesOf(event.target).ttl, prevIndex: node.modifiedIndex };
-    save.disabled = true;
+    const fields = { value, ttl: valuesOf(form).ttl, prevIndex: node.modifiedIndex };
     try {
       const saved = await v2("PUT", node.key, fields);
-      if (save.isConnected) done(saved.node); // otherwise another editor may be open
+      if (form.isConnected) done(saved.node); // otherwise another editor may be open
     } catch (error) {
       if (error.code !== COMPARE_FAILED) throw error;
       throw new Error(
         "Another client changed this node. Your changes were not saved: copy them, then cancel to reload.",
       );
-    } finally {
-      save.disabled = false;
     }
+  };
+  const onsubmit = (event) => {
+    event.preventDefault();
+    return whileSaving(event.target, () => put(event.target));
   };
   return h(
     "form",
@@ -238,7 +242,7 @@ function editor(node, done) {
     h(
       "footer",
       { class: "bar" },
-      save,
+      h("button", { class: "primary" }, "Save"),
       button("Cancel", () => done()),
     ),
   );
