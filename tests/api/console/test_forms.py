@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from urllib.parse import urljoin
 
 import pytest
-from playwright.sync_api import Browser, Route
+from playwright.sync_api import APIResponse, Browser, Route, WebSocketRoute
 
 import corum
 from support.servers import free_port
@@ -338,13 +338,8 @@ def test_a_late_v3_save_keeps_the_next_edit(page: Page, client: corum.Client) ->
     assert page.field("Value").input_value() == "second"
 
 
-def save_with_slow_read(page: Page, client: corum.Client) -> Callable[[], None]:
-    """Save key `a` and close its editor. Return a function that ends the read after the save."""
-    client.put("a", "old")
-    page.go("#/keys?key=a")
-    page.click("Edit")
-    page.fill("Value", "first")
-    save = page.tab.get_by_role("button", name="Save").element_handle()
+def hold_reads(page: Page) -> list[tuple[Route, APIResponse]]:
+    """Hold the answers to reads of single keys."""
     held = []
 
     def hold_read(route: Route) -> None:
@@ -353,12 +348,24 @@ def save_with_slow_read(page: Page, client: corum.Client) -> Callable[[], None]:
         else:
             held.append((route, route.fetch()))
 
+    page.tab.route("**/v3/kv/range", hold_read)
+    return held
+
+
+def save_with_slow_read(page: Page, client: corum.Client) -> Callable[[], None]:
+    """Save key `a` and close its editor. Return a function that ends the read after the save."""
+    client.put("a", "old")
+    page.go("#/keys?key=a")
+    page.click("Edit")
+    page.fill("Value", "first")
+    save = page.tab.get_by_role("button", name="Save").element_handle()
+    held = hold_reads(page)
+
     def deliver() -> None:
         route, answer = held[0]
         route.fulfill(response=answer)
         until(lambda: save.evaluate("(button) => !button.disabled"))
 
-    page.tab.route("**/v3/kv/range", hold_read)
     page.click("Save")
     until(lambda: page.run("true") and held)
     page.click("Cancel")
@@ -380,6 +387,46 @@ def test_a_late_read_after_a_save_keeps_a_newer_value(page: Page, client: corum.
     page.sees("newer")
     deliver()
     assert page.tab.get_by_text("newer").count()
+
+
+@pytest.mark.parametrize(("events", "shown"), [(1, "mine"), (3, "This key does not exist.")])
+def test_the_newer_of_a_read_and_a_late_watch_is_shown(
+    page: Page, client: corum.Client, events: int, shown: str
+) -> None:
+    late = []
+
+    def hold_events(socket: WebSocketRoute) -> None:
+        server = socket.connect_to_server()
+
+        def create(request: str) -> None:
+            if "range_end" not in request:  # the key's watch, not the list's
+                server.on_message(lambda message: late.append((socket, message)))
+            server.send(request)
+
+        socket.on_message(create)
+
+    page.tab.route_web_socket("**/v3/watch", hold_events)
+    page.tab.reload()
+    page.sees("Turn on…")
+    page.go("#/keys?key=a")
+    page.click("Create")
+    page.fill("Value", "mine")
+    until(lambda: page.run("true") and late)  # the watch is created
+    first = client.put("a", "theirs").header.revision
+    until(lambda: page.run("true") and len(late) == 2)
+    page.click("Save")
+    held = hold_reads(page)
+    page.click("Overwrite")
+    until(lambda: page.run("true") and held and len(late) == 3)
+    client.delete("a")
+    until(lambda: page.run("true") and len(late) == 4)
+    for socket, message in late[: events + 1]:
+        socket.send(message)
+    page.sees(f"revision {first + events - 1} while you were editing")
+    route, answer = held[0]
+    route.fulfill(response=answer)
+    page.wait("!document.querySelector('textarea')")
+    assert page.tab.get_by_text(shown).count()
 
 
 @pytest.mark.parametrize(
@@ -404,6 +451,22 @@ def test_an_editor_takes_no_input_until_its_save_fails(
     until(page.tab.get_by_role("button", name="Save").is_enabled)
     page.field("Value").press("x")
     assert "x" in page.field("Value").input_value()
+
+
+def test_a_field_keeps_the_focus_in_a_failed_save(page: Page) -> None:
+    put_v2(page, "keys/a?value=old")
+    held = hold_requests(page, "**/v2/keys/a")
+    page.go("#/v2?path=/a")
+    page.click("Edit")
+    page.fill("ttl", "6")
+    page.tab.keyboard.press("Enter")
+    until(lambda: page.run("true") and held)
+    for _ in range(2):  # the browser checks the focus at the end of a frame
+        page.run("new Promise(requestAnimationFrame)")
+    held[0].abort()
+    page.sees("cannot be reached")
+    page.tab.keyboard.press("0")
+    assert page.tab.locator("[name=ttl]").input_value() == "60"
 
 
 def test_only_one_v2_save_is_sent_at_a_time(page: Page) -> None:

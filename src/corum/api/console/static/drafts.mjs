@@ -13,9 +13,12 @@ export function draft(form) {
 
 /** Run `save` while only "Cancel" works in `form`. Later input would be lost when it closes. */
 export async function whileSaving(form, save) {
+  // A disabled or inert field loses the focus, so typing would trigger the page's shortcuts.
+  const fields = form.querySelectorAll(":read-write");
+  const buttons = form.querySelectorAll(".primary, :not(footer) > button, [type=file]");
   const lock = (isOn) => {
-    form.querySelector("footer .primary").disabled = isOn;
-    for (const part of form.querySelectorAll(":scope > :not(footer)")) part.inert = isOn;
+    for (const field of fields) field.readOnly = isOn;
+    for (const button of buttons) button.disabled = isOn;
   };
   lock(true);
   await save().finally(() => lock(false));

@@ -22,7 +22,7 @@ export async function keyView(place, key, { signal, close }) {
   const past = h("div", { class: "history" });
   const back = button("Back", close, { class: "quiet back" });
   let now = null; // the latest known record
-  let known = 0n; // the store's revision when it was read
+  let known = 0n; // the store's revision when it was read or changed
   let isEditing = false;
 
   const look = () => {
@@ -47,10 +47,10 @@ export async function keyView(place, key, { signal, close }) {
   };
   const cancel = async () => (await mayLeave()) && look();
   const read = async (isOpen = false) => {
-    const before = now;
+    const before = known;
     const { record, revision } = await get(key, {}, { signal });
     // During the read, the watch may deliver a newer record, and the user may start an edit.
-    if (now === before) {
+    if (known === before || BigInt(revision) > known) {
       now = record;
       known = BigInt(revision);
     }
@@ -73,6 +73,7 @@ export async function keyView(place, key, { signal, close }) {
     const { isDelete, record } = events.at(-1);
     if (BigInt(record.mod_revision) <= known) return; // already shown
     now = isDelete ? null : record;
+    known = BigInt(record.mod_revision);
     history.outdated();
     if (!isEditing) return look();
     warning.textContent = `This key changed at revision ${record.mod_revision} while you were editing.`;
