@@ -496,13 +496,15 @@ def test_a_token_that_expired_elsewhere_needs_no_login_without_a_leader(
     turn_on(page, "secret")
     page.sees("Clients must log in.")
     expired = {"code": 16, "message": "etcdserver: invalid auth token"}
+    if not is_dialog_open:
+        cluster.kill("m2")
     page.tab.route(f"{other}/v3/**", lambda route: route.fulfill(status=401, json=expired))
     if is_dialog_open:
         page.go("#/members")
         page.sees("This cluster requires authentication.")
-    cluster.kill("m2")
+        cluster.kill("m2")
+        page.wait("!document.querySelector('dialog')")
     page.sees("your login has expired on other members")
-    page.wait("!document.querySelector('dialog')")
     page.go("#/keys?key=a")
     page.sees("readable")
     assert not page.tab.locator("dialog").count()
