@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support import production
+from support import homes, production
 from support.servers import Program, free_port
 from support.waiting import WAIT_S
 
@@ -25,7 +25,7 @@ def context_of(cluster: production.Production, name: str | None) -> ssl.SSLConte
     return context
 
 
-def test_a_certificate_without_a_common_name_must_log_in(
+def test_a_plain_member_logs_no_certificate_in_over_json(
     our_program: Program, tmp_path: Path
 ) -> None:
     with production.running(tmp_path, programs=[our_program]) as cluster:
@@ -33,10 +33,45 @@ def test_a_certificate_without_a_common_name_must_log_in(
         member.context = context_of(cluster, "")
         for path in ("/v3/kv/put", "/v3/kv/range", "/v3/maintenance/status"):
             assert b"user name is empty" in member.http("POST", path, b'{"key": "aw=="}')[1]
+        nameless, member.context = member.context, context_of(cluster, "root")
+        assert member.http("POST", "/v3/kv/put", b'{"key": "aw=="}')[0] == 400, "as in etcd"
+        member.context = nameless
         login = json.dumps({"name": "root", "password": production.PASSWORD}).encode()
         token = json.loads(member.http("POST", "/v3/auth/authenticate", login)[1])["token"]
         headers = {"Authorization": token}
         assert member.http("POST", "/v3/kv/put", b'{"key": "aw=="}', headers=headers)[0] == 200
+
+
+def test_in_a_home_a_certificate_logs_in_programs_but_no_web_page(tmp_path: Path) -> None:
+    with homes.Machines(tmp_path) as machines:
+        machines.found("m1")
+        machines.settle("m1")
+        app = tmp_path / "app"
+        homes.ok("access", "add", "app", "--prefix", "k", "--output", app, *machines.at("m1"))
+        context = ssl.create_default_context(cafile=app / "ca.crt")
+        context.load_cert_chain(app / "client.crt", app / "client.key")
+
+        def status(verb: str, path: str, key: str, headers: dict[str, str]) -> int:
+            port = machines.ports["m1"]
+            with closing(HTTPSConnection("127.0.0.1", port, timeout=WAIT_S, context=context)) as to:
+                to.request(verb, path, key and json.dumps({"key": key}), headers)
+                return to.getresponse().status
+
+        socket = {
+            "Connection": "upgrade",
+            "Upgrade": "websocket",
+            "Sec-WebSocket-Version": "13",
+            "Sec-WebSocket-Key": "A" * 22 + "==",
+        }
+        assert status("POST", "/v3/kv/put", "aw==", {}) == 200
+        assert status("POST", "/v3/kv/put", "eA==", {}) == 403
+        assert status("POST", "/v3/kv/put", "aw==", {"Authorization": "wrong.1"}) == 401
+        assert status("GET", "/v3/watch", "", socket) == 101
+        for page in ({"Origin": machines.url("m1")}, {"Sec-Fetch-Site": "same-origin"}):
+            assert status("POST", "/v3/kv/put", "aw==", page) == 400
+            assert status("GET", "/v3/watch", "", socket | page) == 400
+            assert status("GET", "/v2/members", "", page) == 400
+        assert "GATEWAY" not in (tmp_path / "m1/etcd.env").read_text(), "older homes lack it too"
 
 
 @pytest.mark.parametrize("demanded", [True, False])

@@ -140,6 +140,7 @@ def rules_of(config: Config) -> Rules:
         config.cors or (ALL if "cors" in config.given else ()),
         config.host_whitelist or (ALL if "host-whitelist" in config.given else ()),
         gateway=config.enable_grpc_gateway,
+        certificate_login=config.gateway_cert_auth and config.client_cert_auth,
         console=config.enable_console,
         pprof=config.enable_pprof,
         metrics=config.enable_client_metrics,

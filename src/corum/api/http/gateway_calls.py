@@ -39,7 +39,7 @@ NAME_IGNORED: Final = (
     "CommonName of client sending a request against gateway will be ignored "
     "and not used as expected"
 )
-"""The error for clients whose certificate names a user. The gateway accepts only tokens."""
+"""etcd's error for clients whose certificate names a user: its gateway accepts only tokens."""
 
 
 class Gateway:
@@ -52,7 +52,9 @@ class Gateway:
         http: Answers,
         transport: Transport,
         emulated: Emulated,
+        certificate_login: bool,
     ) -> None:
+        self._refuses_names = services.config.client_cert_auth and not certificate_login
         self._services = services
         self._admission: Admission = services.admission
         self._out: Outbox = services.out
@@ -74,11 +76,7 @@ class Gateway:
         if refusal is not None:
             self._http.answer(call, refusal)
             return
-        if (
-            self._services.config.client_cert_auth
-            and self._services.auth.enabled
-            and peer.common_name
-        ):
+        if self._refuses_names and self._services.auth.enabled and peer.common_name:
             self._http.answer(call, text_answer(400, NAME_IGNORED))
             return
         assert method is not None

@@ -14,7 +14,7 @@ from corum import errors
 from corum._transport import Peer, Transport
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, profiling, reports, status
-from corum.api.http.gateway_calls import Gateway
+from corum.api.http.gateway_calls import NAME_IGNORED, Gateway
 from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import (
     BAD_ESCAPE,
@@ -38,6 +38,7 @@ from corum.api.v2.forms import PREFIX as KEYS
 from corum.api.v2.keys import Keys
 from corum.api.v2.security import PREFIX as SECURITY
 from corum.api.v2.security import Security
+from corum.common.browsers import is_browser
 from corum.common.values import KIB, value
 from corum.common.versions import Emulated
 from corum.server import policies
@@ -55,6 +56,10 @@ Headers = Sequence[tuple[str, str]]
 V2_VERBS: Final = frozenset(("GET", "HEAD", "PUT", "POST", "DELETE"))
 V2_DOCUMENT_MAX: Final = 256 * KIB
 """Size limit for a v2 member, user or role document."""
+PAGE_REFUSED: Final = (
+    f"{NAME_IGNORED}, because the request looks like a web page's. In a browser, use `corum "
+    "console`. A program must send none of the headers Origin, Sec-Fetch-Site and Accept-Language."
+)
 
 
 @value
@@ -64,6 +69,8 @@ class Rules:
     cors: Sequence[str] = ()
     host_whitelist: Sequence[str] = ()
     gateway: bool = True
+    certificate_login: bool = False
+    """Whether the gateway logs programs in by their certificates, which etcd refuses."""
     console: bool = True
     pprof: bool = False
     metrics: bool = True
@@ -81,6 +88,12 @@ class Rules:
 def _is_metrics(path: str) -> bool:
     """Whether the path serves metrics or profiles."""
     return path in ("/metrics", "/debug/vars") or path.startswith("/debug/pprof")
+
+
+def _is_page_with_certificate(path: str, headers: Headers, peer: Peer) -> bool:
+    """Whether a web page calls an API with a user's certificate, which a browser sends unasked."""
+    is_api = path.startswith("/v2/") or gateway.is_gateway(path)
+    return is_api and bool(peer.common_name) and is_browser(dict(headers))
 
 
 def _authorization(headers: Headers) -> str:
@@ -125,7 +138,7 @@ class HttpRouter:
         self._security = Security(services.v2, self, self._access)
         self._keys = Keys(services, self, transport, self._access)
         self._admin = Admin(services, self)
-        self._gateway = Gateway(services, calls, self, transport, emulated)
+        self._gateway = Gateway(services, calls, self, transport, emulated, rules.certificate_login)
         self._reports = reports.Reports(services, self.answer, calls.audit)
         self._meter: Meter = services.meter
         services.monitoring.set_constants(emulated, rules.features)
@@ -182,6 +195,8 @@ class HttpRouter:
         elif (cleaned := clean_path(decoded := unescaped(path))) != decoded:
             where = quote(cleaned, safe="/$&+,:;=@")
             self.answer(call, moved(verb, f"{where}?{query}" if query else where))
+        elif self._rules.certificate_login and _is_page_with_certificate(path, headers, peer):
+            self.answer(call, text_answer(400, PAGE_REFUSED))
         elif path.startswith("/v2/") and self._rules.v2:
             self._v2(HttpRequest(call, verb, path, query, headers, body, peer))
         elif gateway.is_gateway(path) and self._rules.gateway:
