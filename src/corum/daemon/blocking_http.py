@@ -54,6 +54,4 @@ def ask_all(
                 elif kind == _transport.RESPONSE_END:
                     url = calls.pop(call)
                     if rest[0] == 0:
-                        left = until - time.monotonic()
                         yield url, Answer(*heads[call], b"".join(chunks[call]))
-                        until = time.monotonic() + left  # the caller's time does not count

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Generator, Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from corum import _transport
@@ -19,7 +18,6 @@ from corum.membership.bootstrap import (
     difference,
 )
 from corum.membership.members import Member
-from corum.peer.rules import MIN_VERSION
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 JOIN_MS: Final = 10_000
@@ -36,25 +34,6 @@ class Running:
     members: list[Member]
 
 
-@value
-class Others:
-    """The members that a joining member asks."""
-
-    urls: Sequence[str]
-    tls: _transport.ClientTls | None = None
-    local_address: str | None = None
-
-    def lists(self, timeout_ms: int) -> Generator[Running]:
-        return ask_members(self.urls, self.tls, timeout_ms, self.local_address)
-
-    def have_removed(self, cluster: int, member: int) -> bool:
-        """A request without a recipient opens no stream, but it gets 410 for a removed id."""
-        path = f"/raft/stream/message/{member:x}"
-        headers = [(CLUSTER_ID, f"{cluster:x}"), ("x-server-version", MIN_VERSION)]
-        answers = ask_all(self.urls, path, JOIN_MS, self.tls, self.local_address, headers=headers)
-        return any(answer.status == 410 for _, answer in answers)
-
-
 def join(
     mine: FirstList,
     version: str,
@@ -66,40 +45,17 @@ def join(
 
     `version` is the newest cluster version that this member understands.
     """
-    first = first_that_fits(mine, Others(_others(mine), tls, local_address), resolve)
+    running = next(ask_members(_others(mine), tls, JOIN_MS, local_address), None)
+    if running is None:
+        raise BootstrapError(
+            "cannot fetch cluster info from peer urls: "
+            "could not retrieve cluster information from the given URLs"
+        )
+    if len(running.members) != len(mine.members):
+        raise _refused(running, "member count is unequal")
     known_version = cluster_version(_others(mine), tls, local_address)
     if known_version is not None and major_minor(version) < major_minor(known_version):
         raise BootstrapError("incompatible with current running cluster")
-    return first
-
-
-def first_that_fits(mine: FirstList, others: Others, resolve: Resolve) -> FirstList:
-    """Try each answer, because a member that is behind reports an outdated list."""
-    refusal = BootstrapError(
-        "cannot fetch cluster info from peer urls: "
-        "could not retrieve cluster information from the given URLs"
-    )
-    heard: list[Running] = []
-    with closing(others.lists(JOIN_MS)) as answers:
-        for running in answers:
-            heard.append(running)
-            try:
-                first = _assign_ids(mine, running, resolve)
-            except BootstrapError as error:
-                refusal = error
-                continue
-            heard += others.lists(ASK_MS)  # the list that fits may be the outdated one
-            is_agreed = all(first.local in (m.id for m in one.members) for one in heard)
-            if is_agreed or not others.have_removed(first.cluster, first.local):
-                for one in heard:
-                    _check_never_ran(first.local, one)
-                return first
-    raise refusal
-
-
-def _assign_ids(mine: FirstList, running: Running, resolve: Resolve) -> FirstList:
-    if len(running.members) != len(mine.members):
-        raise _refused(running, "member count is unequal")
     left = list(running.members)
     members: list[Member] = []
     local = MemberId(0)
@@ -111,6 +67,7 @@ def _assign_ids(mine: FirstList, running: Running, resolve: Resolve) -> FirstLis
         if member.id == mine.local:
             local = known.id
         members.append(known)
+    _check_never_ran(local, running)
     return FirstList(running.cluster, local, tuple(members))
 
 
@@ -157,7 +114,7 @@ def ask_members(
     tls: _transport.ClientTls | None,
     timeout_ms: int,
     local_address: str | None = None,
-) -> Generator[Running]:
+) -> Iterator[Running]:
     """Yield each URL's view of the cluster, in the order in which the answers arrive."""
     for _, answer in ask_all(urls, "/members", timeout_ms, tls, local_address):
         if (running := parse_members(answer)) is not None:

@@ -142,11 +142,6 @@ def _on_forget_leader(raft: Raft, msg: Message) -> None:
 # Elections
 
 
-def _on_poll_resp(raft: Raft, msg: Message) -> None:
-    if raft.leader == NO_MEMBER and raft.poll and raft.poll.record(msg.sender, not msg.reject):
-        raft.stalled_at = raft.log.committed
-
-
 def _on_pre_vote_resp(raft: Raft, msg: Message) -> None:
     result = raft.record_vote(msg.sender, not msg.reject)
     if result == VoteResult.WON:
@@ -176,7 +171,6 @@ FOLLOWER: Handlers = _FROM_LEADER | {
     MessageType.TIMEOUT_NOW: _on_timeout_now,
     MessageType.READ_INDEX: _on_read_index,
     MessageType.READ_INDEX_RESP: _on_read_index_resp,
-    MessageType.PRE_VOTE_RESP: _on_poll_resp,
 }
 PRE_CANDIDATE: Handlers = _FROM_LEADER | {
     MessageType.PROP: _refuse_proposal,

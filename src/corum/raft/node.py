@@ -153,18 +153,12 @@ class RawNode:
             if msg.type in _LOCAL:
                 raise StepLocalMessage("raft: cannot step raft local message")
             is_unknown = msg.sender not in self.raft.progress and msg.sender != self.raft.id
-            if is_unknown and msg.type in _ANSWERS and not self._answers_poll(msg):
+            if is_unknown and msg.type in _ANSWERS:
                 raise StepPeerNotFound("raft: cannot step as peer not found")
             if not msg.term and msg.type not in WITHOUT_TERM:
                 # Term 0 skips the term checks, so peers may not use it.
                 raise MessageInvalid(f"{msg.type.name} without a term")
         self.raft.step(msg)
-
-    def _answers_poll(self, msg: Message) -> bool:
-        poll = self.raft.poll
-        if poll is None or msg.type != MessageType.PRE_VOTE_RESP:
-            return False
-        return msg.sender in poll.asked
 
     def campaign(self) -> None:
         """Start an election, unless this member is the leader or is not eligible."""
@@ -293,11 +287,6 @@ class RawNode:
     def election_elapsed(self) -> int:
         """On a follower, the ticks since it last heard from the leader."""
         return self.raft.election_elapsed
-
-    @property
-    def must_apply_to_campaign(self) -> bool:
-        """Whether only an unapplied change of members keeps this member from being elected."""
-        return self.log.applied < self.log.committed == self.raft.stalled_at
 
     @property
     def uncommitted_bytes(self) -> int:

@@ -38,7 +38,6 @@ from corum.raft.messages import (
     SoftState,
     payload_bytes,
 )
-from corum.raft.poll import Poll, unapplied_changes
 from corum.raft.progress import Inflights, Progress
 from corum.raft.read_index import PendingReads
 
@@ -53,6 +52,8 @@ if TYPE_CHECKING:
 
 _EXTENSION_TIMEOUTS_MAX = 2
 """The maximum extension of an election, in timeouts, while the candidate persists its vote."""
+_SCAN_BYTES_MAX = 1024 * 1024
+"""Bytes read at a time when scanning committed entries for configuration changes."""
 
 
 class Roles:
@@ -81,7 +82,6 @@ class Raft:
     __slots__ = (
         "_handlers",
         "_randomized_ticks",
-        "_refused_at",
         "_roles",
         "acknowledged",
         "after_append",
@@ -97,13 +97,11 @@ class Raft:
         "peers",
         "pending_conf_index",
         "pending_reads",
-        "poll",
         "postponed_reads",
         "progress",
         "read_states",
         "role",
         "role_changes",
-        "stalled_at",
         "term",
         "uncommitted_bytes",
         "vote",
@@ -132,9 +130,6 @@ class Raft:
         self.election_elapsed = 0
         self._randomized_ticks = config.election_ticks
         self.acknowledged = 0  # last index acknowledged to this term's leader
-        self._refused_at = 0  # commit index when an unapplied change last prevented a campaign
-        self.poll: Poll | None = None
-        self.stalled_at = 0  # commit index when this member last won a poll
         # Leader only.
         self.lead_transferee = NO_MEMBER
         self.uncommitted_bytes = 0  # data appended and not applied; an estimate after elections
@@ -215,7 +210,6 @@ class Raft:
         self._randomized_ticks = election_ticks + self.config.rng.randrange(election_ticks)
         self.lead_transferee = NO_MEMBER
         self.votes = {}
-        self.poll = None
         self.acknowledged = 0
         for member, before in self.progress.items():
             progress = self.new_progress(before.is_learner)
@@ -342,30 +336,23 @@ class Raft:
         """Campaign if this member is eligible. A leadership `transfer` skips the pre-vote."""
         if self.role == Role.LEADER or not self.is_promotable:
             return
-        if next(unapplied_changes(self.log), None) is not None:
-            # After the first timeout, the others may still elect one of themselves.
-            if self._refused_at == self.log.committed and not transfer:
-                self.leader, self.poll = NO_MEMBER, Poll(self.configuration, self.log)
-                self._request_votes(self.poll.asked, MessageType.PRE_VOTE, self.term + 1)
-            self._refused_at = self.log.committed
+        if self._has_unapplied_conf_change():
             return  # the change may remove this member's vote
         if self.config.pre_vote and not transfer:
             self.become_pre_candidate()
             # Ask for votes in the next term. A pre-vote does not change this member's own term.
-            self._request_votes(self.configuration.voters, MessageType.PRE_VOTE, self.term + 1)
+            self._request_votes(MessageType.PRE_VOTE, self.term + 1, b"")
         else:
             self.campaign(CAMPAIGN_TRANSFER if transfer else b"")
 
     def campaign(self, context: bytes = b"") -> None:
         """Enter a new term and ask for votes."""
         self.become_candidate()
-        self._request_votes(self.configuration.voters, MessageType.VOTE, self.term, context)
+        self._request_votes(MessageType.VOTE, self.term, context)
 
-    def _request_votes(
-        self, voters: frozenset[int], kind: MessageType, term: int, context: bytes = b""
-    ) -> None:
+    def _request_votes(self, kind: MessageType, term: int, context: bytes) -> None:
         last_index, last_term = self.log.last_index, self.log.last_term()
-        for member in sorted(voters):
+        for member in sorted(self.configuration.voters):
             if member == self.id:
                 # The candidate's own vote also counts only once it is durable.
                 self.send(Message(_ANSWER_TO[kind], to=member, term=term))
@@ -385,6 +372,16 @@ class Raft:
         """Record a vote and return the result so far. Only a member's first vote counts."""
         self.votes.setdefault(member, granted)
         return self.configuration.vote_result(self.votes)
+
+    def _has_unapplied_conf_change(self) -> bool:
+        log = self.log
+        lo = log.applied + 1
+        while lo <= log.committed:
+            entries = log.slice(lo, log.committed + 1, _SCAN_BYTES_MAX)
+            if any(entry.type for entry in entries):
+                return True
+            lo += len(entries)
+        return False
 
     # Storage and application
 

@@ -35,7 +35,6 @@ from corum.raft import (
 )
 from corum.server.core.commit_race import CommitRace
 from corum.server.core.context import NodeContext
-from corum.server.core.members_in_log import left_alone_at
 from corum.server.core.proposals import Forwarded, Proposals
 from corum.server.core.tasks import NEVER
 
@@ -104,9 +103,8 @@ class Driver:
         snapshots: Installs,
         leadership: Follows,
         read_confirmed: Callable[[bytes, int], None],
-        update_wait: Callable[[], None],
     ) -> None:
-        """The callbacks are `Reads.confirmed` and `CompactionWait.update`."""
+        """`read_confirmed` is `Reads.confirmed`."""
         raft, state, ports = context.raft, context.state, context.ports
         self.raft = raft
         self.storage = storage
@@ -116,7 +114,6 @@ class Driver:
         self._snapshots = snapshots
         self._leadership = leadership
         self._read_confirmed = read_confirmed
-        self._update_wait = update_wait
         self._send = ports.send
         self._local = raft.id
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
@@ -125,12 +122,12 @@ class Driver:
         """STORAGE_APPENDs queued for the next write; see `backlogged`."""
         self._applying: deque[Message] = deque()
         """STORAGE_APPLYs whose entries are not all applied yet, oldest first."""
+        self._unapplied_bytes = 0
         self._outgoing: list[Message] = []
         """Messages that the next `_flush` sends."""
         self._token = 0
         self._streak = 0
         known = storage.initial_state()[0]
-        self._left_alone_at = left_alone_at(storage, known.commit, raft.id)
         self._promised = (known.term, known.vote)
         """Term and vote as last written."""
         self._unsaved: HardState | None = None
@@ -156,13 +153,12 @@ class Driver:
     def backlogged(self) -> bool:
         """Whether too many entries wait to be written or applied to accept more."""
         writes = len(self._waiting) + len(self._in_flight)
-        return writes >= BACKLOG_MAX or self._state.unapplied_bytes >= UNAPPLIED_BYTES_MAX
+        return writes >= BACKLOG_MAX or self._unapplied_bytes >= UNAPPLIED_BYTES_MAX
 
     @property
     def wants_turn(self) -> bool:
         """Whether work is waiting for the next turn."""
-        can_apply = bool(self._applying) and not self._state.awaits_compaction
-        return not self._silent and (can_apply or self.raft.has_ready())
+        return not self._silent and (bool(self._applying) or self.raft.has_ready())
 
     @property
     def _silent(self) -> bool:
@@ -203,24 +199,13 @@ class Driver:
         self._flush()
         if was_applying and not self._silent:
             self._resume()
-        if self._state.replaying:
-            self._replay()
+        while self._applying and self._state.replaying and not self._silent:
+            self._resume()  # the start needs the members, and no client is served yet
         if self._state.conf_state is not self._conf_state or self._state.now_ns >= self.due_ns:
             self._conf_state, self.due_ns = self._state.conf_state, NEVER
             self._is_commit_due = self._unsaved is not None
         if self._is_commit_due and (raft.peers or not self._was_alone):
             self._note_commit()
-
-    def _replay(self) -> None:
-        """Apply the log of a start in one turn, unless that would outrun its compactions."""
-        state, applying = self._state, self._applying
-        while applying and state.replaying and not self._silent:
-            # After --force-new-cluster, the former members must be gone before they can connect.
-            if state.applied_index >= self._left_alone_at:
-                self._update_wait()
-            if state.awaits_compaction:
-                return
-            self._resume()
 
     def _propose_during_write(self, proposals: Proposals) -> None:
         """Submit proposals during a log write, so that this disk does not delay other members."""
@@ -332,7 +317,7 @@ class Driver:
                 self._deliver(message)
             else:
                 self._applying.append(message)
-                self._state.unapplied_bytes += _size_of(message)
+                self._unapplied_bytes += _size_of(message)
         for state in ready.read_states:
             self._read_confirmed(state.context, state.index)
 
@@ -342,13 +327,13 @@ class Driver:
         applying = self._applying
         while applying and applying[0].entries[-1].index <= self._state.applied_index:
             message = applying.popleft()
-            self._state.unapplied_bytes -= _size_of(message)
+            self._unapplied_bytes -= _size_of(message)
             self._deliver(message)
 
     def abandon(self, error: errors.EtcdError) -> None:
         """Drop the entries that wait to be applied. An unfinished one's caller gets `error`."""
         self._applying.clear()
-        self._state.unapplied_bytes = 0
+        self._unapplied_bytes = 0
         self._committed.abandon(error)
 
     def _append(self, message: Message) -> None:

@@ -124,8 +124,13 @@ class Node:
             config.quota_bytes,
             self.alarm_requests.raise_no_space,
             reuses_pages=config.recovers_space,
-            is_exempt=self.context.is_replica,
+            is_exempt=self._may_pass_quota,
         )
+
+    def _may_pass_quota(self) -> bool:
+        """Whether an alarm of this member could stop a cluster that has enough space."""
+        compactions = self.maintenance.compactions
+        return self.context.is_replica() or self.state.is_catching_up or compactions.trails_leader
 
     def _make_disk_parts(self) -> None:
         """Create the parts that write the log and the backend."""
@@ -143,7 +148,6 @@ class Node:
             self.installation,
             self.leadership,
             self.reads.confirmed,
-            self.maintenance.compactions.wait.update,
         )
         skipped = self.committed_entries.skipped
         self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)

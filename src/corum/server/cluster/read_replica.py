@@ -58,8 +58,7 @@ class ReadReplica:
                 self._leave()
         elif state.published and now_ns >= self._began_ns + PAUSE_NS:
             with suppress(errors.TOO_MANY_REQUESTS):  # the next tick tries again
-                overtakes = not (state.is_behind or state.awaits_compaction)
-                self._reads.confirm(self._confirmed, self._failed, overtakes=overtakes)
+                self._reads.confirm(self._confirmed, self._failed, overtakes=not state.is_behind)
                 self._is_probing, self._began_ns = True, now_ns
         if state.is_behind:
             if now_ns >= self._release_ns:

@@ -25,7 +25,6 @@ class NodeState:
         "_raft",
         "applied_index",
         "applied_term",
-        "awaits_compaction",
         "backend_full",
         "conf_state",
         "consistent_index",
@@ -44,7 +43,6 @@ class NodeState:
         "replaying",
         "role",
         "stopping",
-        "unapplied_bytes",
     )
 
     def __init__(self, raft: RawNode, snapshot: Snapshot, backend: Backend) -> None:
@@ -60,10 +58,6 @@ class NodeState:
         """
         self.is_behind = False
         """Whether this is a read replica that lags or is cut off (`cluster.read_replica`)."""
-        self.awaits_compaction = False
-        """Whether no entry is applied until the compactions have ended (`compaction_wait`)."""
-        self.unapplied_bytes = 0
-        """The size of the committed entries that wait in the `Driver`."""
         self.log_full = False
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False
@@ -100,14 +94,13 @@ class NodeState:
         return self._raft.log.committed
 
     @property
-    def known_committed(self) -> int:
-        """Index of the last entry that is known to be committed, also if this log lacks it."""
-        return max(self.committed, self.leader_committed)
-
-    @property
-    def is_caught_up(self) -> bool:
-        """Whether every entry that is known to be committed is applied."""
-        return self.applied_index >= self.known_committed
+    def is_catching_up(self) -> bool:
+        """Whether the entries that this member applies may be old."""
+        if not self.published:
+            return True
+        if self.is_leader:
+            return self.applied_term != self.term
+        return self.applied_index < max(self.leader_committed, self.previewed_index)
 
     @property
     def apply_gap(self) -> int:

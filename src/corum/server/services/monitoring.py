@@ -83,8 +83,7 @@ class Monitoring:
         elif state.is_behind:
             then(REPLICA_BEHIND)
         else:
-            overtakes = state.published and not state.awaits_compaction
-            self._reads.confirm(read_store, failed, overtakes=overtakes)
+            self._reads.confirm(read_store, failed, overtakes=state.published)
 
     def set_constants(self, emulated: Emulated, features: Mapping[str, bool]) -> None:
         node_metrics.set_constants(self._context, emulated, features)

@@ -18,7 +18,6 @@ from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 from corum.server.upkeep.compaction_hashes import CompactionHashes
-from corum.server.upkeep.compaction_wait import CompactionWait
 from corum.server.writes.backend_commits import Commits
 
 ROWS_DEFAULT: Final = 1_000
@@ -74,7 +73,11 @@ class Compactions:
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
         self._began_ns = 0
-        self.wait: Final = CompactionWait(context, stores, space, commits, self._is_freeing_space)
+        self._received = stores.kv.compacted
+        """The newest compaction that this member has got from a leader or from its own log."""
+        self._finished = -1 if stores.kv.compaction else stores.kv.compacted
+        """The newest compaction whose pages are free."""
+        self._leads = False
         self._is_busy = False
         """Whether a worker reads a slice, or the deletions so far wait for their commit."""
         self._allowed_bytes = self._rewritten_bytes = 0
@@ -82,6 +85,9 @@ class Compactions:
         self.task = Task(self._step, follows_entries=True)
 
     def _step(self, now_ns: int) -> None:
+        if not self._leads:
+            self._received = self._store.compacted
+        self._leads = self._state.is_leader and not self._state.is_catching_up
         compaction = self._store.compaction
         if compaction is not None:
             if compaction is not self._seen:
@@ -89,11 +95,15 @@ class Compactions:
             self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
-        self.wait.update()
 
-    def _is_freeing_space(self) -> bool:
-        is_running = self._store.compaction is not None or self._is_busy
-        return is_running and self._backend.damage is None and not self._waits_for_snapshot()
+    @property
+    def trails_leader(self) -> bool:
+        """Whether this member is freeing space that its leader may have freed long ago.
+
+        Every compaction of a follower counts: entries that waited in a socket do not show their age.
+        """
+        backend = self._backend
+        return self._finished < self._received and backend.damage is None and not backend.is_pinned
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""
@@ -141,7 +151,7 @@ class Compactions:
             return False
         if waited_ns < self._delay_ns:
             return store.holds.any_before(revision) or self._watch.needs_history(revision)
-        is_urgent = self._is_awaited or self._space.is_nearly_full or self._state.awaits_compaction
+        is_urgent = self._is_awaited or self._space.is_nearly_full
         return not is_urgent and waited_ns < HOLDS_WAIT_NS and store.holds.any_before(revision)
 
     def _waits_for_snapshot(self) -> bool:
@@ -214,7 +224,7 @@ class Compactions:
         self._metrics.db_compaction_last.set(self._clock.unix_time_ns() / NS_PER_S)
         self._logger("info", "finished scheduled compaction", **{"compact-revision": revision})
         self.hashes.ended(compaction.hash or errors.COMPACTED())
-        self._commits.when_durable(lambda: self.finished(revision))
+        self._commits.when_durable(lambda: self._committed(revision))
 
     def _interrupt(self, compaction: Compaction, cause: BaseException) -> None:
         compaction.rewind()
@@ -234,9 +244,10 @@ class Compactions:
         else:
             self._waiting.append((self._store.compacted, call, result))
 
-    def finished(self, revision: int) -> None:
+    def _committed(self, revision: int) -> None:
         """Notify the callers that wait for compactions up to `revision`."""
-        waiting = self._waiting
+        self._finished, waiting = max(self._finished, revision), self._waiting
+        self._space.measure()
         self._waiting = [one for one in waiting if one[0] > revision]
         for at, call, answer in waiting:
             if at <= revision:
@@ -248,4 +259,4 @@ class Compactions:
         store = self._store
         self.hashes.ended(errors.COMPACTED())
         if store.compaction is None:
-            self.finished(store.revision)
+            self._committed(store.compacted)

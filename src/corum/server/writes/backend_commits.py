@@ -58,7 +58,6 @@ class Commits:
         self._idle_at_ns = IDLE_NS
         self._pending_bytes = 0
         """As of the last tick, or 0 if a batch was sealed since."""
-        self._sealed_bytes = 0
         self.in_flight = False
         """A transaction is being written."""
         self.finished_total = 0
@@ -84,11 +83,6 @@ class Commits:
             or self._backend.pending_operations > BACKLOG_BATCHES * self._operations_max
         )
 
-    def data_bytes(self) -> int:
-        """Return the size of the data in the file, and of the revisions on their way into it."""
-        sealed_bytes = 0 if self.resting else self._sealed_bytes
-        return self._backend.size_in_use + sealed_bytes + self._backend.pending_bytes()
-
     def tick(self, now_ns: int) -> None:
         """Measure the writes that wait, which is too slow to do in each turn."""
         is_quiet = self._ticked_index == self._state.applied_index
@@ -100,7 +94,7 @@ class Commits:
                 self._next_ns = min(self._next_ns, now_ns)
 
     def check_size(self) -> None:
-        """See in the next turn whether a commit is due, after writes that no entry has made."""
+        """Call this after a compaction has written. The next turn sees whether a commit is due."""
         self.task.is_ready = True
 
     def _step(self, now_ns: int) -> None:
@@ -132,7 +126,6 @@ class Commits:
             self._write(self._stuck, self._stuck_waiting, now_ns)
             return
         waiting, self._waiting = self._waiting, []
-        self._sealed_bytes = self._backend.pending_bytes()
         batch = self._backend.seal(index, term)
         self._pending_bytes = 0
         if batch is None:

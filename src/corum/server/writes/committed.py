@@ -1,8 +1,8 @@
 """Applies committed entries in order, and answers the callers that wait for them.
 
-A turn applies a slice: entries and steps of entries, up to `Thresholds.apply_slice_keys` or to a
-compaction. What is left waits for the next turn, and so does every later entry. Renewals and health
-checks do not wait for it; see `_preview`.
+A turn applies a slice: entries and steps of entries, up to `Thresholds.apply_slice_keys`. What is
+left waits for the next turn, and so does every later entry. Renewals do not wait for it; see
+`_preview`.
 """
 
 from __future__ import annotations
@@ -113,17 +113,15 @@ class CommittedEntries:
         An exception ends the member before any effect of this slice is on its disk.
         """
         queue = self._queue
-        if self._state.awaits_compaction:
-            return not queue
         if self._unfinished is None:
             self._began_ns = self._clock_ns()
         self._guard()
         self._changes.begin_batch()
-        applier, reads = self._applier, self._store.reads
-        limit, compacted = applier.written_total + self._slice_keys, reads.compacted
+        applier = self._applier
+        limit = applier.written_total + self._slice_keys
         last: Entry | None = None
         try:
-            while queue and applier.written_total < limit and reads.compacted == compacted:
+            while queue and applier.written_total < limit:
                 if self._unfinished is not None:
                     limit -= self._step(self._unfinished, queue[0])
                 else:
@@ -154,10 +152,7 @@ class CommittedEntries:
     def _guard(self) -> None:
         """Choose the table of operations, according to the alarms and the free space."""
         operations = self.operations
-        # A member that has just started applies history that the others have compacted.
-        # It must not raise an alarm, which would stop writes in a cluster that has enough space.
-        is_near_quota = self._space.free_bytes() < self._proposals.request_bytes_max + PUT_COST
-        if is_near_quota and self._state.published:
+        if self._space.free_bytes() < self._proposals.request_bytes_max + PUT_COST:
             operations = with_quota(operations, self._space)
         if self._alarms.refuses_growth:
             operations = with_alarms(operations, self._alarms)
