@@ -120,27 +120,6 @@ def test_a_compaction_waits_and_the_next_start_drops_the_compacted_damage(data: 
     assert not notes.DAMAGED.read(data)
 
 
-def test_a_defragmentation_drops_the_compacted_damage(data: DataDir) -> None:
-    with started(data) as client:
-        for key in ("deleted", "again"):
-            client.put(key, "value")
-            client.delete(key)
-        client.put("again", "back")
-        revision = client.put("damaged", "new").header.revision
-        client.put("intact", "newer")
-        with pytest.raises(ClientError, match="frees no space"):
-            client.compact(revision, physical=True)
-        client.defragment()
-        pairs = client.range("", prefix=True, revision=revision)
-        assert [pair.value for pair in pairs] == [b"back", b"new", b"value"]
-        client.compact(client.put("deleted", "back").header.revision, physical=True)
-        hashed = client.hash_kv()
-    with started(data) as client:
-        pairs = client.range("", prefix=True)
-        assert [pair.value for pair in pairs] == [b"back", b"new", b"back", b"newer"]
-        assert client.hash_kv() == hashed
-
-
 def test_a_defragmentation_keeps_damage_that_is_still_needed(data: DataDir) -> None:
     with started(data) as client:
         with pytest.raises(ClientError, match="frees no space"):
@@ -148,17 +127,6 @@ def test_a_defragmentation_keeps_damage_that_is_still_needed(data: DataDir) -> N
         for call in ("defragment", "get"):
             with pytest.raises(ClientError, match="damaged on this member"):
                 CALLS[call](client)
-
-
-def test_compacted_damage_does_not_fill_the_quota(data: DataDir) -> None:
-    quota_bytes = 2 << 20
-    with started(data, quota_bytes=quota_bytes) as client:
-        for _ in range(17):
-            revision = client.put("damaged", "x" * 100_000).header.revision
-        with pytest.raises(ClientError, match="frees no space"):
-            client.compact(revision, physical=True)
-        until(lambda: client.status().db_size < quota_bytes // 4)
-        assert client.get("intact").value == b"value"
 
 
 def test_a_lock_call_that_meets_the_damage_leaves_the_queue(data: DataDir) -> None:

@@ -24,8 +24,6 @@ Frame = tuple[bytes, bytes, bytes]
 """The bytes before all values of a message, before each value's length (a varint), and after all
 values."""
 Gather = Callable[[], bytes | Pieces | None]
-WriteCopy = Callable[[Path], None]
-"""Writes the last commit to a new database at the path. Raises BackendError, OSError."""
 ScrubPlace = tuple[str, bytes]
 """The table and the key at which a scrub continues."""
 SCRUB_START: Final[ScrubPlace] = ("", b"")
@@ -303,18 +301,8 @@ class Backend(Protocol):
         """Views not yet closed (`etcd_mvcc_db_open_read_transactions`)."""
         ...
 
-    def advises_defragmenting(self) -> bool:
-        """Whether scattered free pages have cost commits as much as a defragmentation would.
-
-        After a True the count begins again. It is False while the disk has no space for a copy.
-        """
-        ...
-
-    def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
-        """Start rewriting the file. Returns None while a batch is in flight; retry later.
-
-        `write_copy` takes the place of the backend's own copying.
-        """
+    def defragment(self) -> DefragmentJob | None:
+        """Start rewriting the file. Returns None while a batch is in flight; retry later."""
         ...
 
     def defragmented(self, job: DefragmentJob) -> None:

@@ -158,9 +158,6 @@ class LayeredBackend(ABC):
         if self._views.open:
             self._views.expire(now_ns, needs_space=is_nearly_full and self.is_pinned)
 
-    def advises_defragmenting(self) -> bool:
-        return False
-
     @property
     def is_pinned(self) -> bool:
         return False

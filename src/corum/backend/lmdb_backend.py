@@ -8,12 +8,11 @@ it. Both release the GIL while they wait, and the loop never waits for a lock.
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from threading import Lock
-from time import perf_counter_ns, thread_time_ns
+from time import perf_counter_ns
 from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakSet
 
@@ -29,7 +28,6 @@ from corum.backend.backend import (
     Gather,
     ScrubPlace,
     View,
-    WriteCopy,
 )
 from corum.backend.layered import LayeredBackend
 from corum.backend.layers import (
@@ -54,16 +52,12 @@ COPIES_AS: Final = f"lmdb-format{FORMAT}-{sys.byteorder}-{sys.maxsize:x}"
 _PINNING_COMMITS: Final = 8
 """If the file grows while a reader is this many commits behind, that reader is the cause. A batch
 takes two commits."""
-_LARGE_BYTES: Final = 16 << 10
-"""LMDB soon gives up the search for the pages of a smaller value."""
-_COPY_NS_PER_BYTE: Final = 2
-"""About the CPU time of a defragmentation."""
 
 T = TypeVar("T")
 
 
 class _Batch:
-    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "cpu_ns", "long_keys", "written")
+    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "long_keys", "written")
 
     def __init__(
         self, backend: LmdbBackend, data: Mapping[str, Data], overlays: Sequence[Overlay]
@@ -72,7 +66,6 @@ class _Batch:
         self._data = data
         self._overlays = overlays
         self._is_written = False
-        self.cpu_ns = 0
         self.long_keys = backend.long_keys
         """The long keys as of this batch."""
         self.written: dict[str, list[bytes]] | None = {} if backend.is_rewriting else None
@@ -80,7 +73,7 @@ class _Batch:
 
     def write(self) -> BackendError | None:
         backend, file = self._backend, self._backend.file
-        started, started_cpu = perf_counter_ns(), thread_time_ns()
+        started = perf_counter_ns()
         try:
             file.env.reader_check()  # a reader that was killed would pin its pages for ever
             if not self._is_written:
@@ -97,7 +90,6 @@ class _Batch:
         except OSError as error:
             return BackendError(f"{backend.path}: {error}")
         backend.commit_ns = perf_counter_ns() - started
-        self.cpu_ns = thread_time_ns() - started_cpu
         return None
 
     def _rows(self) -> Iterator[tuple[str, Data]]:
@@ -113,11 +105,6 @@ class _Batch:
             if self.written is not None:
                 self.written.setdefault(name, []).extend(data)
             yield name, data
-
-    @property
-    def has_large_value(self) -> bool:
-        values = (value for data in self._data.values() for value in data.values() if value)
-        return max(map(len, values), default=0) > _LARGE_BYTES
 
     def _bytes(self) -> int:
         return sum(len(k) + len(v or b"") for data in self._data.values() for k, v in data.items())
@@ -173,8 +160,6 @@ class LmdbBackend(LayeredBackend):
         size = self._measure()
         if size > self._size:
             self._size, self._grown_at = size, self._committed.meta.commit
-            if self.size_reusable >= self._thresholds.scattered_bytes_min and batch.has_large_value:
-                self._searched_ns += batch.cpu_ns
         self._rebase()
 
     def write_stored(self, rows: Iterable[tuple[str, Data]]) -> None:
@@ -255,21 +240,10 @@ class LmdbBackend(LayeredBackend):
     def is_rewriting(self) -> bool:
         return self._defragmenting is not None
 
-    def advises_defragmenting(self) -> bool:
-        """A large value needs adjacent pages. If there are none, LMDB has read its whole list of
-        free pages in vain, which takes time in proportion to the square of its length."""
-        if not self._searched_ns or self._searched_ns < self.size_in_use * _COPY_NS_PER_BYTE:
-            return False
-        self._searched_ns = 0
-        try:
-            return shutil.disk_usage(self.path.parent).free > 2 * self.size_in_use
-        except OSError:
-            return False
-
-    def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
+    def defragment(self) -> DefragmentJob | None:
         if self._is_busy:
             return None
-        self._defragmenting = Rewrite(self, self.file, self._thresholds, write_copy)
+        self._defragmenting = Rewrite(self, self.file, self._thresholds)
         return self._defragmenting
 
     def defragmented(self, job: DefragmentJob) -> None:
@@ -340,8 +314,6 @@ class LmdbBackend(LayeredBackend):
         """Point the buckets at the last commit."""
         self._committed = Committed(self.file.env, self.file.checksums, self)
         self._size = self._measure()
-        self._searched_ns = 0
-        """The CPU time of commits whose large values made the file grow despite many free pages."""
         self._grown_at = 0
         """The number of the last commit that made the file grow."""
         self.long_keys = LongKeys()

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 import lmdb
 
 from corum.backend import schema
-from corum.backend.backend import BackendCorrupt, BackendError, WriteCopy
+from corum.backend.backend import BackendCorrupt, BackendError
 from corum.backend.layers import Data
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES
@@ -76,13 +76,10 @@ class _Changes:
 class Rewrite:
     """The `DefragmentJob` of an LMDB file."""
 
-    def __init__(
-        self, source: Source, old: Writer, thresholds: Thresholds, write_copy: WriteCopy | None
-    ) -> None:
+    def __init__(self, source: Source, old: Writer, thresholds: Thresholds) -> None:
         self._source = source
         self._old = old
         self._thresholds = thresholds
-        self._write_copy = write_copy
         self._expected_bytes = source.size_in_use
         self._changes = _Changes()
         self._places: dict[str, bytes] = dict.fromkeys(_ORDER, b"")
@@ -107,9 +104,7 @@ class Rewrite:
             self._changes.add(name, keys, self._thresholds.rewrite_changes_max)
 
     def next_slice(self) -> Callable[[], BackendError | None] | None:
-        if self._is_caught_up or self._write_copy is not None:
-            return None
-        return self._slice()
+        return None if self._is_caught_up else self._slice()
 
     def _slice(self) -> Callable[[], BackendError | None]:
         changes, self._changes = self._changes, _Changes()
@@ -117,7 +112,6 @@ class Rewrite:
         return lambda: self._guarded(copy)
 
     def run(self) -> BackendError | None:
-        self._is_caught_up = self._write_copy is not None
         while not self._is_caught_up:
             if (error := self._slice()()) is not None:
                 return error
@@ -142,8 +136,6 @@ class Rewrite:
             self._old_fd = os.open(self._old.path, os.O_RDWR | os.O_CLOEXEC)
             remove_database(self.path)
             check_mappable(self.path, self._expected_bytes)
-            if self._write_copy is not None:
-                self._write_copy(self.path)
             self.new = self._source.open_writer(self.path, self._expected_bytes)
             self.path.chmod(S_IMODE(os.fstat(self._old_fd).st_mode))
         return self.new
@@ -181,11 +173,10 @@ class Rewrite:
 
     def _finish(self, committed: Committed) -> None:
         new = self._target()
-        if self._write_copy is None:
-            for name in DATABASES:
-                counts = committed.tables[name].entries(), new.checksums.table(name).entries()
-                if counts[0] != counts[1]:
-                    raise BackendError(f"{self.path}: {counts[1]} of {counts[0]} rows in {name}")
+        for name in DATABASES:
+            counts = committed.tables[name].entries(), new.checksums.table(name).entries()
+            if counts[0] != counts[1]:
+                raise BackendError(f"{self.path}: {counts[1]} of {counts[0]} rows in {name}")
         new.sync()
         self.is_complete = True
 

@@ -20,7 +20,6 @@ from corum.backend.backend import (
     Gather,
     ScrubPlace,
     View,
-    WriteCopy,
 )
 from corum.backend.layered import LayeredBackend
 from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
@@ -153,7 +152,7 @@ class MemoryBackend(LayeredBackend):
         )
         return (_PAGES_EMPTY + -(-data // _PAGE)) * _PAGE
 
-    def defragment(self, write_copy: WriteCopy | None = None) -> DefragmentJob | None:
+    def defragment(self) -> DefragmentJob | None:
         if self._is_busy:
             return None
         self._defragmenting = _DefragmentJob()

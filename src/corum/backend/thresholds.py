@@ -29,8 +29,6 @@ class Thresholds:
     """Bytes that one slice of a defragmentation copies and syncs. The log's syncs wait for it."""
     rewrite_changes_max: int = 250_000
     """Changed keys of one table that may wait for the next slice of a defragmentation."""
-    scattered_bytes_min: int = 512 * MIB
-    """From this many free bytes on, LMDB's search for adjacent pages takes tens of milliseconds."""
     views_max: int = 256
     """Views that may be open at once."""
     view_renewal_ns: int = NS_PER_S // 2
@@ -61,6 +59,8 @@ class Thresholds:
     """A revision is read in parts if it exceeds a catch-up step by this many changes."""
     superseded_bytes_max: int = 64 * MIB
     """Memory for a sweep's list of superseded revisions, at 17 bytes each."""
+    dead_keys_bytes_max: int = 16 * MIB
+    """Memory for the deleted keys that a compaction sorts at a time."""
 
     # ---- reads of clients
     client_answers_bytes: int = 32 * MIB
@@ -122,6 +122,7 @@ SMALL: Final = Thresholds(
     page_counts_max=5,
     long_revision_changes=1,
     superseded_bytes_max=200,
+    dead_keys_bytes_max=500,
     client_answers_bytes=130_000,
     sweep_revisions=2,
     slice_watchers_max=2,

@@ -275,7 +275,7 @@ class Config:
     enable_console: bool = _own(True, BOOL, "Serve the web console under /console/.")
     auto_promote: bool = _own(False, BOOL, "If this member is a learner, promote it to a voting member as soon as it has caught up.")
     read_replica: bool = _own(False, BOOL, "If this member is a learner, serve all calls of clients, except while it lags or is cut off.")
-    space_recovery: str = _own("auto", choice("auto", "on", "off"), "End the NOSPACE alarm when enough space is free, unless this member has reached a member of Go's etcd since its start, and defragment when scattered free pages slow commits down. auto is the same as on.")
+    space_recovery: str = _own("auto", choice("auto", "on", "off"), "End the NOSPACE alarm when enough space is free, unless this member has reached a member of Go's etcd since its start. auto is the same as on.")
     scrub_interval: int = _own(24 * 60 * _MINUTE, DURATION, "Time between checks of the database and the log on the disk; 0: never.")
     emulate_version: str = _own("3.7", choice("3.4", "3.5", "3.6", "3.7"), "Version of etcd to report to clients. Formats of JSON answers follow it.")
 

@@ -26,7 +26,6 @@ from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
 from corum.wal import Cut, Wal, WalSnapshot, Write
-from corum.wal.replay import segment_names
 
 RETRY_NS: Final = NS_PER_S
 SLOW_SYNC_NS: Final = NS_PER_S
@@ -296,14 +295,6 @@ class LogFiles:
             later, self._later = self._later, []
             for go_on in later:
                 go_on()
-
-    def leave_segment(self, path: Path) -> int:
-        """Return the first index of the present segment, or 0 and begin another if it is `path`."""
-        if path == self.wal.path or self._cutting:
-            if self.idle and not self._saving:
-                self._cut()
-            return 0
-        return segment_names(self.wal.directory)[-1].first_index
 
     def _maybe_cut(self) -> None:
         if self.wal.housekeeping_due:

@@ -155,9 +155,7 @@ class Runtime(Host[_transport.Transport]):
         if not booted.storage.last_index():
             listed = first.members if first else members_again(settings, members, sockets.dial_tls)
             others = [member for member in listed if member.id != members.local]
-        return with_files(config, data, backend, log), Stored(
-            backend, log, booted, received, others
-        )
+        return with_files(config, data, log), Stored(backend, log, booted, received, others)
 
     # ---- the environment of the host
 

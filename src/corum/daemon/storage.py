@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, cast
 
@@ -87,18 +86,11 @@ def _defragment(backend: Backend, threshold_bytes: int, logger: Logger) -> None:
         logger("info", "finished defragmenting", **{"current-db-size-bytes": backend.size})
 
 
-def with_files(
-    config: NodeConfig, data: DataDir, backend: LmdbBackend, log: LogFiles
-) -> NodeConfig:
+def with_files(config: NodeConfig, data: DataDir, log: LogFiles) -> NodeConfig:
     """Give the node's upkeep its access to the files."""
 
     def check_log() -> Iterator[int]:
         return check_live(data, *log.synced_end)
-
-    def copy_around_damage(path: Path) -> None:
-        from corum.datadir import database
-
-        database.copy_around_damage(backend, path)
 
     def open_scratch_file() -> BinaryIO:
         return cast("BinaryIO", TemporaryFile(dir=data.snap))
@@ -108,8 +100,6 @@ def with_files(
         wal_path=str(data.wal),
         backend_path=str(data.backend),
         check_log=check_log,
-        leave_segment=log.leave_segment,
-        copy_around_damage=copy_around_damage,
         open_scratch_file=open_scratch_file,
         scrub_place=notes.scrub_place(data),
         save_scrub_place=partial(notes.save_scrub_place, data),

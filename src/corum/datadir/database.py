@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import tempfile
 from collections import deque
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import chain
 from pathlib import Path
-from typing import Final
 
 from corum._transport import crc32c
 from corum.backend import schema
-from corum.backend.backend import BackendCorrupt, Row
+from corum.backend.backend import Row
 from corum.backend.bbolt import Database, load
-from corum.backend.layers import Data
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile, check_database
-from corum.backend.lmdb_salvage import DamagedFile, Gap
+from corum.backend.lmdb_salvage import DamagedFile
 from corum.backend.lmdb_writer import replace_database
 from corum.backend.saved import Saved, open_saved
-from corum.common.values import MIB, value
+from corum.common.values import value
 from corum.datadir.intact_rows import Survey
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
 from corum.datadir.stopped import applied_term, consistent_index, read_log, v2_store_of
@@ -30,8 +28,6 @@ from corum.mvcc.revision import is_tombstone, main_of
 from corum.mvcc.store import Store
 from corum.pb.codec.key_values import key_of
 from corum.wal import DataDir
-
-_BATCH_BYTES: Final = 4 * MIB
 
 
 def check_files(data: DataDir) -> None:
@@ -78,43 +74,6 @@ def drop_harmless_damage(data: DataDir) -> bool:
         with _replacing(data) as backend:
             survey.copy_uncompacted(backend)
     return True
-
-
-def copy_around_damage(backend: LmdbBackend, path: Path) -> None:
-    """Copy a running member's last commit without the compacted revisions, which may be damaged.
-
-    The index stays as it is, because the writes in memory build on it. The waiting compaction then
-    deletes its outdated rows. Raises BackendCorrupt for other damage, BackendError, OSError.
-    """
-    error = BackendCorrupt(backend.path, "the damage has hit data that is not compacted")
-    with closing(DamagedFile(backend.path)) as file:
-        survey = Survey(file)
-        is_last_commit = all(
-            file.trees.get(n) == backend.file.checksums.trees[n] for n in file.names
-        )
-        if not is_last_commit or (survey.gaps and not survey.is_harmless):
-            raise error
-        with closing(LmdbBackend(path)) as copy:
-            for name in file.names:
-                rows = survey.uncompacted() if name == schema.KEY else file.rows(name)
-                for batch in _batches(rows, error):
-                    copy.write_stored([(name, batch)])
-        if file.unverified:
-            raise error
-
-
-def _batches(rows: Iterable[Row | Gap], error: BackendCorrupt) -> Iterator[Data]:
-    batch: Data = {}
-    size_bytes = 0
-    for row in rows:
-        if isinstance(row, Gap):
-            raise error
-        batch[row[0]] = row[1]
-        size_bytes += len(row[0]) + len(row[1])
-        if size_bytes >= _BATCH_BYTES:
-            yield batch
-            batch, size_bytes = {}, 0
-    yield batch
 
 
 @contextmanager

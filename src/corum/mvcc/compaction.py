@@ -13,13 +13,15 @@ Reads below C have been refused since `Store.compact`, so no client can see the 
 Revisions are deleted in their own order (`sweep`). A commit then rewrites few pages and frees whole
 ones, which the next commits fill. A tombstone also goes after the puts that it ended; otherwise a
 copy of the database made in between (a snapshot for a member, a backup) would show a deleted key as
-alive. The index rows follow, each bucket in its own order: dead keys, then the history.
+alive. The index rows follow, also in order: dead keys by their names, then the history.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from heapq import merge
+from itertools import islice
 from typing import Final, Protocol
 
 from corum._transport import crc32c
@@ -37,7 +39,8 @@ from corum.pb.codec.key_values import key_of
 SLICE_BYTES: Final = 4 * MIB
 _PAGE_BYTES: Final = 4_096
 _INLINE_BYTES: Final = _PAGE_BYTES // 2
-_HISTORY_ROW_BYTES: Final = 128  # with its share of a half-empty page
+_INDEX_ROW_BYTES: Final = 128  # with its share of a half-empty page
+_DEAD_KEY_BYTES: Final = 160  # the memory of a collected key, without its name
 _NEIGHBOUR_ROWS: Final = 400  # more than three pages of `_PAGE_BYTES` hold
 
 
@@ -63,7 +66,7 @@ class Deletions:
     """An estimate of the pages that a commit writes to delete these rows."""
     revisions: Sequence[bytes] = ()
     dead_keys: Sequence[Row] = ()
-    """The tombstone's stored key, and the user key."""
+    """The user key, and its tombstone's stored key."""
     history: Sequence[bytes] = ()
     is_last: bool = False
 
@@ -96,6 +99,48 @@ class _Hash:
         return self._crc if self._keeps_any else self._crc_if_none_kept
 
 
+class _DeadKeys:
+    """Lists the keys that were deleted before a revision by name, as many at a time as fit.
+
+    The index lists them by their tombstones. With random names, each would then cost a page.
+    """
+
+    def __init__(self, revision: int, reads: ReadView) -> None:
+        self._from: bytes | None = b""
+        self._end = stored_key(revision, 0)
+        self._index_bytes = (reads.live + reads.dead) * _INDEX_ROW_BYTES
+        self._bytes_max = self._free_bytes = reads.thresholds.dead_keys_bytes_max
+        self._runs: list[list[Row]] = []
+        self._sorted: Iterator[Row] = iter(())
+        self._left = self._bytes_per_key = 0
+
+    @property
+    def done(self) -> bool:
+        return self._from is None and not self._left
+
+    def read(self, dead: Reader, rows_max: int, bytes_max: int) -> Deletions:
+        if not self._left:
+            self._collect(dead, rows_max)
+        if not self._left:
+            return Deletions(0, 0)
+        limit = max(1, min(rows_max, bytes_max // self._bytes_per_key))
+        keys = list(islice(self._sorted, limit))
+        self._left -= len(keys)
+        return Deletions(len(keys), len(keys) * self._bytes_per_key, dead_keys=keys)
+
+    def _collect(self, dead: Reader, limit: int) -> None:
+        assert self._from is not None
+        rows = dead.range(self._from, self._end, limit)
+        self._from = after(rows, limit)
+        self._runs.append(sorted([(key_of(kv), stone) for stone, kv in rows]))
+        self._free_bytes -= sum([len(kv) + _DEAD_KEY_BYTES for _, kv in rows])
+        if self._from is None or self._free_bytes <= 0:
+            runs, self._runs, self._free_bytes = self._runs, [], self._bytes_max
+            self._sorted, self._left = iter(merge(*runs)), sum(map(len, runs))
+            share_bytes = self._index_bytes // max(self._left, 1)
+            self._bytes_per_key = min(_INDEX_ROW_BYTES + share_bytes, _PAGE_BYTES)
+
+
 class Compaction:
     """One compaction. Until `done`, call `find` in any thread and then `delete` on the loop."""
 
@@ -103,7 +148,7 @@ class Compaction:
         """`previous` is the compacted revision before this one. Without it there is no hash."""
         self._store = store
         self.revision: Final = revision
-        self.done = False
+        self.done = self._has_begun = False
         self.hash: HashKv | None = None
         """Set at the end, unless the compaction was interrupted."""
         self.rewind()
@@ -122,7 +167,7 @@ class Compaction:
         end = stored_key(self.revision + 1, 0)
         self._sweep = Sweep(self.revision, end, self._store.reads.thresholds)
         self._hash: _Hash | None = None
-        self._dead_from: bytes | None = b""
+        self._dead_keys = _DeadKeys(self.revision, self._store.reads)
         self._history_from = b""
 
     def step(self, limit: int = 1_000) -> bool:
@@ -135,10 +180,9 @@ class Compaction:
         """Read the next slice. After an error, `rewind`."""
         if not self._sweep.done:
             return self._revisions(bucket, rows_max, bytes_max)
-        if self._dead_from is not None:
-            rows_max = max(1, min(rows_max, bytes_max // _PAGE_BYTES))
-            return self._dead_keys(bucket(schema.DEAD), self._dead_from, rows_max)
-        rows_max = max(1, min(rows_max * HISTORY_DISCOUNT, bytes_max // _HISTORY_ROW_BYTES))
+        if not self._dead_keys.done:
+            return self._dead_keys.read(bucket(schema.DEAD), rows_max, bytes_max)
+        rows_max = max(1, min(rows_max * HISTORY_DISCOUNT, bytes_max // _INDEX_ROW_BYTES))
         return self._history(bucket(schema.HISTORY), rows_max)
 
     def _revisions(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:
@@ -157,12 +201,6 @@ class Compaction:
             bucket(schema.KEY).keys(revisions[-1], None, _NEIGHBOUR_ROWS)
         return Deletions(self._sweep.effort, rewritten, sorted(gone))
 
-    def _dead_keys(self, dead: Reader, start: bytes, limit: int) -> Deletions:
-        rows = dead.range(start, stored_key(self.revision, 0), limit)
-        self._dead_from = after(rows, limit)
-        keys = [(stone, key_of(kv)) for stone, kv in rows]
-        return Deletions(len(rows), len(rows) * _PAGE_BYTES, dead_keys=keys)
-
     def _history(self, history: Reader, limit: int) -> Deletions:
         bound = MAIN.pack(self.revision)
         rows = history.range(self._history_from, None, limit)
@@ -171,7 +209,7 @@ class Compaction:
         ]
         if rows:
             self._history_from = rows[-1][0] + b"\0"
-        rewritten = min(len(rows) * _HISTORY_ROW_BYTES, len(gone) * _PAGE_BYTES)
+        rewritten = min(len(rows) * _INDEX_ROW_BYTES, len(gone) * _PAGE_BYTES)
         effort = len(rows) // HISTORY_DISCOUNT
         return Deletions(effort, rewritten, history=gone, is_last=len(rows) < limit)
 
@@ -181,11 +219,14 @@ class Compaction:
         reads, buckets = store.reads, store.buckets
         # The index on disk may lag behind the revisions on disk. Write it before deleting any
         # revision: if a tombstone were deleted first, a crash would bring its key back to life.
-        store.backend.flush_own()
+        # Write it again with the mark that the compaction has ended.
+        if not self._has_begun or found.is_last:
+            self._has_begun = True
+            store.backend.flush_own()
         reads.retained = max(reads.retained, self.revision)
         buckets.key.pending.update(dict.fromkeys(found.revisions))
-        tombstones = buckets.dead.get_many([stone for stone, _ in found.dead_keys])
-        for (stone, key), tombstone in zip(found.dead_keys, tombstones, strict=True):
+        tombstones = buckets.dead.get_many([stone for _, stone in found.dead_keys])
+        for (key, stone), tombstone in zip(found.dead_keys, tombstones, strict=True):
             if tombstone is not None:  # otherwise the key was put again after `find`
                 buckets.current.delete(key)
                 buckets.dead.delete(stone)

@@ -43,7 +43,6 @@ from corum.server.turn_loop import TurnLoop
 from corum.server.upkeep.corruption import Corruption
 from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.disk_space import DiskSpace
-from corum.server.upkeep.log_renewal import LogRenewal
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import Maintenance
 from corum.server.upkeep.scrub import Scrub
@@ -199,11 +198,8 @@ class Node:
         context, cluster, maintenance = self.context, self.cluster, self.maintenance
         alarms, requests = self.stores.alarms, self.alarm_requests
         corruption = Corruption(context, self.reads, maintenance.hashing, alarms, requests)
-        space_recovery = SpaceRecovery(
-            context, self.space, alarms, requests, self.commits, maintenance.defragmentation
-        )
+        space_recovery = SpaceRecovery(context, self.space, alarms, requests, self.commits)
         promotion = SelfPromotion(context, self.reads, cluster.reconfiguration)
-        log_renewal = LogRenewal(context, self.damage, self.snapshotting, self.proposals)
         return [
             health,  # times the log's write, before `disk` repeats it
             self.ranges,  # ages the clients' accounts
@@ -226,6 +222,5 @@ class Node:
             self.commits,  # measures the pending writes
             Scrub(context, self.damage),  # reads the disk
             self.damage,  # after the scrub, whose findings it acts on
-            log_renewal,  # after `damage`, which decides that the member goes on
             after_raft,  # every task looks at the clock
         ]

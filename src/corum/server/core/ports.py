@@ -10,12 +10,11 @@ import random
 from collections.abc import Callable, Iterator
 from functools import partial
 from io import BytesIO
-from pathlib import Path
 from typing import BinaryIO, Final, Literal, Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
-from corum.backend.backend import SCRUB_START, ScrubPlace, WriteCopy
+from corum.backend.backend import SCRUB_START, ScrubPlace
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import KIB, NS_PER_MS, value
 from corum.raft import Entry, HardState, Message, Snapshot
@@ -34,10 +33,6 @@ CLIENTS: Final = "clients"
 """Large reads."""
 UPKEEP: Final = "upkeep"
 """Compaction, hashes, usage reports, the scrub and defragmentation."""
-
-
-def _no_segment(path: Path) -> int:
-    return 0
 
 
 @value
@@ -68,10 +63,6 @@ class NodeConfig:
     """Time between two checks of the database and the log on the disk; 0: never."""
     check_log: Callable[[], Iterator[int]] = partial(iter, ())
     """Begins a check of the log. A worker runs each step, which yields the bytes that it read."""
-    leave_segment: Callable[[Path], int] = _no_segment
-    """Returns the first index of the log's present segment, or 0 while it is leaving this one."""
-    copy_around_damage: WriteCopy | None = None
-    """Defragments a damaged database, if only compacted revisions are hit. A worker calls it."""
     open_scratch_file: Callable[[], BinaryIO] = BytesIO
     """Creates a file that is deleted when it is closed. A worker calls it."""
     scrub_place: ScrubPlace = SCRUB_START

@@ -7,6 +7,5 @@
 - Space: `space_recovery` watches the quota, `disk_space` the disk, and `defragmentation` shrinks
   the file.
 - Damage: `scrub` checks this member's disk, and `corruption` compares it with the other members.
-  `damage` decides whether a member that has found some goes on or leaves, and `log_renewal` lets
-  one that goes on do without a damaged log file.
+  `damage` decides whether a member that has found some goes on or leaves.
 """

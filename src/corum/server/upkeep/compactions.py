@@ -18,26 +18,29 @@ from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 from corum.server.upkeep.compaction_hashes import CompactionHashes
-from corum.server.writes.backend_commits import Commits
+from corum.server.writes.backend_commits import BACKLOG_BATCHES, Commits
 
 ROWS_DEFAULT: Final = 1_000
 HOLDS_WAIT_NS: Final = 60 * NS_PER_S
 """How long a compaction waits for long reads, unless a caller waits or space is short."""
-GROWTH_PARTS: Final = 250
-"""One commit may rewrite this fraction of a file without free pages.
+HURRY_FACTOR: Final = 8
+"""Slices are this much larger while a newer compaction waits: more than a turn can write."""
+ROOM_PARTS: Final = 4
+"""One commit may rewrite this fraction of the quota's rest, or of the file's free pages.
 
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.
 """
-REUSABLE_PARTS: Final = 4
+GROWTH_PARTS: Final = 250
+"""At the quota, it may still rewrite this fraction of the file."""
 REWRITE_BYTES_MIN: Final = MIB // 8
 REWRITE_BYTES_MAX: Final = 32 * MIB
 SUSPENDED: Final = (
-    "etcdserver: compacted, but this member frees no space while its data is damaged; defragment it"
+    "etcdserver: compacted, but this member frees no space while its data is damaged; restart it"
 )
 
 
 class Compactions:
-    """Lets a worker find each slice's rows, and deletes them as fast as commits free pages."""
+    """Lets a worker find each slice's rows, and deletes them on the loop."""
 
     def __init__(
         self,
@@ -67,15 +70,17 @@ class Compactions:
         self._rows = config.compaction_rows if config.compaction_rows > 0 else ROWS_DEFAULT
         self._pause_ns = config.compaction_pause_ns
         self._operations_max = config.batch_operations_max
+        self._index_rows_max = config.thresholds.own_pending_max
         self._waiting: list[tuple[int, Call, object]] = []
         """(revision, call, answer) of each caller that waits for a compaction to reach the disk."""
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
+        self._is_pausing = False
         self._seen: Compaction | None = None
         self._began_ns = 0
         self._received = stores.kv.compacted
         """The newest compaction that this member has got from a leader or from its own log."""
-        self._finished = -1 if stores.kv.compaction else stores.kv.compacted
+        self.finished = -1 if stores.kv.compaction else stores.kv.compacted
         """The newest compaction whose pages are free."""
         self._leads = False
         self._is_busy = False
@@ -100,10 +105,10 @@ class Compactions:
     def trails_leader(self) -> bool:
         """Whether this member is freeing space that its leader may have freed long ago.
 
-        Every compaction of a follower counts: entries that waited in a socket do not show their age.
+        A follower's compactions all count: entries that waited in a socket do not show their age.
         """
         backend = self._backend
-        return self._finished < self._received and backend.damage is None and not backend.is_pinned
+        return self.finished < self._received and backend.damage is None and not backend.is_pinned
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""
@@ -118,9 +123,9 @@ class Compactions:
 
     def _start_slice(self, compaction: Compaction, now_ns: int) -> None:
         """Start the next slice if it is due."""
-        if now_ns < self.next_ns:
+        if now_ns < self.next_ns and not (self._is_pausing and self._is_outrun(compaction)):
             return
-        self.next_ns = now_ns + self._tick_ns
+        self.next_ns, self._is_pausing = now_ns + self._tick_ns, False
         if self._is_busy:
             return
         if self._backend.damage is not None:
@@ -130,10 +135,15 @@ class Compactions:
         else:
             self._find(compaction, now_ns)
 
+    def _is_outrun(self, compaction: Compaction) -> bool:
+        """Whether a newer compaction waits. This one then goes as fast as writes may."""
+        return compaction.revision < self._store.compacted
+
     def _must_wait(self, compaction: Compaction, now_ns: int) -> bool:
+        batches = BACKLOG_BATCHES if self._is_outrun(compaction) else 1
         return (
             self._waits_for_history_readers(compaction, now_ns - self._began_ns)
-            or self._backend.pending_operations > self._operations_max
+            or self._backend.pending_operations > batches * self._operations_max
             or self._waits_for_snapshot()
         )
 
@@ -167,10 +177,14 @@ class Compactions:
             view = backend.view()
         except errors.EtcdError:  # no view is free
             return
-        if not self._allowed_bytes:
-            parts = backend.size // GROWTH_PARTS, backend.size_reusable // REUSABLE_PARTS
+        rows_max = self._rows
+        if self._is_outrun(compaction):
+            rows_max, self._allowed_bytes = rows_max * HURRY_FACTOR, REWRITE_BYTES_MAX
+        elif not self._allowed_bytes:
+            room_bytes = max(self._space.free_bytes(), backend.size_reusable)
+            parts = backend.size // GROWTH_PARTS, room_bytes // ROOM_PARTS
             self._allowed_bytes = min(max(REWRITE_BYTES_MIN, *parts), REWRITE_BYTES_MAX)
-        rows_max, bytes_max = self._rows, min(self._allowed_bytes // 2, SLICE_BYTES)
+        bytes_max = min(self._allowed_bytes // 2, SLICE_BYTES)
 
         def find() -> Deletions:
             with closing(view):
@@ -194,16 +208,18 @@ class Compactions:
             return
         self._delete(compaction, found)
         pause_ms = self._pause_ns * found.effort // self._rows // NS_PER_MS
-        self.next_ns = began_ns + pause_ms * NS_PER_MS
+        self.next_ns, self._is_pausing = began_ns + pause_ms * NS_PER_MS, True
         self._rewritten_bytes += found.rewritten_bytes
         if compaction.done:
             self._ended(compaction)
         if (
             compaction.done
             or 2 * self._rewritten_bytes > self._allowed_bytes  # the next slice may not fit
-            or self._backend.own_pending > self._operations_max
+            or self._backend.own_pending > self._index_rows_max
         ):
             self._is_busy, self._allowed_bytes, self._rewritten_bytes = True, 0, 0
+            if found.dead_keys or found.history:
+                self._backend.flush_own()
             self._commits.when_durable(self._resume)
 
     def _resume(self) -> None:
@@ -246,7 +262,7 @@ class Compactions:
 
     def _committed(self, revision: int) -> None:
         """Notify the callers that wait for compactions up to `revision`."""
-        self._finished, waiting = max(self._finished, revision), self._waiting
+        self.finished, waiting = max(self.finished, revision), self._waiting
         self._space.measure()
         self._waiting = [one for one in waiting if one[0] > revision]
         for at, call, answer in waiting:

@@ -35,8 +35,8 @@ GOES_ON: Final = "found damaged data; calls that need it fail"
 LEAVES: Final = "stopped by damaged data"
 _WHEN_ALONE: Final = "this member leaves for repair once the others have a quorum without it; "
 IN_DATABASE: Final = (
-    f"{_WHEN_ALONE}if it is the only one, compact and defragment it, which drops damaged history, "
-    "or restart it, which rebuilds a damaged index, or stop it and run etcdutl salvage"
+    f"{_WHEN_ALONE}if it is the only one, compact and restart it, which drops damaged history "
+    "and rebuilds a damaged index, or stop it and run etcdutl salvage"
 )
 IN_LOG: Final = (
     f"{_WHEN_ALONE}until it logs that the damage is gone, it may not start again, so save a "
@@ -60,8 +60,6 @@ class Damage:
         self._handover = handover
         self.in_log: BaseException | None = None
         """Set by the scrub. The backend keeps its own record."""
-        self.stays = False
-        """Whether the member has found that it cannot leave for the present damage."""
         self._is_reported = self._is_leaving = False
         self._next_ns = self._next_handover_ns = 0
         self._applied = 0
@@ -88,7 +86,7 @@ class Damage:
         self._is_reported = error is not None
         self._ports.metrics.repairs.damaged.set(int(self._is_reported))
         if error is None:
-            self.stays, self._applied = False, 0
+            self._applied = 0
             self._ports.logger("info", "the damage is gone")
             return
         remedy = IN_DATABASE if isinstance(error, BackendCorrupt) else IN_LOG
@@ -106,7 +104,6 @@ class Damage:
                 self._decide(error, answers)
 
         self._is_leaving = bool(others)
-        self.stays |= not others
         applied = self._applied or self._state.applied_index
         self._applied = self._state.applied_index
         headers = [("X-Etcd-Cluster-ID", f"{members.cluster:x}"), (APPLIED_HEADER, str(applied))]
@@ -129,8 +126,6 @@ class Damage:
         elif intact and len(staying) > len(voters) // 2:
             self._ports.fatal(LEAVES, error)
             return
-        else:
-            self.stays = True
         self._is_leaving = False
         self._next_ns = now_ns + self._ports.rng.randrange(ASK_PAUSE_NS, 2 * ASK_PAUSE_NS)
 

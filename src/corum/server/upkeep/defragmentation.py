@@ -11,6 +11,7 @@ from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
 from corum.server.core.ports import UPKEEP
 from corum.server.core.tasks import Task
+from corum.server.upkeep.compactions import Compactions
 from corum.server.writes.backend_commits import Commits
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
@@ -22,25 +23,25 @@ Done = Callable[[BaseException | None], None]
 class Defragmentation:
     """Runs the slices of a `DefragmentJob`. Commits wait only for the last one.
 
-    A running compaction is finished and committed first. After the rewrite, the new file replaces
+    Compactions that were requested earlier end first. After the rewrite, the new file replaces
     the old one, and a worker frees the old file once no view reads it. That takes seconds for a
     large file, so it must not be left to the loop, which closes the views.
-
-    A damaged backend suspends its compaction. The rewrite then leaves the compacted revisions out,
-    and with them any damage that has hit only those. That takes a single slice.
     """
 
-    def __init__(self, context: NodeContext, store: Store, commits: Commits) -> None:
+    def __init__(
+        self, context: NodeContext, store: Store, commits: Commits, compactions: Compactions
+    ) -> None:
         self._store = store
         self._backend = context.backend
-        self._copy_around_damage = context.config.copy_around_damage
-        self._reclaimed_revision = -1
+        self._compactions = compactions
+        self._compacted = 0
+        """The store's compacted revision at the request."""
         self._commits = commits
         self._jobs = context.ports.jobs
         self._clock_ns = context.ports.clock_ns
         self._durations = context.ports.metrics.disk.backend_defrag_duration_seconds
         self._waiting: list[Done] = []
-        self._is_started = self._is_copying = False
+        self.is_started = self._is_copying = False
         self._caught_up: DefragmentJob | None = None
         """The job, while its last slice waits for the end of a commit."""
         self._still_read: list[DefragmentJob] = []
@@ -57,6 +58,8 @@ class Defragmentation:
 
     def start(self, done: Done) -> None:
         """Defragment, then call `done(error or None)`. Concurrent calls share one run."""
+        if not self._waiting:
+            self._compacted = self._store.compacted
         self._waiting.append(done)
         self._earlier_commits = self._commits.finished_total + self._commits.in_flight
         self.task.wake()
@@ -69,16 +72,8 @@ class Defragmentation:
             self.step()
             self.task.is_ready, self.task.due_ns = True, now_ns + DEFRAGMENT_POLL_NS
 
-    def reclaim(self, done: Done) -> None:
-        """Start once for each compaction that damage has suspended."""
-        store = self._store
-        is_suspended = store.compaction is not None and self._backend.damage is not None
-        if is_suspended and store.compacted != self._reclaimed_revision and not self.active:
-            self._reclaimed_revision = store.compacted
-            self.start(done)
-
     def step(self) -> None:
-        """Start once no compaction is running, and end between two commits. Called each turn."""
+        """Start after the earlier compactions, and end between two commits. Called each turn."""
         if self._caught_up is not None and not self._commits.in_flight:
             job, self._caught_up = self._caught_up, None
             self._finish(job)
@@ -86,11 +81,11 @@ class Defragmentation:
             waiting, self._waiting = self._waiting, []
             for done in waiting:
                 done(BackendFull(NO_SPACE))
-        elif not self._is_started and (
-            self._store.compaction is None or self._backend.damage is not None
+        elif not self.is_started and (
+            self._compactions.finished >= self._compacted or self._backend.damage is not None
         ):
-            self._is_started = True
-            self._backend.flush_own()  # the index tells which revisions are compacted
+            self.is_started = True
+            self._backend.flush_own()
             self._commits.when_durable(self._begin)
 
     @property
@@ -100,14 +95,10 @@ class Defragmentation:
 
     def _begin(self) -> None:
         if not self.active:  # the disk was full
-            self._is_started = False
+            self.is_started = False
             return
-        write_copy = None
-        if self._backend.damage is not None:
-            write_copy = self._copy_around_damage
-            self._store.reads.retained = self._store.compacted
-        job = self._backend.defragment(write_copy)
-        self._is_started = self._is_copying = job is not None
+        job = self._backend.defragment()
+        self.is_started = self._is_copying = job is not None
         if job is not None:
             self._began_ns = self._clock_ns()
             self._copied(job, None)
@@ -131,7 +122,7 @@ class Defragmentation:
     def _ended(self, job: DefragmentJob, result: object) -> None:
         self._backend.defragmented(job)
         self._durations.observe_ns(self._clock_ns() - self._began_ns)
-        self._is_started = self._is_copying = self._commits.paused = False
+        self.is_started = self._is_copying = self._commits.paused = False
         waiting, self._waiting = self._waiting, []
 
         def answer() -> None:

@@ -64,7 +64,6 @@ class Snapshotting:
         self._local = context.members.local
         self._busy = False
         self._retry_at_ns = 0
-        self._requested_index = 0
         self._unrecorded: Snapshot | None = None
         """A saved snapshot whose log record waits for segment rotation to finish."""
         self.being_sent = 0
@@ -91,23 +90,12 @@ class Snapshotting:
         )
 
     @property
-    def newest_index(self) -> int:
-        """The index of the newest snapshot that is on the disk, with its record in the log."""
-        return self._newest.index
-
-    def request(self, index: int) -> None:
-        """Take a snapshot as soon as the entry at `index` is applied."""
-        self._requested_index = index
-        self.task.is_ready = True
-
-    @property
     def _is_due(self) -> bool:
         applied = self._state.applied_index
         is_large = self._storage.appended_bytes > self._next_bytes
         return (
             applied >= self._next_index
             or (is_large and applied > self._newest.index)
-            or applied >= self._requested_index > self._newest.index
             or applied >= self._skipped.newest_index > self._newest.index
         )
 

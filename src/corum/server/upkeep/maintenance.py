@@ -116,6 +116,6 @@ class Maintenance:
         proposals: Proposals,
     ) -> None:
         self.compactions = Compactions(context, stores, space, commits, proposals)
-        self.defragmentation = Defragmentation(context, stores.kv, commits)
+        self.defragmentation = Defragmentation(context, stores.kv, commits, self.compactions)
         self.hashing = Hashing(context, stores.kv, self.compactions.hashes)
         self.downloads = Downloads(context, stores.kv)

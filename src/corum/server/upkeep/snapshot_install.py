@@ -61,7 +61,7 @@ class Installation:
         self.task.is_ready = self._offer is not None
         if self._offer is None or self.installing:
             return
-        if not self._commits.resting or self._defragmentation.active:
+        if not self._commits.resting or self._defragmentation.is_started:
             return
         (message, done), self._offer = self._offer, None
         error: RaftError | None = None

@@ -1,7 +1,5 @@
 """Warns as the database nears its quota, and clears NOSPACE once there is space again.
 
-It also starts a defragmentation when the backend advises one.
-
 Every member raises and ends its own NOSPACE alarm, each time by a proposal in the log. So all
 members stop and resume writes at the same entry, whatever the size of their own database.
 """
@@ -13,8 +11,7 @@ from typing import Final
 from corum.common.values import NS_PER_S
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
-from corum.server.core.space import NEARLY_FULL_PERCENT, NOSPACE, Alarms, Space
-from corum.server.upkeep.defragmentation import Defragmentation
+from corum.server.core.space import NOSPACE, Alarms, Space
 from corum.server.writes.backend_commits import Commits
 
 WARNINGS: Final = (90, 80)
@@ -41,7 +38,6 @@ class SpaceRecovery:
         alarms: Alarms,
         requests: AlarmRequests,
         commits: Commits,
-        defragmentation: Defragmentation,
     ) -> None:
         self._state = context.state
         self._backend = context.backend
@@ -49,7 +45,6 @@ class SpaceRecovery:
         self._alarms = alarms
         self._requests = requests
         self._commits = commits
-        self._defragmentation = defragmentation
         self._logger = context.ports.logger
         self._network = context.ports
         self._members = context.members
@@ -65,27 +60,10 @@ class SpaceRecovery:
         space.measure()
         percent = space.used_bytes * 100 // quota if quota > 0 else 0
         self._warn(percent)
-        if percent >= NEARLY_FULL_PERCENT:
-            self._defragmentation.reclaim(self._reclaimed)
-        if self._enabled and not self._defragmentation.active and backend.advises_defragmenting():
-            self._logger("info", "defragmenting, because scattered free pages slow commits down")
-            self._defragmentation.start(self._defragmented)
         if percent >= RECOVERED or not self._alarms.no_space:
             self._next_ns = now_ns + PAUSE_NS
         elif self._enabled and now_ns >= self._next_ns and self._may_end():
             self._end_alarm(now_ns)
-
-    def _reclaimed(self, error: BaseException | None) -> None:
-        if error is None:
-            self._logger("info", "defragmented the damaged database to stay within the quota")
-        else:
-            self._logger("warn", "failed to defragment the damaged database", error=str(error))
-
-    def _defragmented(self, error: BaseException | None) -> None:
-        if error is None:
-            self._logger("info", "finished defragmenting")
-        else:
-            self._logger("warn", "failed to defragment", error=str(error))
 
     def _end_alarm(self, now_ns: int) -> None:
         """End this member's alarm. The leader also ends those of removed members."""
