@@ -17,7 +17,9 @@ from typing import Final
 ROOT: Final = Path(__file__).resolve().parent.parent
 FUNCTION_LINES_MAX: Final = 60
 CONSTRUCTOR_ARGUMENTS_MAX: Final = 8
-MEMBER: Final = tuple(f"src/corum/{name}/" for name in ("server", "api", "peer", "daemon"))
+MEMBER: Final = tuple(
+    f"src/corum/{name}/" for name in ("server", "api", "peer", "daemon", "repair")
+)
 """Where constructors are limited. Public classes elsewhere take their options as keywords."""
 TYPED: Final = ("src/corum/server/", "src/corum/mvcc/")
 MAY_USE_ANY: Final = ("src/corum/server/core/callers.py",)

@@ -15,7 +15,7 @@ import pytest
 from corum import config
 from corum.apps.progress import no_progress
 from corum.backend.saved import open_saved, value_in
-from corum.daemon.rejoin.admin import Blocked
+from corum.common.retry import Blocked
 from corum.home import contents, layout, machine, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, remember

@@ -19,7 +19,7 @@ from corum.apps.doctor.member_rules import REJOIN
 from corum.apps.doctor.pages import Page
 from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
-from corum.daemon.rejoin.admin import Blocked
+from corum.common.retry import Blocked
 from corum.home import admissions, certificates, checkup, contents, keys, layout, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import verified

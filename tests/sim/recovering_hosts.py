@@ -22,18 +22,11 @@ from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.memory_backend import MemoryBackend
 from corum.client import results
+from corum.common.retry import Blocked
 from corum.daemon import standing
 from corum.daemon.host import Host as Daemon
 from corum.daemon.joining import Running
 from corum.daemon.peer_port import local_member
-from corum.daemon.recovery.choice import Plan
-from corum.daemon.recovery.survey import Survey
-from corum.daemon.rejoin.admin import Blocked, View
-from corum.daemon.rejoin.beacon import Waiting
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import Examined
-from corum.daemon.rejoin.returning import Recovered, Returning
-from corum.daemon.rejoin.start import Start
 from corum.daemon.standing import Standing
 from corum.datadir.restore import TERM, _bump, v2_members
 from corum.home import layout
@@ -47,6 +40,14 @@ from corum.mvcc.revision import main_of
 from corum.pb import rpc
 from corum.pb.codec.log import WalSnapshot, encode_metadata, encode_wal_snapshot
 from corum.raft import ConfState, HardState, LogLost, Snapshot
+from corum.repair.admin import View
+from corum.repair.beacon import Waiting
+from corum.repair.choice import Plan
+from corum.repair.founding import Founding
+from corum.repair.local_data import Examined
+from corum.repair.returning import Recovered, Returning
+from corum.repair.start import Start
+from corum.repair.survey import Survey
 from corum.server.core.ports import NodeConfig
 from corum.sim.checkers.raft import Invariants
 from corum.sim.environment import log

@@ -18,15 +18,15 @@ from typing import NamedTuple
 import pytest
 
 from corum.backend import schema
-from corum.daemon.recovery.act import carry_out, may_be_written, require_idle_store
-from corum.daemon.recovery.choice import Plan, choose
-from corum.daemon.recovery.survey import Refused, Survey
-from corum.daemon.rejoin.admin import Blocked
+from corum.common.retry import Blocked
 from corum.home import admissions, contents, layout, steps
 from corum.home.roster import KEY, Place, request_key
 from corum.membership import bootstrap
 from corum.membership.lineage import Successor
 from corum.pb import rpc
+from corum.repair.act import carry_out, may_be_written, require_idle_store
+from corum.repair.choice import Plan, choose
+from corum.repair.survey import Refused, Survey
 from corum.sim.environment.machines import url_of
 from corum.sim.environment.world import World
 

@@ -140,7 +140,7 @@ def _name_backup_key(home: Home) -> None:
 def _finish(home: Home, machine: ThisMachine, place: Place) -> None:
     """Wait until the service's member serves, or say how to start the member."""
     from corum import Client
-    from corum.daemon.rejoin.admin import Blocked
+    from corum.common.retry import Blocked
     from corum.home import contents
     from corum.home.manager import ClientMailbox, retry
     from corum.home.roster import KEY
@@ -210,10 +210,10 @@ def join(file: str, home: Home) -> None:
     from corum import Client, errors
     from corum.client.errors import Unavailable
     from corum.client.options import Options
-    from corum.daemon.rejoin.admin import REVOKED
     from corum.home import contents, steps
     from corum.home.machine import ThisMachine, make_store
     from corum.home.manager import ClientMailbox, retry, temporary_login
+    from corum.repair.admin import REVOKED
 
     if file.startswith(steps.INVITATION):
         raise click.UsageError("other users can read arguments: pipe the invitation to `join -`")
@@ -260,7 +260,7 @@ def remove_member(name: str, home: Home) -> None:
     This removes its member, and ends its login and its invitations. Run it on another machine.
     """
     from corum import errors
-    from corum.daemon.rejoin.admin import Blocked
+    from corum.common.retry import Blocked
     from corum.home import contents
     from corum.home.admissions import member_at
 

@@ -1,4 +1,4 @@
-"""`corum member`: commands that start and replace members. `daemon.rejoin` does the work."""
+"""`corum member`: commands that start and replace members. `repair` does the work."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system import rename_process
 
 if TYPE_CHECKING:
-    from corum.daemon.rejoin.restoring import Request
-    from corum.daemon.rejoin.waiting import Connect
     from corum.home.layout import Home
+    from corum.repair.restoring import Request
+    from corum.repair.waiting import Connect
 
 
 @click.group()
@@ -112,7 +112,7 @@ def _restore_request(options: dict[str, Any]) -> Request | None:
     store, time, ids = options["restore_from"], options["time"], options["discard_cluster"]
     if not (store or time or ids):  # options without a store must not keep a good member down
         return None
-    from corum.daemon.rejoin.restoring import Request
+    from corum.repair.restoring import Request
 
     try:
         discarded = tuple(int(text, 16) for text in ids)
@@ -135,8 +135,8 @@ def _become_etcd(
     from corum.backend import BackendError
     from corum.cli import etcd
     from corum.daemon import faults, service_manager, tls
-    from corum.daemon.rejoin.waiting import prepare
     from corum.membership.bootstrap import BootstrapError
+    from corum.repair.waiting import prepare
     from corum.telemetry import logs
     from corum.wal import WalError
 
@@ -204,9 +204,10 @@ def replace(
     interruption, run the same command again.
     """
     from corum.client.errors import ClientError
+    from corum.common.retry import Blocked
     from corum.config.urls import BadUrl, parse_list
-    from corum.daemon.rejoin.admin import Admin, Blocked
-    from corum.daemon.rejoin.replacement import Replacement
+    from corum.repair.admin import Admin
+    from corum.repair.replacement import Replacement
 
     try:
         connection = connection_of(options)

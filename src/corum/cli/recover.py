@@ -1,4 +1,4 @@
-"""`corum recover`: the command for a lost quorum. `daemon.recovery` does the work."""
+"""`corum recover`: the command for a lost quorum. `repair` does the work."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from corum.home import layout
 from corum.home.layout import Home
 
 if TYPE_CHECKING:
-    from corum.daemon.recovery.backups import Backups
-    from corum.daemon.recovery.choice import Plan
-    from corum.daemon.recovery.machine import Machine
-    from corum.daemon.recovery.survey import Survey
+    from corum.repair.backups import Backups
+    from corum.repair.choice import Plan
+    from corum.repair.machine import Machine
+    from corum.repair.survey import Survey
 
 
 @click.command()
@@ -56,7 +56,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
     Without a home, give the member's settings as to etcd: ETCD_* variables, or flags after --.
     """
-    from corum.daemon.recovery.backups import NAME
+    from corum.repair.backups import NAME
 
     home = member_home(bool(flags)) or (Home(layout.DEFAULT) if options["address"] else None)
     backups = _backups(options, home)
@@ -81,9 +81,9 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 def _reported() -> Generator[None]:
     from corum.apps.backup.errors import BackupError
     from corum.config import ConfigError
-    from corum.daemon.recovery.survey import Refused
     from corum.daemon.tls import TlsError
     from corum.membership.bootstrap import BootstrapError
+    from corum.repair.survey import Refused
     from corum.telemetry import logs
 
     logs.configure(level="warn")
@@ -97,8 +97,8 @@ def _reported() -> Generator[None]:
 
 
 def _backups(options: dict[str, Any], home: Home | None) -> Backups | None:
-    from corum.daemon.recovery.backups import Backups
     from corum.home.recovering import backup_in_roster
+    from corum.repair.backups import Backups
 
     own = home_backup() if home else {}
     if own and not options["key_file"]:
@@ -113,7 +113,7 @@ def _backups(options: dict[str, Any], home: Home | None) -> Backups | None:
 
 def _by_hand(flags: tuple[str, ...], options: dict[str, Any], backups: Backups | None) -> Machine:
     from corum import config as configuration
-    from corum.daemon.recovery.machine import Machine
+    from corum.repair.machine import Machine
 
     try:
         config = configuration.parse(flags, os.environ)
@@ -156,8 +156,8 @@ def _ask(
     machine: Machine, backups: Backups | None, options: dict[str, Any], home: Home | None
 ) -> tuple[Survey, Plan] | None:
     """Show the table and the plan. Return them if the operator agrees, and work is left."""
-    from corum.daemon.recovery.choice import choose
-    from corum.daemon.recovery.survey import COLUMNS
+    from corum.repair.choice import choose
+    from corum.repair.survey import COLUMNS
 
     seen = machine.survey()
     click.echo(table([COLUMNS, *(tuple(map(printable, row)) for row in seen.rows())]))
@@ -190,7 +190,7 @@ def _ask(
 
 def _watch(backups: Backups, seen: Survey, *, is_dry_run: bool) -> None:
     """Raise Refused if an agent still saves the cluster."""
-    from corum.daemon.recovery.act import WATCH_S, may_be_written, require_idle_store
+    from corum.repair.act import WATCH_S, may_be_written, require_idle_store
 
     if not may_be_written(seen, time.time_ns()):
         return
@@ -208,7 +208,7 @@ def _watch(backups: Backups, seen: Survey, *, is_dry_run: bool) -> None:
 
 
 def _act(machine: Machine, seen: Survey, plan: Plan, home: Home | None) -> None:
-    from corum.daemon.recovery.act import carry_out
+    from corum.repair.act import carry_out
 
     with progress_bar() as machine.progress:
         successor = carry_out(machine, seen, plan)

@@ -6,9 +6,9 @@ A bbolt file is rewritten and replaces the old one; LMDB is changed in one trans
 from __future__ import annotations
 
 import fcntl
+import math
 import os
 import shutil
-import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -20,10 +20,9 @@ from corum.backend.bbolt import Image, Source, commit, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import Saved, SavedBucket
 from corum.common.files import give_to_owner, make_directories, sync_directory
+from corum.common.retry import retry
 from corum.common.values import value
 from corum.wal import DataDir, DataDirLocked
-
-_POLL_S: Final = 0.1
 
 Rows = Mapping[bytes, bytes | None]
 """New values by key; None deletes the row."""
@@ -179,11 +178,4 @@ def _lock(fd: int, path: Path) -> None:
 
 def until(timeout_s: float, lock: Callable[[], None]) -> None:
     """Retry `lock` for up to `timeout_s` seconds, or forever if that is 0."""
-    end = time.monotonic() + timeout_s if timeout_s else float("inf")
-    while True:
-        try:
-            return lock()
-        except DataDirLocked:
-            if time.monotonic() + _POLL_S > end:
-                raise
-            time.sleep(_POLL_S)
+    retry(lock, timeout_s or math.inf, on=(DataDirLocked,))

@@ -20,13 +20,13 @@ from corum.auth.store import ROOT, AuthStore
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.files import make_directories, sync_directory
-from corum.daemon.rejoin.local_data import LocalData
 from corum.datadir.restore import write_member
 from corum.home import layout
 from corum.home.layout import Home, Refused
 from corum.home.roster import PORTS, Place
 from corum.home.steps import Backup
 from corum.membership.bootstrap import FirstList
+from corum.repair.local_data import LocalData
 from corum.telemetry import logs
 from corum.wal import DataDir
 

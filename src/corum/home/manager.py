@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
@@ -12,8 +11,9 @@ from corum import Client, errors
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
+from corum.common import retry as waiting
 from corum.common.files import write_file
-from corum.daemon.rejoin.admin import Blocked
+from corum.common.retry import Blocked
 from corum.home import contents, layout
 from corum.home.layout import Home, Refused
 from corum.home.roster import (
@@ -28,7 +28,6 @@ from corum.home.roster import (
 
 T = TypeVar("T")
 
-PAUSE_S: Final = 0.25
 TEMPORARY: Final = (Blocked, Unavailable, DeadlineExceeded)
 
 
@@ -37,17 +36,16 @@ def retry(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: fl
 
     Raises Refused, ClientError.
     """
-    start_s, reported = time.monotonic(), ""
-    while True:
-        try:
-            return attempt()
-        except TEMPORARY as error:
-            waited_s = time.monotonic() - start_s
-            if waited_s > timeout_s:
-                raise Refused(f"{error}. Run the command again when that is solved") from None
-            if waited_s > 4 and str(error) != reported:
-                report(f"Waiting: {(reported := str(error))}")
-        time.sleep(PAUSE_S)
+    try:
+        return waiting.retry(
+            attempt,
+            timeout_s,
+            on=TEMPORARY,
+            report=lambda why: report(f"Waiting: {why}"),
+            quiet_s=4,
+        )
+    except TEMPORARY as error:
+        raise Refused(f"{error}. Run the command again when that is solved") from None
 
 
 @contextmanager

@@ -18,14 +18,14 @@ from corum.auth.store import ROOT
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
-from corum.daemon.recovery.asking import STATUS_S
-from corum.daemon.recovery.backups import Backups
-from corum.daemon.recovery.machine import Machine
 from corum.home import contents, layout, steps
 from corum.home.layout import Home, Refused, folder_for_keys, lines_of
 from corum.home.machine import ThisMachine
 from corum.home.manager import verified
 from corum.home.roster import KEY, Place, Roster
+from corum.repair.asking import STATUS_S
+from corum.repair.backups import Backups
+from corum.repair.machine import Machine
 
 ROOT_LOGIN_S: Final = 86_400
 

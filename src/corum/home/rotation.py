@@ -13,8 +13,8 @@ from typing import Final
 from corum import _transport
 from corum.client.options import Tls
 from corum.client.sockets import handshake, reason
+from corum.common.retry import Blocked
 from corum.daemon.blocking_http import ask_all
-from corum.daemon.rejoin.admin import Blocked
 from corum.home import certificates, keys
 from corum.home.admissions import member_at
 from corum.home.certificates import Authority

@@ -10,15 +10,16 @@ from typing import Final
 from corum import Client, errors
 from corum.client.options import Options
 from corum.client.results import Member
-from corum.daemon.rejoin.admin import Blocked, View
-from corum.daemon.rejoin.network import Network
+from corum.common.retry import PAUSE_S, Blocked
 from corum.daemon.settings import Settings
 from corum.home import companions, contents, layout
 from corum.home.admissions import member_at
 from corum.home.layout import Home, Refused
-from corum.home.manager import PAUSE_S, ClientMailbox, connection
+from corum.home.manager import ClientMailbox, connection
 from corum.home.roster import request_key, signed
 from corum.home.steps import REFUSAL
+from corum.repair.admin import View
+from corum.repair.network import Network
 
 ANSWER_S: Final = 15.0
 FOUNDING_FLAGS: Final = ("initial-cluster", "discovery", "config-file", "force-new-cluster")

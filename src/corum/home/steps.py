@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field, replace
 from secrets import token_hex
 from typing import Final, Protocol
 
-from corum.daemon.rejoin.admin import Blocked
+from corum.common.retry import Blocked
 from corum.home import contents, layout
 from corum.home.certificates import Authority
 from corum.home.keys import sealing_key

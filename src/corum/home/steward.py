@@ -17,7 +17,7 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.client.results import KeyValue
 from corum.client.sockets import connect_error
-from corum.daemon.rejoin.admin import Blocked
+from corum.common.retry import Blocked
 from corum.home import admissions, certificates, contents, keys, layout
 from corum.home.layout import Home, Refused
 from corum.home.manager import (

@@ -11,8 +11,8 @@ from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_s
 from corum.cli.progress import progress_bar
 from corum.common.gotext import quote
-from corum.daemon.salvage import MayBeStale, Salvaged, salvage
 from corum.datadir.rewriting import member_locked
+from corum.repair.salvage import MayBeStale, Salvaged, salvage
 
 
 def run(invocation: Invocation) -> int:

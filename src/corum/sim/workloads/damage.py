@@ -1,6 +1,6 @@
 """Damages a stopped member's files, and brings it back with the decisions of `corum member run`.
 
-`MemberRun` stands in for the files, the network and the beacon of `daemon.rejoin.start`. It can be
+`MemberRun` stands in for the files, the network and the beacon of `repair.start`. It can be
 killed before and after each of their effects. Its calls block, by running the world.
 """
 
@@ -13,15 +13,16 @@ from typing import Any, Final, cast
 
 from corum import config
 from corum.client.results import Member
+from corum.common.retry import Blocked
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.daemon.joining import Running
 from corum.daemon.received_databases import consistent_index
-from corum.daemon.rejoin.admin import Blocked, View
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import Examined
-from corum.daemon.rejoin.start import Start
 from corum.membership.bootstrap import FirstList
 from corum.pb import rpc
+from corum.repair.admin import View
+from corum.repair.founding import Founding
+from corum.repair.local_data import Examined
+from corum.repair.start import Start
 from corum.sim.environment import log
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine, url_of

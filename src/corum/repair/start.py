@@ -15,13 +15,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from corum.common.retry import Blocked
 from corum.common.values import ClusterId, MemberId
 from corum.config import Config
 from corum.daemon import faults, notes
 from corum.daemon.joining import Running
-from corum.daemon.rejoin import old_identity
-from corum.daemon.rejoin.admin import NO_PLACE, Blocked, NoLogin, View
-from corum.daemon.rejoin.beacon import (
+from corum.membership.bootstrap import BootstrapError, FirstList
+from corum.repair import old_identity
+from corum.repair.admin import NO_PLACE, NoLogin, View
+from corum.repair.beacon import (
     Answers,
     Beacon,
     State,
@@ -32,11 +34,10 @@ from corum.daemon.rejoin.beacon import (
     majority_runs,
     running,
 )
-from corum.daemon.rejoin.flags import Flags
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import Examined, LocalData
-from corum.daemon.rejoin.network import Network
-from corum.membership.bootstrap import BootstrapError, FirstList
+from corum.repair.flags import Flags
+from corum.repair.founding import Founding
+from corum.repair.local_data import Examined, LocalData
+from corum.repair.network import Network
 from corum.telemetry.logger import Logger
 
 UNSURE: Final = "cannot tell whether a cluster exists"

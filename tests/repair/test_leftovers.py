@@ -18,11 +18,11 @@ from corum.client.options import Options, Tls
 from corum.common.values import NS_PER_S, MemberId
 from corum.daemon import forcing
 from corum.daemon.initial_members import of_flags
-from corum.daemon.rejoin.admin import Admin
-from corum.daemon.rejoin.restoring import Request
 from corum.daemon.settings import settings_of
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
+from corum.repair.admin import Admin
+from corum.repair.restoring import Request
 from support.certificates import Authority
 
 from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run, run_alone

@@ -15,9 +15,9 @@ from corum.client.options import Options
 from corum.client.sockets import connect_error
 from corum.daemon.blocking_http import ask_all
 from corum.daemon.joining import Running
-from corum.daemon.rejoin.network import Network
 from corum.daemon.standing import Standing
 from corum.membership.lineage import STANDING_PATH, Successor
+from corum.repair.network import Network
 
 QUORUM_PATH: Final = "/downgrade/enabled"
 """etcd answers this after a linearizable read, and needs no login for it."""

@@ -7,14 +7,15 @@ from collections.abc import Sequence
 
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
+from corum.common.retry import Blocked
 from corum.daemon import standing
 from corum.daemon.initial_members import check_version
 from corum.daemon.joining import Running, cluster_version
-from corum.daemon.rejoin.admin import Admin, Blocked
-from corum.daemon.rejoin.beacon import Waiting, ask_peers
 from corum.daemon.settings import Settings
 from corum.daemon.standing import Standing
 from corum.daemon.tls import PortTls
+from corum.repair.admin import Admin
+from corum.repair.beacon import Waiting, ask_peers
 
 
 class Network(Admin):

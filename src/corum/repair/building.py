@@ -17,8 +17,6 @@ from corum.backend.lmdb_read import LmdbFile, is_lmdb
 from corum.backend.saved import open_saved
 from corum.common.values import MIB
 from corum.config import Config
-from corum.daemon.recovery.choice import Plan
-from corum.daemon.rejoin.stored import Stored, last_change_in, lineage_in, revision_in, rows_in
 from corum.daemon.runtime import Runtime
 from corum.daemon.settings import lone_settings, node_config_of
 from corum.datadir.restore import TERM, write_member
@@ -28,6 +26,8 @@ from corum.membership import bootstrap
 from corum.membership.lineage import REPLACED_MAX, Lineage, Successor
 from corum.peer.links import NOWHERE
 from corum.raft import ConfState, Entry, EntryType, HardState, Snapshot
+from corum.repair.choice import Plan
+from corum.repair.stored import Stored, last_change_in, lineage_in, revision_in, rows_in
 from corum.telemetry.logger import no_log
 from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX
 from corum.v2store.store import Store as V2Store

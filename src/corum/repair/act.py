@@ -14,10 +14,10 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from corum.common.values import NS_PER_S
-from corum.daemon.recovery.choice import Plan, require_no_quorum
-from corum.daemon.recovery.survey import Refused, Survey
 from corum.daemon.standing import Standing
 from corum.membership.lineage import Successor
+from corum.repair.choice import Plan, require_no_quorum
+from corum.repair.survey import Refused, Survey
 
 RECENT_NS: Final = 300 * NS_PER_S
 """A backup that ends within this time may still be written. The margin is for the clocks."""

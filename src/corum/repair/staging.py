@@ -12,8 +12,8 @@ from typing import Final
 
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.daemon import successor_file
-from corum.daemon.rejoin.local_data import LocalData
 from corum.membership.lineage import Successor
+from corum.repair.local_data import LocalData
 from corum.wal import DataDir
 
 FOLDER: Final = "recovery"

@@ -16,11 +16,11 @@ import pytest
 import corum
 from corum.common import system
 from corum.daemon import successor_file
-from corum.daemon.rejoin import stored
 from corum.datadir.stopped import read_log
 from corum.membership.lineage import Replaced
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
+from corum.repair import stored
 from corum.wal import DataDir, Wal
 from support.backups import command
 from support.servers import free_port

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from corum.common.addresses import parse
 from corum.config import Config
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import LocalData
 from corum.membership.bootstrap import BootstrapError
+from corum.repair.founding import Founding
+from corum.repair.local_data import LocalData
 
 
 class Flags:

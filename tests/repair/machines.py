@@ -14,17 +14,17 @@ import corum
 from corum import config
 from corum.apps.backup.points import BUMP
 from corum.backend import schema
+from corum.common.retry import Blocked
 from corum.common.values import ClusterId
 from corum.daemon.joining import Running
-from corum.daemon.rejoin.admin import Blocked
-from corum.daemon.rejoin.beacon import Waiting
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import LocalData
-from corum.daemon.rejoin.restoring import Request, Restoring
-from corum.daemon.rejoin.start import Start
 from corum.datadir.stopped import open_backend
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
+from corum.repair.beacon import Waiting
+from corum.repair.founding import Founding
+from corum.repair.local_data import LocalData
+from corum.repair.restoring import Request, Restoring
+from corum.repair.start import Start
 from corum.wal import DataDir
 from support.waiting import until
 

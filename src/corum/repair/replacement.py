@@ -10,9 +10,9 @@ import json
 import os
 import shlex
 import socket
-import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -21,9 +21,10 @@ from corum import errors
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.results import Member
 from corum.common.addresses import parse
+from corum.common.retry import Blocked, retry
 from corum.common.values import value
 from corum.config.urls import is_ip
-from corum.daemon.rejoin.admin import POLL_S, Admin, Blocked, View, label
+from corum.repair.admin import POLL_S, Admin, View, label
 
 SETTLE_S: Final = 30.0
 """How long to retry a change. Members refuse changes until all have been connected for 5 s."""
@@ -86,7 +87,13 @@ class Replacement:
             new = view.at(self._urls)
             if new is not None and new.is_learner and not view.serves(new):
                 report(start_command(view.members, new, self._name))
-            view = self._take(step, report)
+            view = retry(
+                partial(self._take, step),
+                step.timeout_s,
+                on=TEMPORARY,
+                report=lambda why: report(f"waiting: {why}"),
+                pause_s=POLL_S,
+            )
             report(step.result)
         if (rejoined := view.at(self._old_urls)) is not None:
             raise Blocked(
@@ -95,23 +102,13 @@ class Replacement:
             )
         report(f"{self._old_text} is replaced by {label(self._serving_new(view))}")
 
-    def _take(self, step: Step, report: Callable[[str], None]) -> View:
-        deadline_s = time.monotonic() + step.timeout_s
-        reported = ""
-        while True:
-            try:
-                if not step.is_done(view := self._admin.view()):
-                    step.attempt(view)
-                    view = self._admin.view()
-                if step.is_done(view):
-                    return view
-                raise Blocked("the member list does not show the change")
-            except TEMPORARY as error:
-                if time.monotonic() >= deadline_s:
-                    raise
-                if str(error) != reported:
-                    report(f"waiting: {(reported := str(error))}")
-            time.sleep(POLL_S)
+    def _take(self, step: Step) -> View:
+        if not step.is_done(view := self._admin.view()):
+            step.attempt(view)
+            view = self._admin.view()
+        if not step.is_done(view):
+            raise Blocked("the member list does not show the change")
+        return view
 
     # ---- checks
 

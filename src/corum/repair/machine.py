@@ -21,21 +21,20 @@ from corum.common.files import as_owner_of, give_to_owner, make_directories
 from corum.common.values import MemberId
 from corum.config import Config
 from corum.daemon import successor_file, tls
-from corum.daemon.recovery import building
-from corum.daemon.recovery.asking import Asking
-from corum.daemon.recovery.backups import Backups
-from corum.daemon.recovery.choice import Plan
-from corum.daemon.recovery.survey import Refused, Survey, is_unrelated, silent_among
-from corum.daemon.rejoin import stored
-from corum.daemon.rejoin.local_data import LocalData
-from corum.daemon.rejoin.staging import Staging
-from corum.daemon.salvage import salvage
 from corum.daemon.settings import settings_of
 from corum.daemon.standing import Standing
 from corum.datadir.restore import Refused as BadSnapshot
 from corum.datadir.restore import check_snapshot
 from corum.membership.lineage import Successor
 from corum.membership.members import Member
+from corum.repair import building, stored
+from corum.repair.asking import Asking
+from corum.repair.backups import Backups
+from corum.repair.choice import Plan
+from corum.repair.local_data import LocalData
+from corum.repair.salvage import salvage
+from corum.repair.staging import Staging
+from corum.repair.survey import Refused, Survey, is_unrelated, silent_among
 from corum.telemetry.logger import no_log
 from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir, DataDirLocked

@@ -15,8 +15,8 @@ from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
 from corum.common import system
 from corum.daemon import notes
-from corum.daemon.rejoin.restoring import Request
 from corum.membership.bootstrap import BootstrapError
+from corum.repair.restoring import Request
 from corum.wal import DataDir
 from support.backups import agent_thread, wait_saved
 

@@ -12,12 +12,12 @@ import pytest
 import corum
 from corum.common.values import MemberId
 from corum.daemon import boot, notes
-from corum.daemon.rejoin import stored
-from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.datadir.database import check_files
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.membership.members import Member
 from corum.raft import LogLost
+from corum.repair import stored
+from corum.repair.local_data import Examined, LocalData
 from corum.wal import DataDir
 from support import servers
 

@@ -10,16 +10,16 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final, Protocol
 
+from corum.common.retry import Blocked
 from corum.config import Config
 from corum.daemon import successor_file
 from corum.daemon.joining import Running
-from corum.daemon.rejoin import stored
-from corum.daemon.rejoin.admin import Blocked
-from corum.daemon.rejoin.local_data import LocalData
-from corum.daemon.rejoin.staging import Staging
 from corum.daemon.standing import Standing
 from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Lineage, Successor
 from corum.membership.members import Member
+from corum.repair import stored
+from corum.repair.local_data import LocalData
+from corum.repair.staging import Staging
 from corum.telemetry.logger import Logger
 
 MOVE_OUT: Final = "stop this member, move the folder `member` out of {}, and start it again"

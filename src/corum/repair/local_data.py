@@ -14,7 +14,6 @@ from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import value
 from corum.daemon import boot, faults, forcing, notes, storage, successor_file
 from corum.daemon.received_databases import whole_of
-from corum.daemon.rejoin import stored
 from corum.datadir.stopped import (
     current_v2_store,
     has_v2_content,
@@ -28,6 +27,7 @@ from corum.mvcc.revision import main_of
 from corum.pb import raft_internal
 from corum.pb.codec.log import decode_metadata
 from corum.raft import Entry
+from corum.repair import stored
 from corum.server.core.members_in_log import members_after
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from corum.apps.backup.points import BUMP, revisions_since
 from corum.apps.backup.times import format_time
 from corum.common.values import MemberId, value
-from corum.daemon.recovery.survey import Refused, Survey, name_of
 from corum.daemon.standing import Standing
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
+from corum.repair.survey import Refused, Survey, name_of
 
 
 @value

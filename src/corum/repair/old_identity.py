@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from corum.client.results import Member
+from corum.common.retry import Blocked
 from corum.config import Config
-from corum.daemon.rejoin.admin import Blocked, View, label
-from corum.daemon.rejoin.beacon import Beacon, Waiting
-from corum.daemon.rejoin.network import Network
+from corum.repair.admin import View, label
+from corum.repair.beacon import Beacon, Waiting
+from corum.repair.network import Network
 
 
 def find(config: Config, view: View) -> Member | None:

@@ -27,14 +27,14 @@ from corum.apps.backup.times import format_time, is_relative
 from corum.apps.backup.upkeep import in_thread
 from corum.common import progress
 from corum.common.files import write_file
+from corum.common.retry import Blocked
 from corum.common.values import value
 from corum.config import Config
 from corum.daemon import notes
-from corum.daemon.rejoin.admin import Blocked
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import LocalData
 from corum.datadir.restore import Refused, check_snapshot, write_member
 from corum.membership.bootstrap import BootstrapError
+from corum.repair.founding import Founding
+from corum.repair.local_data import LocalData
 from corum.telemetry.logger import Logger
 
 COMPARE_S: Final = 5.0

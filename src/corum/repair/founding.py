@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from corum.common.retry import Blocked
 from corum.config import Config
 from corum.daemon import host_names
-from corum.daemon.rejoin.admin import Blocked
-from corum.daemon.rejoin.local_data import LocalData
 from corum.membership.bootstrap import FirstList, static
 from corum.membership.members import cluster_id, member_id
+from corum.repair.local_data import LocalData
 from corum.telemetry.logger import Logger
 
 

@@ -16,6 +16,7 @@ from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.options import Options
 from corum.client.results import Member, Status
 from corum.client.sockets import connect_error
+from corum.common.retry import Blocked
 from corum.common.values import value
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER, TOO_MANY_LEARNERS
 
@@ -30,10 +31,6 @@ NO_PLACE: Final = (
     f"{TOO_MANY_LEARNERS.text}: if no other member is joining, remove or promote a learner, "
     "or raise --max-learners on all members"
 )
-
-
-class Blocked(Exception):
-    """The next step is not safe or not possible at present. The text says why."""
 
 
 class NoLogin(Blocked):

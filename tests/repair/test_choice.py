@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from corum.apps.backup.points import BUMP
-from corum.daemon.recovery.choice import choose
-from corum.daemon.recovery.survey import Refused, Survey, is_unrelated
 from corum.daemon.standing import Standing
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
+from corum.repair.choice import choose
+from corum.repair.survey import Refused, Survey, is_unrelated
 
 NOW_NS = 1_800_000_000 * 10**9
 MEMBERS = tuple(Member(n, [f"http://m{n}"], name=f"m{n}") for n in range(1, 6))

@@ -11,25 +11,26 @@ from typing import TYPE_CHECKING, Final
 
 from corum.client.errors import ClientError
 from corum.client.options import Options
+from corum.common.retry import Blocked
 from corum.config import Config
 from corum.daemon import notes, tls
-from corum.daemon.rejoin.admin import NO_PLACE, POLL_S, Blocked
-from corum.daemon.rejoin.beacon import Beacon, State
-from corum.daemon.rejoin.founding import Founding
-from corum.daemon.rejoin.local_data import LocalData
-from corum.daemon.rejoin.network import Network
-from corum.daemon.rejoin.returning import LocalFiles, Recovered, Returning
-from corum.daemon.rejoin.start import Start
 from corum.daemon.settings import Settings, settings_of
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
+from corum.repair.admin import NO_PLACE, POLL_S
+from corum.repair.beacon import Beacon, State
+from corum.repair.founding import Founding
+from corum.repair.local_data import LocalData
+from corum.repair.network import Network
+from corum.repair.returning import LocalFiles, Recovered, Returning
+from corum.repair.start import Start
 from corum.telemetry import logs
 from corum.telemetry.logger import no_log
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
 
 if TYPE_CHECKING:
-    from corum.daemon.rejoin.restoring import Request
+    from corum.repair.restoring import Request
 
 REMIND_S: Final = 30.0
 LOGIN_PAUSE_S: Final = 5.0
@@ -104,7 +105,7 @@ def _settle(
     if restore is None:
         founding = Founding(config, data, _log)
     else:
-        from corum.daemon.rejoin.restoring import Restoring
+        from corum.repair.restoring import Restoring
 
         founding = Restoring(config, data, _log, restore)
     start = Start(config, data, network, founding, _log)

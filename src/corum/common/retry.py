@@ -1,0 +1,45 @@
+"""The loop with which commands wait for something that is not possible yet."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+
+PAUSE_S: Final = 0.25
+REMIND_S: Final = 30.0
+"""An obstacle that stays the same is reported again after this time."""
+
+
+class Blocked(Exception):
+    """The next step is not safe or not possible at present. The text says why."""
+
+
+def retry(
+    attempt: Callable[[], T],
+    timeout_s: float = math.inf,
+    *,
+    on: tuple[type[Exception], ...] = (Blocked,),
+    report: Callable[[str], None] | None = None,
+    quiet_s: float = 0.0,
+    pause_s: float = PAUSE_S,
+) -> T:
+    """Repeat `attempt` while it raises an error of `on`. After the timeout, raise the last one.
+
+    `report` gets the text of each new obstacle, once `quiet_s` have passed.
+    """
+    start_s, reported, remind_s = time.monotonic(), "", 0.0
+    while True:
+        try:
+            return attempt()
+        except on as error:
+            waited_s = time.monotonic() - start_s
+            if waited_s >= timeout_s:
+                raise
+            if report and waited_s >= quiet_s and (str(error) != reported or waited_s > remind_s):
+                reported, remind_s = str(error), waited_s + REMIND_S
+                report(reported)
+        time.sleep(min(pause_s, timeout_s - waited_s))
