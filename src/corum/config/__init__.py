@@ -6,6 +6,7 @@ flag and its variable are both set, corum warns and starts, whereas etcd 3.4 and
 start.
 
 Reading order: `model` (the table), `kinds`, `commandline`, `yamlfile`, `unknown_settings`, `rules`.
+`images` adds what other container images of etcd do.
 """
 
 from __future__ import annotations
@@ -14,19 +15,20 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from corum.common.gotext import quote
-from corum.config import commandline, rules, unknown_settings, urls, yamlfile
+from corum.config import commandline, images, rules, unknown_settings, urls, yamlfile
 from corum.config.aliases import ALIASES, GATE_ALIASES
 from corum.config.errors import ConfigError, HelpWanted, VersionWanted
 from corum.config.kinds import GATES, GATES_WITHOUT_EFFECT, BadValue, resolve_gates
 from corum.config.model import FLAGS, PEER_URL, Config
+from corum.config.unknown_settings import Note
 
 __all__ = ["FLAGS", "Config", "ConfigError", "HelpWanted", "VersionWanted", "of", "parse"]
-
-Note = tuple[str, str, Mapping[str, object]]
 
 _PREFIX: Final = "ETCD_"
 _FOREIGN: Final = frozenset(("ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION"))
 """ETCD_* variables that are not flags."""
+_QUIET: Final = ("ETCD_UNSUPPORTED_ARCH", images.PASSWORD, images.PASSWORD_FILE)
+_SECRET: Final = ("discovery-user", "discovery-password")
 _NEVER_EMPTY: Final = frozenset(
     (
         *("auto-compaction-mode", "auto-compaction-retention"),
@@ -63,9 +65,19 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         ("warn", "flag is no longer supported - ignoring", {"flag-name": name})
         for name in words.ignored
     ]
-    file = values.pop("config-file", "") or environ.get("ETCD_CONFIG_FILE", "")
-    if file:
-        return _from_file(file, values, environ, notes)
+    environ = images.with_defaults(environ)
+    if file := values.pop("config-file", "") or environ.get("ETCD_CONFIG_FILE", ""):
+        config = _from_file(file, values, environ, notes)
+    else:
+        config = _from_flags(values, environ, notes)
+    config.root_password = images.root_password(environ)
+    if environ.get(images.ROOT):
+        config.data_dir, found = images.find_data(config, environ)
+        config.notes += tuple(found)
+    return config
+
+
+def _from_flags(values: dict[str, Any], environ: Mapping[str, str], notes: list[Note]) -> Config:
     values.update(_from_environment(environ, values, notes))
     values = _modern(values, notes)
     config = of(values, notes=notes)
@@ -121,8 +133,8 @@ def _from_environment(
         name = variable.removeprefix(_PREFIX).lower().replace("_", "-")
         kind = commandline.kind_of(name)
         if kind is None or variable in _FOREIGN:
-            if variable != "ETCD_UNSUPPORTED_ARCH":
-                known = {"environment-variable": f"{variable}={environ[variable]}"}
+            if variable not in _QUIET:
+                known = {"environment-variable": variable}  # its value may be a secret
                 notes.append(("warn", "unrecognized environment variable", known))
             continue
         if name in given:
@@ -138,7 +150,8 @@ def _from_environment(
         except BadValue as error:
             shown = quote(environ[variable])
             raise ConfigError(f"invalid value {shown} for {variable}: {error}") from None
-        used = {"variable-name": variable, "variable-value": environ[variable]}
+        shown = "(hidden)" if name in _SECRET else environ[variable]
+        used = {"variable-name": variable, "variable-value": shown}
         notes.append(("info", "recognized and used environment variable", used))
     return found
 

@@ -285,6 +285,8 @@ class Config:
     members: Mapping[str, tuple[str, ...]] = MappingProxyType({})
     """`initial_cluster` as a mapping from member name to sorted peer URLs."""
     config_file: str = ""
+    root_password: str = ""
+    """If set, the member serves only with authentication on."""
     given: frozenset[str] = frozenset()
     """Names of the flags that command line, environment or file set."""
     notes: tuple[tuple[str, str, Mapping[str, object]], ...] = ()

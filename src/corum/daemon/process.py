@@ -97,12 +97,12 @@ class Daemon:
         return self._be_member(settings)
 
     def _be_member(self, settings: Settings) -> int:
-        self._announce(settings)
         descriptors.raise_limit()
         faults.handle_signals(self.config)
         try:
             from corum.daemon.runtime import Runtime
 
+            self._announce(settings)
             most = descriptors.connections_max()
             settings = replace(self._secured(settings), connections_max=most)
             successor_file.check_start(self._data)
@@ -111,6 +111,10 @@ class Daemon:
                 settings = of_flags(settings, self._logger)
             if settings.force_new_cluster and not forcing.is_due(self._data, self._logger):
                 settings = replace(settings, force_new_cluster=False)
+            if self.config.root_password:
+                from corum.daemon.root_password import require_logins
+
+                require_logins(settings, self._logger)
             self.runtime = runtime = Runtime(settings, self._logger, self._ready)
             self._settle_forcing(settings, runtime.node)
             rivals.watch(runtime.node, settings, self._logger)

@@ -1,0 +1,118 @@
+"""Lets corum's container image take the place of etcd's own image, or of Bitnami's.
+
+The image sets `ROOT` to `/`. These rules belong to the settings and not to the entry point, because
+a pod's `command` bypasses that, and so does `corum recover`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from glob import glob
+from pathlib import Path
+from typing import Final
+
+from corum.config.errors import ConfigError
+from corum.config.model import Config
+from corum.config.unknown_settings import Note
+
+ROOT: Final = "CORUM_IMAGE_ROOT"
+PASSWORD: Final = "ETCD_ROOT_PASSWORD"
+PASSWORD_FILE: Final = "ETCD_ROOT_PASSWORD_FILE"
+_ALLOW_NONE: Final = "ALLOW_NONE_AUTHENTICATION"
+_OWN_DATA: Final = "var/lib/etcd/default"
+_BITNAMI_DATA: Final = "bitnami/etcd/data"
+_BITNAMI_CONFIG: Final = "opt/bitnami/etcd/conf/etcd.yaml"
+_PLACES: Final = (_OWN_DATA, _BITNAMI_DATA, "opt/bitnami/etcd/data", "var/lib/etcd")
+_WORKING_DIRECTORIES: Final = ("var/lib/etcd", "", "opt/bitnami/etcd")
+"""Those of etcd's newer and older images, and of Bitnami's. The default NAME.etcd lies there."""
+_BITNAMI_URLS: Final = {
+    "ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379",
+    "ETCD_ADVERTISE_CLIENT_URLS": "http://127.0.0.1:2379",
+}
+_YES: Final = ("yes", "true", "1")
+
+
+def root_password(environ: Mapping[str, str]) -> str:
+    """Return the password in Bitnami's variables, or "". Raises ConfigError."""
+    if not (path := environ.get(PASSWORD_FILE)):
+        return environ.get(PASSWORD, "")
+    try:
+        password = os.fsdecode(Path(path).read_bytes()).rstrip("\n")
+    except OSError as error:
+        raise ConfigError(f"{PASSWORD_FILE}: {path}: {error.strerror}") from None
+    if not password:
+        raise ConfigError(f"{PASSWORD_FILE}: {path} is empty")
+    return password
+
+
+def _is_bitnami(environ: Mapping[str, str]) -> bool:
+    """Bitnami's image does not start without one of these variables."""
+    return any(name in environ for name in (_ALLOW_NONE, PASSWORD, PASSWORD_FILE))
+
+
+def with_defaults(environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Add the defaults of Bitnami's image, if the variables are for it. Raises ConfigError."""
+    if not (environ.get(ROOT) and _is_bitnami(environ)):
+        return environ
+    if environ.get(_ALLOW_NONE, "").lower() not in _YES and not root_password(environ):
+        raise ConfigError(f"set {PASSWORD}, or for a store without a login {_ALLOW_NONE}=yes")
+    for name in ("ETCD_START_FROM_SNAPSHOT", "ETCD_DISASTER_RECOVERY"):
+        if environ.get(name, "").lower() in _YES:
+            raise ConfigError(
+                f"{name} needs Bitnami's scripts: remove it, and restore with `corum recover`"
+            )
+    given = {name: text for name, text in environ.items() if text}
+    for name in given:
+        if name.startswith("ETCD_CFG_"):
+            raise ConfigError(f"{name} needs Bitnami's scripts: write {name.replace('CFG_', '')}")
+    file = os.path.join(environ[ROOT], _BITNAMI_CONFIG)
+    return _BITNAMI_URLS | ({"ETCD_CONFIG_FILE": file} if os.path.isfile(file) else {}) | given
+
+
+def find_data(config: Config, environ: Mapping[str, str]) -> tuple[str, list[Note]]:
+    """Return the data directory: never an empty one while a known place has data.
+
+    Raises ConfigError.
+    """
+    root, wanted = Path(environ[ROOT]), Path(os.path.abspath(config.data_dir))
+    is_chosen = "data-dir" in config.given and wanted != root / _OWN_DATA
+    named = [root / folder / f"{config.name}.etcd" for folder in _WORKING_DIRECTORIES]
+    known = [*named, *(root / place for place in _PLACES)]
+    found = [path for path in known if _has_data(path) and not _is_same(path, wanted)]
+    if is_chosen and not os.access(root / "var/lib/etcd", os.R_OK):  # an old image's unused volume
+        found = [path for path in found if path != root / "var/lib/etcd"]
+    if _has_data(wanted):
+        text = "another data directory exists, and is not used"
+        return config.data_dir, [("warn", text, {"unused": str(path)}) for path in found]
+    bitnami = root / _BITNAMI_DATA
+    # Some of Bitnami's releases ignore ETCD_DATA_DIR.
+    if len(found) == 1 and (not is_chosen or (found == [bitnami] and _is_bitnami(environ))):
+        return str(found[0]), [("info", "found existing data", {"data-dir": str(found[0])})]
+    if not is_chosen:
+        # The members of one cluster may share a volume.
+        others = (Path(text) for path in named for text in glob(f"{path.parent}/*.etcd"))
+        found += [path for path in others if path.stem not in config.members and _has_data(path)]
+    if found:
+        raise ConfigError(
+            f"{wanted} is empty, but there is data in {' and '.join(map(str, found))}: choose with "
+            "--data-dir or ETCD_DATA_DIR, or for an empty member move that data away"
+        )
+    # The image lacks this folder, so it exists only on a volume.
+    is_mounted = not is_chosen and os.path.isdir(root / "bitnami")
+    return str(bitnami) if is_mounted else config.data_dir, []
+
+
+def _has_data(path: Path) -> bool:
+    """A folder that this user cannot read counts, so that the start fails and says why."""
+    try:
+        names = os.listdir(path)
+        if any(name == "proxy" or name.startswith("member.") for name in names):
+            return True
+        return bool(os.listdir(path / "member/snap"))
+    except OSError as error:
+        return isinstance(error, PermissionError) and os.path.isdir(path)
+
+
+def _is_same(one: Path, other: Path) -> bool:
+    return os.path.exists(other) and one.samefile(other)

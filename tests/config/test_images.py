@@ -1,0 +1,102 @@
+"""The settings of a member in the container image, whose root is a temporary folder here."""
+
+from pathlib import Path
+
+import pytest
+
+from corum import config
+
+OWN = "var/lib/etcd/default"
+BITNAMI = {"ALLOW_NONE_AUTHENTICATION": "yes"}
+
+
+def write_data(root: Path, *places: str) -> None:
+    for place in places:
+        (root / place / "member/snap").mkdir(parents=True)
+        (root / place / "member/snap/db").touch()
+
+
+def parse(root: Path, *flags: str, **variables: str) -> config.Config:
+    image = {"CORUM_IMAGE_ROOT": str(root), "ETCD_DATA_DIR": str(root / OWN)}
+    return config.parse(["--name=one", *flags], image | variables)
+
+
+@pytest.mark.parametrize(
+    "place", [OWN, "var/lib/etcd/one.etcd", "one.etcd", "var/lib/etcd", "bitnami/etcd/data"]
+)
+def test_data_is_found_where_an_image_has_left_it(tmp_path: Path, place: str) -> None:
+    write_data(tmp_path, place)
+    assert parse(tmp_path).data_dir == str(tmp_path / place)
+    assert parse(tmp_path, ETCD_DATA_DIR="").data_dir == str(tmp_path / place)
+    with pytest.raises(config.ConfigError, match=f"there is data in {tmp_path / place}"):
+        parse(tmp_path, f"--data-dir={tmp_path}/typo")
+
+
+@pytest.mark.parametrize(
+    "places", [("var/lib/etcd/two.etcd",), ("var/lib/etcd/one.etcd", "bitnami/etcd/data")]
+)
+def test_the_image_does_not_guess(tmp_path: Path, places: tuple[str, ...]) -> None:
+    write_data(tmp_path, *places)
+    with pytest.raises(config.ConfigError, match=".* and .*".join(places)):
+        parse(tmp_path)
+
+
+def test_members_of_one_cluster_may_share_a_volume(tmp_path: Path) -> None:
+    write_data(tmp_path, "var/lib/etcd/two.etcd")
+    both = "--initial-cluster=one=http://localhost:2380,two=http://localhost:2382"
+    assert parse(tmp_path, both, ETCD_DATA_DIR="").data_dir == "one.etcd"
+
+
+def test_the_images_own_data_wins_and_other_data_is_named(tmp_path: Path) -> None:
+    write_data(tmp_path, OWN, "var/lib/etcd/one.etcd")
+    found = parse(tmp_path)
+    assert found.data_dir == str(tmp_path / OWN)
+    assert "one.etcd" in str(found.notes)
+
+
+def test_new_data_goes_to_bitnamis_place_only_if_a_volume_is_there(tmp_path: Path) -> None:
+    assert parse(tmp_path, **BITNAMI).data_dir == str(tmp_path / OWN)
+    (tmp_path / "bitnami/etcd").mkdir(parents=True)
+    assert parse(tmp_path, **BITNAMI).data_dir == str(tmp_path / "bitnami/etcd/data")
+
+
+def test_only_bitnamis_variables_in_the_image_open_the_port_to_all(tmp_path: Path) -> None:
+    assert parse(tmp_path, **BITNAMI).listen_client_urls == ("http://0.0.0.0:2379",)
+    for found in (
+        parse(tmp_path),
+        config.parse([], BITNAMI),
+        parse(tmp_path, **BITNAMI, ETCD_LISTEN_CLIENT_URLS="http://localhost:2379"),
+    ):
+        assert found.listen_client_urls == ("http://localhost:2379",)
+
+
+def test_bitnamis_configuration_file_and_password_file_are_read(tmp_path: Path) -> None:
+    (tmp_path / "opt/bitnami/etcd/conf").mkdir(parents=True)
+    (tmp_path / "opt/bitnami/etcd/conf/etcd.yaml").write_text("name: filed\n")
+    (tmp_path / "secret").write_text("word\n")
+    found = parse(tmp_path, ETCD_ROOT_PASSWORD_FILE=str(tmp_path / "secret"))
+    assert (found.name, found.root_password) == ("filed", "word")
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {"ALLOW_NONE_AUTHENTICATION": "no"},
+        {"ETCD_ROOT_PASSWORD": ""},
+        {"ETCD_ROOT_PASSWORD_FILE": "missing", **BITNAMI},
+        {"ETCD_START_FROM_SNAPSHOT": "yes", **BITNAMI},
+        {"ETCD_CFG_CLIENT_CERT_AUTH": "true", **BITNAMI},
+    ],
+)
+def test_settings_that_would_leave_a_store_open_or_empty_are_refused(
+    tmp_path: Path, variables: dict[str, str]
+) -> None:
+    with pytest.raises(config.ConfigError, match=next(iter(variables))):
+        parse(tmp_path, **variables)
+
+
+def test_neither_passwords_nor_the_values_of_unknown_variables_are_logged() -> None:
+    names = ("ETCD_ROOT_PASSWORD", "ETCD_TOKEN", "ETCD_DISCOVERY_PASSWORD", "ETCD_DISCOVERY_USER")
+    notes = str(config.parse([], dict.fromkeys(names, "only-an-example")).notes)
+    assert "ETCD_TOKEN" in notes
+    assert "only-an-example" not in notes
