@@ -13,7 +13,6 @@ from types import SimpleNamespace
 import pytest
 
 from corum import config
-from corum.apps.progress import no_progress
 from corum.backend.saved import open_saved, value_in
 from corum.common.retry import Blocked
 from corum.home import contents, layout, machine, steps
@@ -166,7 +165,7 @@ def test_a_replica_that_was_off_becomes_a_voter_with_the_backups_newer_roster(
     replica.write(layout.SETTINGS, layout.lines_of(contents.settings(replica, roster, place)))
     roster.dismiss(roster.machines[:1])
     backups = SimpleNamespace(newest_value=lambda *_: roster.sign_next(secrets))
-    new_voter(replica, None, backups, founder.path / layout.BACKUP_KEY, no_progress).set_up()
+    new_voter(replica, None, backups, founder.path / layout.BACKUP_KEY).set_up()
     assert [one.place.name for one in contents.own_roster(replica).machines] == ["r1"]
 
 

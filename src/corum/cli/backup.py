@@ -277,9 +277,9 @@ def verify_store(store: str, key_file: Path | None) -> None:
     from corum.apps.backup import completeness, points
     from corum.apps.backup.verify import verify
 
-    with opened_log(store, key_file) as log, progress_bar() as progress:
+    with opened_log(store, key_file) as log, progress_bar():
         spans = points.spans(log)
-        _fail_if_damaged(log, verify(log, spans, progress))
+        _fail_if_damaged(log, verify(log, spans))
     _print_completeness(spans[-1].last)
     for span in spans:
         revisions = f"revisions {span.first.revision} to {span.last.revision}"
@@ -322,7 +322,7 @@ def restore(
         lost = points.replaced(spans) if is_default else ()
         if any(span.last.revision > point.span.last.revision for span in lost):
             raise BackupError(f"{points.replacement(spans)}. Choose one with --timeline")
-        with progress_bar() as progress, restored(log, point, progress) as state:
+        with progress_bar(), restored(log, point) as state:
             write_file(output, state.etcd_snapshot())
             keys = state.table.count()
         print_warnings([*state.warnings, *(points.replaced_history(log) if is_default else ())])

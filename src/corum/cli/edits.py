@@ -25,6 +25,7 @@ from corum.cli.backup import (
 )
 from corum.cli.connection import F, cluster_options, connection_of, home_backup, login_home
 from corum.cli.progress import progress_bar
+from corum.common import progress
 from corum.common.files import write_file
 from corum.common.gotext import quote
 from corum.common.plain_text import shortened
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
     from corum import Client
     from corum.apps.edits.history import History
     from corum.apps.edits.plans import Edit, Plan
-    from corum.apps.progress import Progress
     from corum.client.results import KeyValue
 
 _TIMEOUT_S: Final = 30
@@ -93,11 +93,11 @@ def history(
 
     limit = limit or (_REVISIONS_SHOWN if since is None else sys.maxsize)
     if store := _store(options, since):
-        with opened_log(store, options["key_file"]) as log, progress_bar() as progress:
+        with opened_log(store, options["key_file"]) as log, progress_bar():
             chosen = options["timeline"]
             spans = [points.find(log, timeline=chosen).span] if chosen else points.spans(log)
             search = Search(prefix, limit, since or 0, deleted)
-            revisions = recent_in_store(log, spans, search, progress)
+            revisions = recent_in_store(log, spans, search)
         end = f"The backup is {completeness.summary(spans[-1].last)}."
         if len(spans) > 1:
             end += " It lacks the changes between its timelines."
@@ -144,8 +144,8 @@ def undo(revision: tuple[int, int], prefix: bytes, include_leased: bool, **optio
 
     denied = "" if prefix else ". If you may not read all keys, add --prefix"
     with _connected(options, denied) as client:
-        with progress_bar() as progress, _past(client, prefix, options, progress) as past:
-            plan = plan_undo(client, past, revision, progress, includes_leased=include_leased)
+        with progress_bar(), _past(client, prefix, options) as past:
+            plan = plan_undo(client, past, revision, includes_leased=include_leased)
         _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
 
 
@@ -164,7 +164,7 @@ def rollback(prefix: bytes, include_leased: bool, **options: Any) -> None:
     if options["revision"] is None and options["time_ns"] is None:
         raise click.UsageError("give --revision or --time")
     with _connected(options) as client:
-        with progress_bar() as progress, _keys(client, prefix, options, progress) as pairs:
+        with progress_bar(), _keys(client, prefix, options) as pairs:
             plan = plan_rollback(client, pairs, prefix, includes_leased=include_leased)
         _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
 
@@ -186,13 +186,12 @@ def export(prefix: bytes, output: Path | None, **options: Any) -> None:
     With --store, the cluster need not run.
     """
     from corum.apps.edits.json_lines import format_lines
-    from corum.apps.progress import no_progress
 
-    def counted(client: Client, progress: Progress) -> Iterator[KeyValue]:
+    def counted(client: Client) -> Iterator[KeyValue]:
         revision = options["revision"] or 0
         total = client.range(prefix, prefix=True, revision=revision, count_only=True).count
         for done, pair in enumerate(client.scan(prefix, prefix=True, revision=revision)):
-            progress("Exporting", done, total)
+            progress.report("Exporting", done, total)
             yield pair
 
     if output and str(output) == "-":
@@ -200,11 +199,12 @@ def export(prefix: bytes, output: Path | None, **options: Any) -> None:
     if output:
         check_output(output, force=True)
     with ExitStack() as stack:
-        progress = stack.enter_context(progress_bar()) if output else no_progress
+        if output:
+            stack.enter_context(progress_bar())
         if _store(options, options["time_ns"]):
-            pairs = stack.enter_context(_keys(None, prefix, options, progress))
+            pairs = stack.enter_context(_keys(None, prefix, options))
         else:
-            pairs = counted(stack.enter_context(_connected(options)), progress)
+            pairs = counted(stack.enter_context(_connected(options)))
         if output:
             write_file(output, format_lines(pairs))
         else:
@@ -244,11 +244,10 @@ def import_keys(file: IO[bytes], v2: bool, dry_run: bool, **options: Any) -> Non
         if v2:
             _import_v2(client, nodes, dry_run=dry_run)
             return
-        with progress_bar() as progress:
+        with progress_bar():
             plan = plan_import(
                 client,
                 pairs,
-                progress,
                 keep_existing=options["keep_existing"],
                 includes_leased=options["include_leased"],
             )
@@ -263,9 +262,9 @@ def _import_v2(client: Client, nodes: list[dict[str, Any]], *, dry_run: bool) ->
         click.echo("\n".join(f"create {node['key']}" for node in nodes))
         return
     keys, created = V2Keys(client.session.options), 0
-    with progress_bar() as progress:
+    with progress_bar():
         for done, node in enumerate(nodes):
-            progress("Writing", done, len(nodes))
+            progress.report("Writing", done, len(nodes))
             try:
                 created += keys.create(node)
             except ClientError as error:
@@ -309,7 +308,7 @@ def _store(options: dict[str, Any], time_ns: int | None) -> str | None:
 
 @contextmanager
 def _keys(
-    client: Client | None, prefix: bytes, options: dict[str, Any], progress: Progress
+    client: Client | None, prefix: bytes, options: dict[str, Any]
 ) -> Generator[Iterable[KeyValue]]:
     """Yield the keys at --revision or --time. With a client, they must be of its cluster."""
     from corum.apps.backup import points
@@ -322,7 +321,7 @@ def _keys(
         raise click.UsageError("give either --revision or --time")
     if not (store := _store(options, time_ns)):
         assert client is not None
-        with _past(client, prefix, options, progress):  # explains a revision that is out of reach
+        with _past(client, prefix, options):  # explains a revision that is out of reach
             yield client.scan(prefix, prefix=True, revision=revision or 0)
         return
     with opened_log(store, options["key_file"]) as log:
@@ -332,7 +331,7 @@ def _keys(
         )
         if client and timeline is None:
             check_cluster(point, ClusterHistory(client, prefix))
-        with restored(log, point, progress) as state:
+        with restored(log, point) as state:
             yield keys_in(state, prefix)
         print_warnings(state.warnings)
         if revision is None:
@@ -341,9 +340,7 @@ def _keys(
 
 
 @contextmanager
-def _past(
-    client: Client, prefix: bytes, options: dict[str, Any], progress: Progress
-) -> Generator[History]:
+def _past(client: Client, prefix: bytes, options: dict[str, Any]) -> Generator[History]:
     from corum.apps.edits.history import ClusterHistory
     from corum.client.errors import Compacted, OutOfRange
 
@@ -352,7 +349,7 @@ def _past(
         from corum.apps.edits.saved_history import SavedHistory
 
         with opened_log(options["store"], options["key_file"]) as log:
-            yield (saved := SavedHistory(log, prefix, cluster, options["timeline"], progress))
+            yield (saved := SavedHistory(log, prefix, cluster, options["timeline"]))
         if saved.has_gap:
             click.echo(
                 "Warning: some later revisions are neither in the backup nor in the cluster. "
@@ -404,9 +401,9 @@ def _write(client: Client, edits: list[Edit]) -> int:
         raise click.ClickException(f"{_key(denied.key)}: permission denied. Nothing was written.")
     skipped: list[str] = []
     try:
-        with progress_bar() as progress:
+        with progress_bar():
             for done, (edit, obstacle) in enumerate(apply(client, edits)):
-                progress("Writing", done, len(edits))
+                progress.report("Writing", done, len(edits))
                 if obstacle:
                     skipped.append(f"skip   {_key(edit.key)}: {obstacle}")
                 else:

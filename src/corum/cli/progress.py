@@ -6,14 +6,14 @@ import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from corum.apps.progress import Progress, no_progress
 from corum.common import progress
 
 
 @contextmanager
-def progress_bar() -> Generator[Progress]:
+def progress_bar() -> Generator[None]:
+    """Show what this thread reports to `common.progress` in the block."""
     if not sys.stderr.isatty():
-        yield no_progress
+        yield
         return
     from rich.console import Console
     from rich.progress import Progress as Bar
@@ -27,6 +27,6 @@ def progress_bar() -> Generator[Progress]:
             bar.update(task, completed=done, total=total)
 
         with progress.reported_to(show):
-            yield show
+            yield
         # A step may end before its total, which can be an estimate or zero.
         bar.update(task, completed=1, total=1)

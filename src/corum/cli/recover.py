@@ -17,6 +17,7 @@ from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option, use_s
 from corum.cli.connection import connection_of, home_backup, login_options, member_home
 from corum.cli.homes import plain_errors
 from corum.cli.progress import progress_bar
+from corum.common import progress
 from corum.common.plain_text import printable, table
 from corum.home import layout
 from corum.home.layout import Home
@@ -139,8 +140,8 @@ def _at_home(
 
     address = options["address"]
     place = Place.checked(options["name"], address, options["port"]) if address else None
-    with progress_bar() as progress:
-        voter = new_voter(home, place, backups, options["key_file"], progress)
+    with progress_bar():
+        voter = new_voter(home, place, backups, options["key_file"])
     asking = stack.enter_context(voter.for_survey()) if voter else home
     machine = stack.enter_context(machine_of(asking, backups))
     if agreed := _ask(machine, backups, options, home):
@@ -198,11 +199,11 @@ def _watch(backups: Backups, seen: Survey, *, is_dry_run: bool) -> None:
         _say("The backup is recent. A recovery refuses if it is still being written.")
         return
     _say(f"The backup is recent. Checking for {WATCH_S} s that it is no longer being written.")
-    with progress_bar() as progress:
+    with progress_bar():
 
         def wait(second: int) -> None:
             time.sleep(1)
-            progress("Watching the backup", second, WATCH_S)
+            progress.report("Watching the backup", second, WATCH_S)
 
         require_idle_store(backups.end_ns, wait)
 
@@ -210,7 +211,7 @@ def _watch(backups: Backups, seen: Survey, *, is_dry_run: bool) -> None:
 def _act(machine: Machine, seen: Survey, plan: Plan, home: Home | None) -> None:
     from corum.repair.act import carry_out
 
-    with progress_bar() as machine.progress:
+    with progress_bar():
         successor = carry_out(machine, seen, plan)
     for note in machine.notes:
         _say(note, "Warning: ")

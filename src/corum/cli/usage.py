@@ -55,14 +55,14 @@ def usage(snapshot: Path | None, no_history: bool, as_json: bool, **options: Any
     query = Query(prefix, options["depth"], options["limit"], separator)
     connection = Options() if snapshot else connection_of(options)  # may prompt, so before the bar
     try:
-        with progress_bar() as progress:
+        with progress_bar():
             if snapshot:
-                report = sources.of_file(snapshot, query, progress)
+                report = sources.of_file(snapshot, query)
             elif no_history:
                 with Client.from_options(connection) as client:
-                    report = sources.of_current_keys(client, query, progress)
+                    report = sources.of_current_keys(client, query)
             else:
-                report = sources.of_cluster(connection, query, progress)
+                report = sources.of_cluster(connection, query)
     except AUTH_PERMISSION_DENIED as error:
         advice = "Name a PREFIX that this user may read, or use a user with the role root"
         raise click.ClickException(f"{error}. {advice}") from None

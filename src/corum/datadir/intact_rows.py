@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -17,27 +17,21 @@ from corum.backend.backend import Row
 from corum.backend.bbolt import Filling, commit
 from corum.backend.lmdb_salvage import DamagedFile, Gap
 from corum.backend.sorted_rows import SortedRows
+from corum.common import progress
 from corum.mvcc import index
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import MAIN, is_tombstone, main_of, stored_key
 from corum.pb.codec.key_values import decode_kv, key_of
 
-Progress = Callable[[str, int, int], None]
-"""Receives the name of a pass, the revisions that it has read, and their total."""
 _PROGRESS_ROWS: Final = 10_000
 _EVERYTHING: Final = Gap(b"", None)
-
-
-def no_progress(step: str, done: int, total: int) -> None:
-    pass
 
 
 class Survey:
     """Reads a damaged file once, and then copies what is intact. Methods raise OSError."""
 
-    def __init__(self, file: DamagedFile, progress: Progress = no_progress) -> None:
+    def __init__(self, file: DamagedFile) -> None:
         self._file = file
-        self._progress = progress
         self._gaps: dict[str, list[Gap]] = {}
         file.load_long_keys(self._rows)
         names = [name for name in schema.ETCD_BUCKETS if name != schema.KEY]
@@ -97,7 +91,7 @@ class Survey:
         total = self._file.entries(schema.KEY)
         for number, row in enumerate(self._rows(schema.KEY)):
             if number % _PROGRESS_ROWS == 0:
-                self._progress(step, number, total)
+                progress.report(step, number, total)
             yield row
 
     def _is_lost(self, stored: bytes) -> bool:

@@ -13,7 +13,6 @@ from typing import Final
 
 from corum import Client, config
 from corum.apps.backup.errors import BackupError
-from corum.apps.progress import Progress
 from corum.auth.store import ROOT
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
@@ -130,7 +129,6 @@ def new_voter(
     place: Place | None,
     backups: Backups | None,
     key_file: Path | None,
-    progress: Progress,
 ) -> NewVoter | None:
     """Return None if the home is a voter's already. `place` is the one that the user has named."""
     if home.has(layout.SETTINGS):
@@ -148,14 +146,14 @@ def new_voter(
         document = home.read(layout.ROSTER) or b""
         voter = NewVoter(home, document, key_file, replace(own, is_replica=False))
         with suppress(BackupError, OSError):  # the table shows that the backup is unreadable
-            voter.take_if_newer(backups and backups.newest_value(os.fsencode(KEY), progress))
+            voter.take_if_newer(backups and backups.newest_value(os.fsencode(KEY)))
         return voter
     if not (place and backups and key_file):
         raise Refused(
             f"{home.path} is not a member's home. To set one up from the backup, give --address, "
             "--store and --key-file"
         )
-    saved = backups.newest_value(os.fsencode(KEY), progress)
+    saved = backups.newest_value(os.fsencode(KEY))
     if saved is None:
         raise Refused(
             "this is not the backup of a cluster that `corum init` has set up: leave out --home "

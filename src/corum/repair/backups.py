@@ -10,7 +10,6 @@ from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Header, Log
 from corum.apps.backup.restore import restored
 from corum.apps.backup.stores import open_store
-from corum.apps.progress import Progress
 from corum.common.files import write_file
 from corum.daemon.standing import Standing
 from corum.membership.lineage import Lineage
@@ -30,13 +29,13 @@ class Backups:
     def _open(self) -> Log:
         return Log(open_store(self._store), self._key_file and read_key(self._key_file))
 
-    def newest_value(self, key: bytes, progress: Progress) -> bytes | None:
+    def newest_value(self, key: bytes) -> bytes | None:
         """Return the newest saved value of a key."""
         log = self._open()
         spans = points.spans(log)
         for span in (spans[-1], *reversed(points.replaced(spans))):
             point = points.find(log, timeline=span.last.timeline.number)
-            with restored(log, point, progress) as state:
+            with restored(log, point) as state:
                 if found := state.table.get(key):
                     return kv.KeyValue.FromString(found).value
         return None
@@ -66,10 +65,10 @@ class Backups:
             found.append(_standing(name, span, span.last, span.complete_ns, spans))
         return tuple(found)
 
-    def fetch(self, name: str, snapshot: Path, v2_keys: Path, progress: Progress) -> list[str]:
+    def fetch(self, name: str, snapshot: Path, v2_keys: Path) -> list[str]:
         """Write a copy's snapshot and its v2 keys, if any. Return the warnings."""
         log = self._open()
-        with restored(log, self._points[name], progress) as state:
+        with restored(log, self._points[name]) as state:
             write_file(snapshot, state.etcd_snapshot())
         if not state.snapshot.v2_name:
             return state.warnings

@@ -14,9 +14,9 @@ from typing import Final
 
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.restore import V2_KEYS
-from corum.apps.progress import Progress, no_progress
 from corum.client.errors import ClientError
 from corum.client.options import Options
+from corum.common import progress
 from corum.common.files import as_owner_of, give_to_owner, make_directories
 from corum.common.values import MemberId
 from corum.config import Config
@@ -63,7 +63,6 @@ class Machine:
         self.data = DataDir(Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None)
         self.notes: list[str] = []
         """Warnings about the new data, for the operator."""
-        self.progress: Progress = no_progress
         self._config = config
         self._asking = Asking(settings, connection, given)
         self._backups = backups
@@ -162,7 +161,7 @@ class Machine:
         make_directories(scratch.path)
         try:
             database, v2 = self._fetch(source, scratch)
-            self.progress("Writing the new data", 0, 0)
+            progress.report("Writing the new data", 0, 0)
             built = building.write(staging.new, self._config, database, v2, plan)
         except stored.UNREADABLE as error:
             text = f"the data of {source.name} cannot be used: {error}"
@@ -206,9 +205,9 @@ class Machine:
         if source.state == "backup":
             assert self._backups is not None
             v2_keys = self.data.path / V2_KEYS
-            self.notes = self._backups.fetch(source.name, snapshot, v2_keys, self.progress)
+            self.notes = self._backups.fetch(source.name, snapshot, v2_keys)
             return snapshot, None
-        self.progress(f"Reading the data of {source.name}", 0, 0)
+        progress.report(f"Reading the data of {source.name}", 0, 0)
         if source == self._last.local:
             found = stored.read(self.data, source.name)
             if found.is_damaged:
@@ -225,7 +224,7 @@ class Machine:
         return snapshot, None
 
     def _salvage(self, snapshot: Path) -> Path:
-        saved = salvage(self.data, snapshot, allows_stale=True, progress=self.progress)
+        saved = salvage(self.data, snapshot, allows_stale=True)
         self.notes = saved.warnings
         if saved.lost_keys or saved.unnamed:
             self.notes.append(

@@ -25,7 +25,6 @@ from corum.apps.backup.restore import V2_KEYS, restored
 from corum.apps.backup.stores import open_store
 from corum.apps.backup.times import format_time, is_relative
 from corum.apps.backup.upkeep import in_thread
-from corum.common import progress
 from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.common.values import value
@@ -201,7 +200,7 @@ class Restoring(Founding):
     def _write_snapshot(self) -> None:
         assert self._plan is not None
         log = self._open()
-        with restored(log, points.find(log, time_ns=self._plan.time_ns), progress.report) as state:
+        with restored(log, points.find(log, time_ns=self._plan.time_ns)) as state:
             write_file(self._snapshot, state.etcd_snapshot())
         for warning in state.warnings:
             self._logger("warn", "the backup may not hold what you expect", reason=warning)

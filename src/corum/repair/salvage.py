@@ -25,7 +25,7 @@ from corum.daemon.jobs import Jobs
 from corum.daemon.memory_log import MemoryLog
 from corum.daemon.runtime import Runtime
 from corum.daemon.settings import lone_settings
-from corum.datadir.intact_rows import Progress, Survey, no_progress
+from corum.datadir.intact_rows import Survey
 from corum.lease import bucket_key
 from corum.membership.bootstrap import FirstList
 from corum.mvcc.cursor import bounds
@@ -65,9 +65,7 @@ class Salvaged:
     warnings: list[str]
 
 
-def salvage(
-    data: DataDir, output: Path, *, allows_stale: bool = False, progress: Progress = no_progress
-) -> Salvaged:
+def salvage(data: DataDir, output: Path, *, allows_stale: bool = False) -> Salvaged:
     """Salvage a locked directory, which is not changed. The snapshot's folder needs twice its size.
 
     Raises MayBeStale, BackendError, OSError, ValueError.
@@ -77,7 +75,7 @@ def salvage(
         TemporaryDirectory(prefix="salvage-", dir=output.parent) as scratch,
         closing(LmdbBackend(Path(scratch) / data.backend.name, durable=False)) as backend,
     ):
-        survey = Survey(file, progress)
+        survey = Survey(file)
         entries, is_log_complete = entries_after(data.wal, survey.position[0])
         doubts = [] if survey.is_complete else ["the newest revisions of the database are damaged"]
         doubts += [] if is_log_complete else [f"the end of the log in {data.wal} is lost"]

@@ -155,6 +155,7 @@ def test_verify_removes_its_progress_bar_before_the_result(original: Path) -> No
 
 def test_the_progress_bar_reaches_100_percent_after_an_empty_step() -> None:
     script = (
-        "from corum.cli.progress import progress_bar\nwith progress_bar() as f: f('Step', 0, 0)"
+        "from corum.cli.progress import progress_bar, progress\n"
+        "with progress_bar(): progress.report('Step', 0, 0)"
     )
     assert re.findall(rb"\d+%", on_terminal(sys.executable, "-c", script))[-1] == b"100%"

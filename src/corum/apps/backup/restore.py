@@ -18,9 +18,9 @@ from corum.apps.backup.records import INT, LEASE, LEASE_ENDED, number
 from corum.apps.backup.snapshots import open_database
 from corum.apps.backup.times import ROUNDING_NS, format_time
 from corum.apps.backup.users import decode_users
-from corum.apps.progress import Progress, no_progress
 from corum.backend import schema
 from corum.backend.bbolt import Database, Image, Row, Source, with_trailer
+from corum.common import progress
 from corum.common.values import LeaseId
 from corum.mvcc.revision import main_of, stored_key
 from corum.pb.codec.records import decode_lease, encode_lease
@@ -35,11 +35,11 @@ _RELEASE_PAGES: Final = 64
 
 
 @contextmanager
-def restored(log: Log, point: Point, progress: Progress = no_progress) -> Generator[State]:
+def restored(log: Log, point: Point) -> Generator[State]:
     """Yield the state at `point`. Raises BackupError, OSError."""
     try:
         with closing(KeyTable()) as table:
-            state = State(log, point, table, progress)
+            state = State(log, point, table)
             state.load_snapshot()
             state.replay()
             yield state
@@ -50,7 +50,7 @@ def restored(log: Log, point: Point, progress: Progress = no_progress) -> Genera
 class State:
     """The database that a restore builds from a snapshot and the log."""
 
-    def __init__(self, log: Log, point: Point, table: KeyTable, progress: Progress) -> None:
+    def __init__(self, log: Log, point: Point, table: KeyTable) -> None:
         self.table = table
         self.snapshot = point.snapshot
         self.revision = 0
@@ -59,7 +59,6 @@ class State:
         self.warnings: list[str] = []
         self._log = log
         self._point = point
-        self._progress = progress
         self._small_buckets: dict[bytes, dict[bytes, bytes]] = {}
 
     def load_snapshot(self) -> None:
@@ -87,7 +86,7 @@ class State:
     def _download(self, snapshot: Snapshot, file: IO[bytes]) -> None:
         for block in self._log.read(snapshot.name):
             file.write(block)
-            self._progress("Fetching the snapshot", file.tell(), snapshot.size_bytes)
+            progress.report("Fetching the snapshot", file.tell(), snapshot.size_bytes)
 
     def _load(self, database: Database) -> None:
         done_bytes = 0
@@ -106,7 +105,7 @@ class State:
                     small.update(rows)
                 if page % _RELEASE_PAGES == 0:
                     database.release_memory()
-                    self._progress("Reading the snapshot", done_bytes, database.size)
+                    progress.report("Reading the snapshot", done_bytes, database.size)
 
     def replay(self) -> None:
         point, complete = self._point, self.revision
@@ -122,7 +121,7 @@ class State:
                 complete = self.revision
                 self._note_complete(header.complete_ns)
                 applied = header
-                self._progress("Applying changes", header.sequence - first + 1, total)
+                progress.report("Applying changes", header.sequence - first + 1, total)
         except Damaged as error:
             if complete != point.revision:
                 raise
@@ -202,7 +201,7 @@ class State:
         image, done_bytes = Image(large + small), 0
         for chunk in with_trailer(image.chunks()):
             done_bytes += len(chunk)
-            self._progress("Writing", done_bytes, image.size)
+            progress.report("Writing", done_bytes, image.size)
             yield chunk
 
     def _lease_rows(self) -> Iterator[list[Row]]:

@@ -15,7 +15,7 @@ from corum.apps.backup.log import Log, Snapshot, log_name, read_ahead
 from corum.apps.backup.points import Point, Span
 from corum.apps.backup.restore import restored
 from corum.apps.backup.snapshots import open_database
-from corum.apps.progress import Progress, no_progress
+from corum.common import progress
 
 
 def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
@@ -41,18 +41,18 @@ def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
             yield Damaged(name)
 
 
-def verify(log: Log, spans: list[Span], progress: Progress = no_progress) -> Iterator[Damaged]:
+def verify(log: Log, spans: list[Span]) -> Iterator[Damaged]:
     """Read every file, replay every change, and yield the errors.
 
     An error may appear more than once.
     """
     yield from missing_files(log, spans)
-    for error in chain(_unreadable(log, spans, progress), _unrestorable(log, spans, progress)):
+    for error in chain(_unreadable(log, spans), _unrestorable(log, spans)):
         if not retention.has_expired(log, error.name):
             yield error
 
 
-def _unreadable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Damaged]:
+def _unreadable(log: Log, spans: list[Span]) -> Iterator[Damaged]:
     needed = _needed(spans, log.end())
     log_files = (
         log_name(sequence)
@@ -66,17 +66,17 @@ def _unreadable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Dam
             check.result()
         except Damaged as error:
             yield error
-        progress("Checking files", done, total)
+        progress.report("Checking files", done, total)
 
 
-def _unrestorable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Damaged]:
+def _unrestorable(log: Log, spans: list[Span]) -> Iterator[Damaged]:
     for span in spans:
         for newer, older in pairwise(chain([None], points.snapshots(log, span))):
             try:
                 if newer and older:
-                    _compare(log, span, older, newer, progress)
+                    _compare(log, span, older, newer)
                 else:
-                    _restore_end(log, span, progress)
+                    _restore_end(log, span)
             except Damaged as error:
                 yield error
 
@@ -95,20 +95,20 @@ def _snapshot_files(log: Log, spans: list[Span]) -> Iterator[str]:
             yield from filter(None, (snapshot.name, snapshot.v2_name))
 
 
-def _compare(log: Log, span: Span, older: Snapshot, newer: Snapshot, progress: Progress) -> None:
+def _compare(log: Log, span: Span, older: Snapshot, newer: Snapshot) -> None:
     """Check that replaying the log on top of `older` produces the keys of `newer`."""
     digests: set[bytes] = set()
     for start in (older, newer):
-        with restored(log, Point(span, start, newer.sequence, newer.revision), progress) as state:
+        with restored(log, Point(span, start, newer.sequence, newer.revision)) as state:
             digests.add(state.table.digest())
     if len(digests) > 1:
         raise Damaged(newer.name, f"differs from {older.name} with the changes after it")
 
 
-def _restore_end(log: Log, span: Span, progress: Progress) -> None:
+def _restore_end(log: Log, span: Span) -> None:
     """Restore the newest point of a timeline to a temporary file, and read all its pages back."""
     point = Point(span, span.last.snapshot, span.last.sequence)
-    with restored(log, point, progress) as state, TemporaryFile() as file:
+    with restored(log, point) as state, TemporaryFile() as file:
         file.writelines(state.etcd_snapshot())
         with open_database(file) as database:
             for bucket in database.buckets():

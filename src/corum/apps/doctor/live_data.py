@@ -6,7 +6,6 @@ import time
 from typing import Final
 
 from corum import Client
-from corum.apps.progress import no_progress
 from corum.apps.reports import usage
 from corum.apps.reports.members import Members, ReportError
 from corum.client.errors import ClientError
@@ -79,7 +78,7 @@ def largest_prefix(options: Options, endpoint: str, status: Status) -> str:
             if status.db_size > SNAPSHOT_BYTES_MAX:
                 return ""
             with Client.from_options(options) as client:
-                report = usage.of_snapshot(client, Query(), no_progress)
+                report = usage.of_snapshot(client, Query())
     except (ReportError, ClientError):
         return ""
     node = usage.dominant_prefix(report["tree"])

@@ -9,9 +9,9 @@ from typing import Final, cast
 
 from corum import Client
 from corum.apps.edits.history import History
-from corum.apps.progress import Progress, no_progress
 from corum.client import requests
 from corum.client.results import KeyValue, RangeResult
+from corum.common import progress
 from corum.common.values import value
 from corum.errors import TOO_MANY_OPS
 
@@ -77,7 +77,6 @@ def plan_undo(
     client: Client,
     history: History,
     revisions: tuple[int, int],
-    progress: Progress = no_progress,
     *,
     includes_leased: bool = False,
 ) -> Plan:
@@ -91,7 +90,7 @@ def plan_undo(
     # A key that was created and deleted again looks untouched; only the history shows otherwise.
     deleted = {change.key for change in changes if change.after is None}
     reused = deleted.intersection(history.keys_changed_after(revisions[1]) if deleted else ())
-    now = _read(client, [change.key for change in changes], progress)
+    now = _read(client, [change.key for change in changes])
     for change, current in zip(changes, now, strict=True):
         obstacle = CHANGED if _content(current) != _content(change.after) else ""
         if not obstacle and change.key in reused:
@@ -116,13 +115,12 @@ def plan_rollback(
 def plan_import(
     client: Client,
     pairs: Sequence[KeyValue],
-    progress: Progress,
     *,
     keep_existing: bool,
     includes_leased: bool = False,
 ) -> Plan:
     plan = Plan(client, includes_leased=includes_leased)
-    now = _read(client, [pair.key for pair in pairs], progress)
+    now = _read(client, [pair.key for pair in pairs])
     for pair, current in zip(pairs, now, strict=True):
         plan.add(Edit(pair.key, current, pair), EXISTS if current and keep_existing else "")
     return plan
@@ -132,10 +130,10 @@ def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:
     return None if pair is None else (pair.value, pair.lease)
 
 
-def _read(client: Client, keys: Sequence[bytes], progress: Progress) -> Iterator[KeyValue | None]:
+def _read(client: Client, keys: Sequence[bytes]) -> Iterator[KeyValue | None]:
     done, size = 0, TXN_KEYS_MAX
     while done < len(keys):
-        progress("Comparing", done, len(keys))
+        progress.report("Comparing", done, len(keys))
         try:
             results = client.txn([], map(requests.get, keys[done : done + size])).results
         except TOO_MANY_OPS:

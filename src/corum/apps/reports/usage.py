@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from contextvars import copy_context
 from pathlib import Path
 from tempfile import TemporaryFile
 from threading import Event, Thread
@@ -12,7 +13,6 @@ from urllib.parse import urlencode
 
 from corum import Client, errors
 from corum.apps.backup.snapshots import open_database
-from corum.apps.progress import Progress
 from corum.apps.reports.members import Members, ReportError
 from corum.backend import schema
 from corum.backend.backend import BackendError, Row
@@ -20,6 +20,7 @@ from corum.backend.bbolt import BboltError, Database
 from corum.backend.saved import Saved, open_saved
 from corum.client.errors import ClientError
 from corum.client.options import Options
+from corum.common import progress
 from corum.common.values import MIB, JsonObject, value
 from corum.mvcc.revision import REVISION_BYTES
 from corum.mvcc.usage import Query, Tally, measure
@@ -36,16 +37,16 @@ NOTABLE_PART: Final = 0.1
 DOMINANT_PART: Final = 0.5
 
 
-def of_file(path: Path, query: Query, progress: Progress) -> JsonObject:
+def of_file(path: Path, query: Query) -> JsonObject:
     """Measure a snapshot or a member's database. Raises ReportError."""
     try:
         with open_saved(path) as saved:
-            return _measure(saved, query, progress)
+            return _measure(saved, query)
     except (OSError, BboltError, BackendError, AssertionError, IndexError) as error:
         raise ReportError(f"cannot read {path} as a snapshot or database: {error}") from None
 
 
-def _measure(saved: Saved, query: Query, progress: Progress) -> JsonObject:
+def _measure(saved: Saved, query: Query) -> JsonObject:
     bucket = next((one for one in saved.buckets() if one.name == schema.KEY.encode()), None)
     if bucket is None:
         raise ReportError("the database is not etcd's: it has no bucket `key`")
@@ -58,54 +59,54 @@ def _measure(saved: Saved, query: Query, progress: Progress) -> JsonObject:
             done += sum([len(row) for _, row in rows]) + 2 * REVISION_BYTES * len(rows)
             if done >= next_report:
                 next_report = done + STEP_BYTES
-                progress(step, done, saved.size)
+                progress.report(step, done, saved.size)
                 if isinstance(saved, Database):
                     saved.release_memory()
 
     return measure(scan, query)
 
 
-def of_cluster(options: Options, query: Query, progress: Progress) -> JsonObject:
+def of_cluster(options: Options, query: Query) -> JsonObject:
     """Use the cheapest source that works: a member's report, a snapshot, or the current keys."""
     if query.separator == Query().separator:
         members = Members(options)
         for endpoint in options.endpoints:
             with suppress(ReportError):
-                return _of_member(members, endpoint, query, progress)
+                return _of_member(members, endpoint, query)
     with Client.from_options(options) as client:
         try:
-            return of_snapshot(client, query, progress)
+            return of_snapshot(client, query)
         except errors.AUTH_PERMISSION_DENIED:
-            return of_current_keys(client, query, progress)
+            return of_current_keys(client, query)
 
 
-def _of_member(members: Members, endpoint: str, query: Query, progress: Progress) -> JsonObject:
+def _of_member(members: Members, endpoint: str, query: Query) -> JsonObject:
     finished = Event()
 
     def poll() -> None:
         with suppress(ReportError, ClientError):
             while not finished.wait(POLL_S):
                 state = members.fetch(endpoint, _PROGRESS)
-                progress("Measuring", state["done_bytes"], state["total_bytes"])
+                progress.report("Measuring", state["done_bytes"], state["total_bytes"])
 
     members.fetch(endpoint, _PROGRESS)  # fails sooner than the report if the member hangs
     fields = urlencode({"prefix": query.prefix, "depth": query.depth, "limit": query.limit})
-    Thread(target=poll, daemon=True).start()
+    Thread(target=copy_context().run, args=(poll,), daemon=True).start()
     try:
         return members.fetch(endpoint, f"/corum/usage?{fields}", REPORT_TIMEOUT_S)
     finally:
         finished.set()
 
 
-def of_snapshot(client: Client, query: Query, progress: Progress) -> JsonObject:
+def of_snapshot(client: Client, query: Query) -> JsonObject:
     """Download and measure a snapshot. With Go etcd, only a snapshot includes the history."""
     try:
         with TemporaryFile() as file:
             size_bytes = client.status().db_size
-            download = cast("BinaryIO", _Download(file, size_bytes, progress))
+            download = cast("BinaryIO", _Download(file, size_bytes))
             client.snapshot(download, timeout_s=SILENCE_MAX_S)
             with open_database(file) as database:
-                return _measure(database, query, progress)
+                return _measure(database, query)
     except ClientError:
         raise
     except (OSError, BboltError) as error:
@@ -117,14 +118,13 @@ def of_snapshot(client: Client, query: Query, progress: Progress) -> JsonObject:
 class _Download:
     file: IO[bytes]
     size_bytes: int
-    progress: Progress
 
     def write(self, data: bytes) -> int:
-        self.progress("Downloading a snapshot", self.file.tell(), self.size_bytes)
+        progress.report("Downloading a snapshot", self.file.tell(), self.size_bytes)
         return self.file.write(data)
 
 
-def of_current_keys(client: Client, query: Query, progress: Progress) -> JsonObject:
+def of_current_keys(client: Client, query: Query) -> JsonObject:
     """Read the keys page by page. Needs only the permission to read the prefix."""
     tally, start, end = Tally(query), query.prefix or b"\0", prefix_end(query.prefix) or b"\0"
     total = client.range(start, end, count_only=True, serializable=True).count
@@ -132,7 +132,7 @@ def of_current_keys(client: Client, query: Query, progress: Progress) -> JsonObj
         row = encode_kv(kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.value, kv.lease)
         tally.add(kv.key, REVISION_BYTES + len(row), True, kv.version)
         if done % PAGE_KEYS == 0:
-            progress("Reading keys", done, total)
+            progress.report("Reading keys", done, total)
     return {**tally.report(), "has_history": False}
 
 

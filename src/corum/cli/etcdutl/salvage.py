@@ -31,8 +31,8 @@ def run(invocation: Invocation) -> int:
             text = f"{data.bbolt} is Go etcd's, and has no checksums that tell what is intact"
             raise ExitError(EXIT_ERROR, text)
         try:
-            with progress_bar() as progress:
-                found = salvage(data, output, allows_stale=allows_stale, progress=progress)
+            with progress_bar():
+                found = salvage(data, output, allows_stale=allows_stale)
         except MayBeStale as error:
             raise ExitError(
                 EXIT_ERROR,
