@@ -14,10 +14,11 @@ import click
 
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.settings import Settings
-from corum.apps.backup.times import format_time, parse_period, parse_time
+from corum.apps.backup.times import describe_time, format_time, parse_period, parse_time
 from corum.cli.connection import cluster_options, connection_of, home_backup, reads_home
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
+from corum.common.gotext import format_duration
 from corum.common.values import NS_PER_S
 
 if TYPE_CHECKING:
@@ -43,23 +44,36 @@ timeline_option = click.option(
 )
 
 
-def duration(text: str) -> float:
-    """Parse a Go duration, extended with "d" for days, into seconds."""
-    try:
-        if (nanoseconds := parse_period(text)) > 0:
-            return nanoseconds / NS_PER_S
-    except ValueError:
-        pass
-    raise click.BadParameter(f"{text!r} is not a duration such as 500ms, 30m, 6h or 7d")
+class _Duration(click.ParamType):
+    """Parses a duration into seconds. Of a typed one, it prints what it has understood."""
+
+    name = "duration"
+
+    def convert(
+        self, value: str, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        try:
+            if (nanoseconds := parse_period(value)) <= 0:
+                raise ValueError("it is zero")
+        except ValueError as error:
+            self.fail(f"{value!r} is not a duration such as 500ms, 30m, 6h or 7d ({error})")
+        if param and value not in (param.default, understood := format_duration(nanoseconds)):
+            click.echo(f"{param.opts[0]} {value!r} means {understood}.", err=True)
+        return nanoseconds / NS_PER_S
+
+
+duration: Final = _Duration()
 
 
 def moment(text: str) -> int:
-    """Parse a time into nanoseconds since 1970. A time without a zone is local."""
+    """Parse a time into nanoseconds since 1970, and print what was understood."""
     try:
-        return parse_time(text)
-    except (ValueError, OverflowError) as error:
+        understood = describe_time(time_ns := parse_time(text))
+    except (ValueError, OverflowError, OSError) as error:
         examples = "'10 minutes ago', 'yesterday 15:30', 2026-03-01T14:30:00Z or the output of date"
         raise click.BadParameter(f"{text!r} is not a time such as {examples} ({error})") from None
+    click.echo(f"The time {text!r} means {understood}.", err=True)
+    return time_ns
 
 
 time_option = click.option(

@@ -15,6 +15,7 @@ import click
 
 from corum.cli.backup import duration
 from corum.client.errors import ClientError
+from corum.common.textfiles import pasted
 from corum.home import layout
 from corum.home.layout import Home, Refused
 
@@ -86,7 +87,7 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
     if chain is None or key is None:
         raise click.UsageError(f"give both {flag} and {flag}-key")
     try:
-        texts = (path.read_text(errors="replace") for path in (chain, key))
+        texts = (pasted(path.read_bytes()) for path in (chain, key))
         return Authority.supplied(*texts, now_s=time.time())
     except (ValueError, OSError) as error:
         raise click.ClickException(f"{chain} with {key}: {error}") from None
@@ -220,7 +221,7 @@ def join(file: str, home: Home) -> None:
     with plain_errors():
         source: BinaryIO = sys.stdin.buffer if file == "-" else Path(file).open("rb")  # noqa: SIM115
         with source:
-            text = source.read(steps.INVITATION_BYTES_MAX).decode(errors="replace")
+            text = pasted(source.read(steps.INVITATION_BYTES_MAX))
         invitation, machine = steps.Invitation.decode(text), ThisMachine(home)
         with (
             home.setting_up(),

@@ -50,6 +50,17 @@ def decode(data: bytes) -> str:
         ) from None
 
 
+def pasted(data: bytes) -> str:
+    """Decode a key, a certificate or a token, without what an editor or a web page has added."""
+    mark, encoding = encoding_of(data)
+    data = data[len(mark) :]
+    try:
+        text = data.decode(encoding)
+    except UnicodeDecodeError:
+        text = data.decode("latin-1")  # code pages agree on the no-break space
+    return ODD_BLANK.sub(" ", text).strip()
+
+
 def encoding_of(data: bytes) -> tuple[bytes, str]:
     """Return the byte-order mark, or b"", and the encoding, which defaults to UTF-8.
 

@@ -16,6 +16,7 @@ from secrets import token_hex
 from typing import Final, Protocol
 
 from corum.common.retry import Blocked
+from corum.common.textfiles import pasted
 from corum.home import contents, layout
 from corum.home.certificates import Authority
 from corum.home.keys import sealing_key
@@ -166,7 +167,7 @@ def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: fl
 
 def backup_secrets(roster: Roster, backup_key: bytes) -> Secrets | None:
     """Return the secrets, unless this is not the key of the roster's backup."""
-    return roster.secrets(BACKUP, sealing_key(backup_key.decode(errors="replace").strip()))
+    return roster.secrets(BACKUP, sealing_key(pasted(backup_key)))
 
 
 def _require_same_cluster(home: Home, cluster: str) -> None:

@@ -8,6 +8,8 @@ import pytest
 
 from corum.apps.backup import frames
 from corum.apps.backup.errors import BackupError, Damaged
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import Directory
 
 KEY = b"k" * 32
 BLOCKS = [b"secret", b"a" * 5000]
@@ -51,3 +53,18 @@ def test_a_key_file_needs_a_minimum_length_and_may_have_any_line_ending(tmp_path
     path.write_bytes(b"password")
     with pytest.raises(BackupError, match="openssl rand"):
         frames.read_key(path)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "cp1252"])
+@pytest.mark.parametrize("is_whole_file_the_key", [False, True])
+def test_a_key_that_an_editor_has_saved_opens_and_continues_its_store(
+    tmp_path: Path, encoding: str, is_whole_file_the_key: bool
+) -> None:
+    saved = f"{KEY.decode()}\xa0\r\n".encode(encoding)
+    (tmp_path / "key").write_bytes(saved)
+    earlier = Log(Directory(tmp_path), saved if is_whole_file_the_key else KEY)
+    earlier.write("first", BLOCKS)
+    log = Log(Directory(tmp_path), frames.read_key(tmp_path / "key"))
+    assert list(log.read("first")) == BLOCKS
+    log.write("second", BLOCKS)
+    assert list(earlier.read("second")) == BLOCKS

@@ -4,10 +4,13 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from corum.apps.backup.times import format_time, parse_period, parse_time
+from corum.cli.backup import backup
 from corum.common.values import NS_PER_S
 
 NOON_S = 1_783_159_230  # 2026-07-04T10:00:30Z
@@ -62,8 +65,46 @@ def test_a_time_of_day_is_of_today_or_yesterday() -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["", "noon", "10 ago", "3 months ago", "25:00", "Sat Jul 4 10:00:30 XYZ 2026", "1234"]
-)
+    ("text", "meant"),
+    [
+        ("Monday 09:45", "2026-06-29T09:45"), ("sat 9:45", "2026-07-04T09:45"),
+        ("Saturday at 11:00", "2026-06-27T11:00"), ("Dec 31 23:00", "2025-12-31T23:00"),
+    ],
+)  # fmt: skip
+def test_a_weekday_or_a_date_without_a_year_is_the_last_one(text: str, meant: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: NOON_S)
+        assert format_time(parse_time(f"{text} UTC")).startswith(meant)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "", "noon", "10 ago", "3 months ago", "25:00", "Sat Jul 4 10:00:30 XYZ 2026", "1234",
+        "2026-07-04 09.45", "2026-07-04 09,45", "2026-07-04 09-12", "2026-07-04 09:45.30",
+        "2026-07-04+02:00", "2026-07-04 09:45:30:10", "Monday 2026-07-04 09:45", "month 09:45",
+        "13:00 AM", "14:30-15:00", "Jul 09:451", "1,5h ago", "1 30m ago", "-5m ago", "3M ago",
+    ],
+)  # fmt: skip
 def test_an_unclear_time_is_refused(text: str) -> None:
     with pytest.raises(ValueError):
         parse_time(text)
+
+
+@pytest.mark.parametrize("zone", ["CET-1CEST,M3.5.0,M10.5.0/3"], indirect=True)
+@pytest.mark.parametrize("text", ["2026-10-25 02:30", "2026-03-29 02:30"])
+@pytest.mark.usefixtures("zone")
+def test_an_hour_that_is_repeated_or_skipped_needs_its_zone(text: str) -> None:
+    with pytest.raises(ValueError, match="add an offset"):
+        parse_time(text)
+    assert format_time(parse_time(f"{text} +0100")).endswith("T01:30:00.000Z")
+
+
+@pytest.mark.parametrize("zone", ["CET-1"], indirect=True)
+@pytest.mark.usefixtures("zone")
+def test_commands_print_what_they_understood(tmp_path: Path) -> None:
+    words = ["restore", str(tmp_path), f"-o{tmp_path}/db", "--time=4 July 2026 9:45 pm"]
+    said = CliRunner().invoke(backup, words).output
+    assert "means Saturday 2026-07-04 21:45:00 CET (2026-07-04T20:45:00.000Z)." in said
+    said = CliRunner().invoke(backup, ["run", "--retention=1 day, 2 hours"]).output
+    assert "--retention '1 day, 2 hours' means 26h0m0s." in said

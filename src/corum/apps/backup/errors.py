@@ -9,6 +9,10 @@ class StoreUnavailable(BackupError):
     """The store cannot be read or written at the moment."""
 
 
+class WrongKey(BackupError):
+    """A file is encrypted with another key."""
+
+
 class Damaged(BackupError):
     """A file of the store is missing or does not hold what was written."""
 

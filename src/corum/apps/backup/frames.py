@@ -21,7 +21,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from corum.apps.backup.errors import BackupError, Damaged
+from corum.apps.backup.errors import BackupError, Damaged, WrongKey
+from corum.common.textfiles import pasted
 from corum.common.values import KIB, MIB
 
 FORMAT: Final = 2
@@ -36,10 +37,24 @@ _SAMPLE_BYTES: Final = 16 * KIB
 _RAW, _ZLIB = b"\0", b"\1"
 
 
+class EditedKey(bytes):
+    """A key whose file also holds an editor's additions, such as a byte-order mark."""
+
+    whole_file: bytes
+    """The key of a store that release 0.5.0 or an earlier one has written with this file."""
+
+
 def read_key(path: Path) -> bytes:
-    """Return the secret in a key file. Raises BackupError, OSError."""
+    """Return the secret in a key file, which is text or random bytes.
+
+    Raises BackupError, OSError.
+    """
     data = path.read_bytes()
-    key = data.strip() if data.isascii() else data  # editors may change the final newline
+    key = whole = data.strip() if data.isascii() else data
+    text = pasted(data)
+    if text.isascii() and len(text) >= KEY_BYTES_MIN and text.encode() != whole:
+        key = EditedKey(text.encode())
+        key.whole_file = whole
     if len(key) < KEY_BYTES_MIN:
         raise BackupError(
             f"{path} has fewer than {KEY_BYTES_MIN} bytes: make a key with `openssl rand -hex 32`"
@@ -79,7 +94,7 @@ def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
     if key_id != _key_id(key):
         if key_id == _NO_KEY:
             raise BackupError(f"{name} is not encrypted: leave out --key-file, or use a new store")
-        raise BackupError(f"{name} is encrypted: give the --key-file that it was written with")
+        raise WrongKey(f"{name} is encrypted: give the --key-file that it was written with")
     seal = _Seal(name, key, salt)
     for index in count():
         data = seal.open(index, read(int.from_bytes(read(4))))

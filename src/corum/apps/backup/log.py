@@ -20,7 +20,7 @@ from itertools import chain, islice
 from typing import Final, TypeVar
 
 from corum.apps.backup import frames
-from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, Superseded
+from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, Superseded, WrongKey
 from corum.apps.backup.stores import Store
 from corum.common.values import value
 
@@ -138,8 +138,17 @@ class Log:
 
     def read(self, name: str) -> Generator[bytes]:
         """Yield the blocks of any file."""
-        with self.store.open(name) as file:
-            yield from frames.decode(name, self._key, file)
+        key = self._key
+        try:
+            with self.store.open(name) as file:
+                yield from frames.decode(name, key, file)
+        except WrongKey:
+            if not isinstance(key, frames.EditedKey):
+                raise
+            with self.store.open(name) as file:
+                for block in frames.decode(name, key.whole_file, file):
+                    self._key = key.whole_file  # later files get the same key
+                    yield block
 
     def write(self, name: str, blocks: Iterable[bytes]) -> None:
         self.store.write(name, frames.encode(name, self._key, blocks))

@@ -1,4 +1,7 @@
-"""Parses the times that people type, and formats the times of a store."""
+"""Parses the times that people type, and formats the times of a store.
+
+A text is understood whole or refused, because a misread time restores the wrong data.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +9,9 @@ import re
 import time
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, timezone
-from itertools import product
 from typing import Final
 
-from corum.common.gotext import parse_duration
+from corum.common.gotext import NS_PER_S, parse_duration
 
 ROUNDING_NS: Final = 1_000_000  # of `format_time`
 _UNITS: Final = {
@@ -19,23 +21,35 @@ _UNITS: Final = {
     "d(ays?)?": (24, "h"),
     "w(eeks?)?": (168, "h"),
 }
-_CLOCK: Final = re.compile(r"\b(\d\d?):(\d\d)(?::(\d\d))?(?: ?([AP]M))?(?: ?([A-Z]+|[+-][\d:]+))?")
-_WEEKDAY: Final = re.compile(r"^(MON|TUE|WED|THU|FRI|SAT|SUN)[A-Z]*")
+_AMOUNT: Final = re.compile(r"(\d+\.?\d*|\.\d+) ?([^\W\d]+),? ?(?:and )?")
+_ISO: Final = re.compile(
+    r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)"
+    r"([T _]\d\d(Z|:?\d\d(:?\d\d([.,]\d+)?)?( ?(Z|[+-](0\d|1[0-4])(:?\d\d)?))?)?)?"
+)
+"""`fromisoformat` alone takes more: it reads 09.45 as 09:00:00.45, and 09-45 as a time zone."""
+_CLOCK: Final = re.compile(
+    r"(?<![^ ,])(\d\d?):(\d\d)(?::(\d\d))?(?: ?([AP]M))?"
+    r"(?: ?([A-Z]+|[+-](?:0\d|1[0-4])(?::?\d\d)?))?(?![^ ,])"
+)
+_WEEKDAYS: Final = ("MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY", "SUNDAY")
 _DATES: Final = ("%Y-%m-%d", "%b %d %Y", "%d %b %Y", "%B %d %Y", "%d %B %Y")
 
 
 def parse_period(text: str) -> int:
     """Parse a Go duration, "7d" or "1 hour 30 minutes" into nanoseconds. Raises ValueError."""
+    if re.fullmatch(r"\s*[\d.]+\s*M\s*", text):
+        raise ValueError("M may mean minutes or months: write m, or a number of days")
+    text = re.sub(r"\ban? ", "1 ", " ".join(text.lower().removeprefix("+").split()))
+    if not text or _AMOUNT.sub("", text):
+        raise ValueError("each number needs a unit, and a fraction needs a point")
+    return sum(_amount_ns(number, unit) for number, unit in _AMOUNT.findall(text))
 
-    def in_go_units(found: re.Match[str]) -> str:
-        for names, (factor, unit) in _UNITS.items():
-            if re.fullmatch(names, found[2]):
-                return f"{factor * float(found[1]):f}{unit}"
-        return found[0]
 
-    text = re.sub(r"\ban? ", "1 ", text.lower())
-    text = re.sub(r"\s|,|\band\b", "", text)
-    return parse_duration(re.sub(r"([\d.]+)([a-z]+)", in_go_units, text))
+def _amount_ns(number: str, unit: str) -> int:
+    for names, (factor, go_unit) in _UNITS.items():
+        if re.fullmatch(names, unit):
+            return parse_duration(f"{factor * float(number):f}{go_unit}")
+    return parse_duration(number + unit)
 
 
 def parse_time(text: str) -> int:
@@ -43,17 +57,18 @@ def parse_time(text: str) -> int:
 
     Raises ValueError, OverflowError.
     """
-    text = " ".join(text.upper().split())
+    typed = " ".join(text.split())
+    text = typed.upper()
     if text == "NOW":
         return time.time_ns()
     if text.endswith(" AGO") or re.fullmatch(r"(\d+[SMHDW])+", text):  # as in --since 10m
-        return time.time_ns() - parse_period(text.removesuffix(" AGO"))
+        return time.time_ns() - parse_period(re.sub(r"(?i) ago$", "", typed))
     if re.fullmatch(r"@\d+(\.\d+)?|\d{10}(\.\d+)?", text):  # date +%s
         return round(float(text.removeprefix("@")) * 1_000_000) * 1000
-    try:
-        found = datetime.fromisoformat(text.replace(" UTC", "Z"))
-    except ValueError:
-        found = _parse_words(text)
+    iso = re.sub(r" (?=[Z+-])", "", text.replace(" UTC", "Z"))
+    found = datetime.fromisoformat(iso) if _ISO.fullmatch(iso) else _parse_words(text)
+    if found.timestamp() != found.replace(fold=1).timestamp():
+        raise ValueError("the clocks were changed in that hour: add an offset such as +0100")
     return round(found.timestamp() * 1_000_000) * 1000
 
 
@@ -66,25 +81,43 @@ def is_relative(text: str) -> bool:
 
 
 def _parse_words(text: str) -> datetime:
-    """Parse a time of day, with a date as `date` prints it, with "yesterday", or alone."""
+    """Parse a time of day: alone, or with a date as `date` prints it, a weekday or "yesterday"."""
     clock = _CLOCK.search(text)
     if clock is None:
-        raise ValueError("it has no time of day")
+        raise ValueError("it has no time of day such as 09:45")
     hour, minute, second = (int(number or 0) for number in clock.groups()[:3])
     if clock[4]:
+        if (hour > 12 and clock[4] == "AM") or hour > 23:
+            raise ValueError(f"there is no hour {hour} {clock[4]}")
         hour = hour % 12 + 12 * (clock[4] == "PM")
     zone = _zone(clock[5]) if clock[5] else None
-    words = _WEEKDAY.sub("", text.replace(clock[0], " ")).replace(",", " ").split()
-    day = _day(" ".join(word for word in words if word != "AT"), datetime.now(zone).date())
-    return datetime(day.year, day.month, day.day, hour, minute, second, tzinfo=zone)
+    now = datetime.fromtimestamp(time.time(), zone)
+    rest = f"{text[: clock.start()]} {text[clock.end() :]}".replace(",", " ")
+    words = [word for word in rest.split() if word != "AT"]
+    weekday = _weekday(words[0]) if words else None
+    day = _day(" ".join(words if weekday is None else words[1:]), now.date())
+    found = datetime(day.year, day.month, day.day, hour, minute, second, tzinfo=zone)
+    if weekday is not None and len(words) == 1:  # the last such moment
+        return found - timedelta(days=(day.weekday() - weekday) % 7 or 7 * (found > now))
+    if weekday not in (None, day.weekday()):
+        raise ValueError(f"{day} is a {_WEEKDAYS[day.weekday()].title()}")
+    return found
+
+
+def _weekday(word: str) -> int | None:
+    numbers = (number for number, name in enumerate(_WEEKDAYS) if name.startswith(word))
+    return next(numbers, None) if len(word) >= 3 else None
 
 
 def _day(text: str, today: date) -> date:
     if text in ("", "TODAY", "YESTERDAY"):
         return today - timedelta(days=text == "YESTERDAY")
-    for words, form in product((text, f"{text} {today.year}"), _DATES):  # logs omit the year
-        with suppress(ValueError):
-            return date(*time.strptime(words, form)[:3])
+    for form in _DATES:
+        for year in ("", f" {today.year}", f" {today.year - 1}"):  # logs omit the year
+            with suppress(ValueError):
+                day = date(*time.strptime(text + year, form)[:3])
+                if not year or day <= today:
+                    return day
     raise ValueError(f"unknown date {text!r}")
 
 
@@ -100,6 +133,12 @@ def _zone(name: str) -> timezone:
     if name in local:
         return timezone(timedelta(seconds=-local[name]))
     raise ValueError(f"{name} is not this machine's time zone: write an offset such as +0100")
+
+
+def describe_time(time_ns: int) -> str:
+    """Format a time so that a person can check it. Raises ValueError, OverflowError, OSError."""
+    local = datetime.fromtimestamp(time_ns // NS_PER_S, UTC).astimezone()
+    return f"{local:%A %Y-%m-%d %H:%M:%S %Z} ({format_time(time_ns)})"
 
 
 def format_time(time_ns: int) -> str:
