@@ -19,7 +19,7 @@ from chaos.members import Member
 from chaos.setups import ELECTION_TIMEOUT_S, TESTED
 from corum.client import results
 from corum.client.errors import ClientError
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.wal import DataDir
 from support.servers import Program
 
@@ -185,11 +185,11 @@ def damage(cluster: Cluster, rng: Random) -> None:
     cluster.note(f"  damage the {kind} of {member.name}")
     data = DataDir(member.data_dir)
     faults.shut_down(cluster, member)
-    record = data.path / notes.REPAIRS
+    record = data.path / markers.REPAIRS.name
     record.unlink(missing_ok=True)  # or the fourth rejoin would wait
     if kind != "database in use":
         _alter(max(data.wal.glob("*.wal")) if kind == "log" else data.backend, rng)
-        notes.DAMAGED.write(data, "a large database is checked only after a sign of damage")
+        markers.DAMAGED.note(data, "a large database is checked only after a sign of damage")
     with _member_run(cluster, member):
         _await_vote(cluster, member)
         if kind == "database in use":

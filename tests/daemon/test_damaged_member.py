@@ -19,7 +19,7 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.thresholds import SMALL
 from corum.client import requests
 from corum.client.errors import ClientError
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.mvcc.store import Store
 from corum.server.core.outbox import Outbox
 from corum.server.upkeep.snapshot_stream import SnapshotStream
@@ -67,10 +67,10 @@ def test_a_call_that_needs_the_damage_fails_and_the_member_starts_again(
         with pytest.raises(ClientError, match="damaged on this member"):
             CALLS[name](client)
         client.put("other", "value")
-        until(lambda: notes.DAMAGED.read(data))
+        until(lambda: markers.DAMAGED.read(data))
     with started(data) as client:
         assert [client.get(key).value for key in ("intact", "other")] == [b"value"] * 2
-    assert notes.DAMAGED.read(data)
+    assert markers.DAMAGED.read(data)
 
 
 def test_a_write_is_applied_although_its_answer_is_lost(data: DataDir) -> None:
@@ -112,12 +112,12 @@ def test_a_compaction_waits_and_the_next_start_drops_the_compacted_damage(data: 
         client.put("intact", "newer")
         with pytest.raises(ClientError, match="frees no space"):
             client.compact(revision, physical=True)
-        until(lambda: notes.DAMAGED.read(data))
+        until(lambda: markers.DAMAGED.read(data))
     with started(data) as client:
         assert [pair.value for pair in client.range("", prefix=True)] == [b"new", b"newer"]
         assert client.get("intact", revision=revision).value == b"value"
         client.defragment()
-    assert not notes.DAMAGED.read(data)
+    assert not markers.DAMAGED.read(data)
 
 
 def test_a_defragmentation_keeps_damage_that_is_still_needed(data: DataDir) -> None:

@@ -13,8 +13,8 @@ import corum
 from corum.backend.lmdb_backend import _Batch
 from corum.backend.lmdb_rewrite import Rewrite
 from corum.backend.lmdb_view import Committed
-from corum.daemon import notes
 from corum.daemon.jobs import Jobs
+from corum.datadir import markers
 from corum.pb import rpc
 from corum.wal import DataDir
 from support.build import get, put
@@ -206,6 +206,6 @@ def test_a_stop_during_the_last_slice_of_a_defragmentation_is_clean(
         runtime.transport.post((runtime.node.maintenance.defragmentation.start, bool))
         assert is_finishing.wait(WAIT_S)
         store(member, "k", "v")
-    assert not notes.DAMAGED.read(DataDir(tmp_path))
+    assert not markers.DAMAGED.read(DataDir(tmp_path))
     with corum.Member(tmp_path) as member, corum.Client(member.endpoint) as client:
         assert client.get_text("k") == "v"

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import corum
-from corum.daemon import boot, notes
-from corum.datadir import restore
+from corum.daemon import boot
+from corum.datadir import markers, restore
 from corum.raft import LogLost
 from corum.wal import DataDir, WalBehindBackend, WalFilesMissing
 
@@ -23,7 +23,7 @@ def data(tmp_path: Path) -> DataDir:
 
 
 def test_a_member_that_has_lost_entries_is_refused_at_every_start(data: DataDir) -> None:
-    notes.LOST.write(data, "commit 9 is after the last index 5")
+    markers.LOST.note(data, "commit 9 is after the last index 5")
     for _ in range(2):
         with pytest.raises(LogLost, match=r"commit 9 .*member/data-lost"):
             corum.Member(data.path).start()

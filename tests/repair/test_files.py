@@ -15,7 +15,7 @@ import pytest
 
 import corum
 from corum.common import system
-from corum.daemon import successor_file
+from corum.datadir import markers
 from corum.datadir.stopped import read_log
 from corum.membership.lineage import Replaced
 from corum.pb import raft_internal, rpc
@@ -111,14 +111,14 @@ def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finish
         with suppress(Killed):
             recover(data, "--from=m1")
             break
-        found, noted = stored.read(data, "m1").standing, successor_file.read(data)
+        found, noted = stored.read(data, "m1").standing, markers.successor(data)
         with suppress(Replaced):
-            successor_file.check_start(data)
+            markers.check_successor(data)
             assert not found.fault
             assert found.reach >= old.reach
             assert (found.cluster == old.cluster) == (noted is None)
         if noted:
-            successor_file.write(data, noted)
+            markers.save_successor(data, noted)
         recover(data, "--from=m1")
         new = stored.read(data, "m1").standing
         assert (new.fault, new.replaces(old), new.has_v2_keys) == ("", True, True)

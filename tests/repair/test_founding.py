@@ -14,7 +14,7 @@ import corum
 from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
 from corum.common import system
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.membership.bootstrap import BootstrapError
 from corum.repair.restoring import Request
 from corum.wal import DataDir
@@ -42,7 +42,7 @@ def test_a_kill_at_any_sync_still_gives_one_cluster(
         (cluster,) = run(every)
         assert cluster, [machine.said for machine in every]
         for machine in every if restores else ():
-            assert notes.repairs(machine.data.dir)["restore"].total == 1
+            assert markers.repairs(machine.data.dir)["restore"].total == 1
         assert not restores or restored_revisions(every)[0] == 4
         shutil.rmtree(tmp_path / "all")
         if next(syncs) <= step:

@@ -11,7 +11,8 @@ import pytest
 
 import corum
 from corum.common.values import MemberId
-from corum.daemon import boot, notes
+from corum.daemon import boot
+from corum.datadir import markers
 from corum.datadir.database import check_files
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.membership.members import Member
@@ -71,7 +72,7 @@ CASES: dict[str, tuple[Callable[[DataDir], object], str]] = {
     "log overwritten": (lambda d: overwrite(segment(d), 5_000, 8), "damaged"),
     "log emptied": (lambda d: os.truncate(segment(d), 0), "damaged"),
     "log cut short": (lambda d: os.truncate(segment(d), 5_000), "doubtful"),
-    "loss noted by etcd": (lambda d: notes.LOST.write(d, LogLost("too short")), "doubtful"),
+    "loss noted by etcd": (lambda d: markers.LOST.note(d, LogLost("too short")), "doubtful"),
     "log missing": (lambda d: shutil.rmtree(d.wal), "damaged"),
     "database missing": (lambda d: (d.backend.unlink(), d.bbolt.unlink()), "damaged"),
     "one name of the database missing": (lambda d: d.backend.unlink(), "good"),
@@ -104,7 +105,7 @@ def test_a_damaged_index_is_rebuilt_in_place(data: DataDir) -> None:
         if b"key148" in page and b"vvvv" not in page:
             overwrite(data.backend, at + page.index(b"key148"), 1)
     assert examine(data).state == "good"
-    assert notes.repairs(data)["index"].total == 1
+    assert markers.repairs(data)["index"].total == 1
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
         assert client.get("key148")
 
@@ -115,7 +116,7 @@ def test_damage_in_a_database_that_the_start_imports_is_found(data: DataDir) -> 
     check_files(data)
     for place in re.finditer(b"v" * 500, data.bbolt.read_bytes()):
         overwrite(data.bbolt, place.start(), 1)
-    notes.DAMAGED.write(data, "the import failed")
+    markers.DAMAGED.note(data, "the import failed")
     assert examine(data).state == "damaged"
 
 
@@ -129,10 +130,10 @@ def test_a_wrong_size_in_the_header_of_a_large_database_is_damage(
 
 
 def test_a_note_alone_discards_nothing(data: DataDir) -> None:
-    notes.DAMAGED.write(data, "crashed with SIGSEGV")
+    markers.DAMAGED.note(data, "crashed with SIGSEGV")
     assert examine(data).state == "good"
-    assert not notes.DAMAGED.read(data)
-    assert notes.repairs(data)["check"].detail == "crashed with SIGSEGV"
+    assert not markers.DAMAGED.read(data)
+    assert markers.repairs(data)["check"].detail == "crashed with SIGSEGV"
 
 
 def test_the_members_are_known_from_data_that_was_set_aside(data: DataDir) -> None:
@@ -172,7 +173,9 @@ def test_the_fourth_rejoin_within_an_hour_waits(data: DataDir) -> None:
         assert not local(data).rejoins_too_often()
         local(data).count_rejoin("crc mismatch")
     assert local(data).rejoins_too_often()
-    assert not notes.is_too_often(tuple(s - 3_600 for s in notes.repairs(data)["rejoin"].times_s))
+    assert not markers.is_too_often(
+        tuple(s - 3_600 for s in markers.repairs(data)["rejoin"].times_s)
+    )
 
 
 def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> None:
@@ -183,7 +186,7 @@ def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> N
     assert wal is not None
     wal.close()
     assert (examine(data).state, examine(data).is_blank) == ("good", True)
-    notes.LOST.write(data, AlreadyBootstrapped(first.local))
+    markers.LOST.note(data, AlreadyBootstrapped(first.local))
     assert examine(data).state == "damaged"
 
 

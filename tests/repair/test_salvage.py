@@ -20,7 +20,7 @@ from corum.backend.saved import open_saved
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
 from corum.client import requests
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.mvcc.revision import is_tombstone
 from corum.pb.codec.key_values import decode_kv
 from corum.repair.salvage import MayBeStale, Salvaged, salvage
@@ -158,7 +158,7 @@ def test_damaged_checksums_stay_known_although_the_member_has_written_since(
 
 def test_a_start_repairs_a_flipped_bit_in_a_checksum(original: Original, data: DataDir) -> None:
     alter_sum(data, 1)
-    notes.DAMAGED.write(data, "a read has failed")
+    markers.DAMAGED.note(data, "a read has failed")
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
         assert {pair.key: pair.value for pair in client.range("", prefix=True)} == original.keys
 

@@ -15,7 +15,8 @@ from corum.backend.backend import Backend
 from corum.backend.saved import index_in
 from corum.common.files import PART
 from corum.common.values import ClusterId, MemberId, value
-from corum.daemon import forcing, notes, received_databases
+from corum.daemon import received_databases
+from corum.datadir import markers
 from corum.datadir.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
@@ -104,8 +105,8 @@ def restart(
     `force_new_cluster` removes all other members. `sync` is False for `--unsafe-no-fsync`.
     Raises WalError (damaged, missing, locked or short files), BackendError, LogLost.
     """
-    if not force_new_cluster and (lost := notes.LOST.read(data)):
-        raise LogLost(f"{lost} (noted in {notes.LOST.path(data)})")
+    if not force_new_cluster and (lost := markers.LOST.read(data)):
+        raise LogLost(f"{lost} (noted in {markers.LOST.path(data)})")
     files = SnapshotFiles(data.snap)
     snapshot = newest_snapshot(data.wal, files)
     start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
@@ -133,10 +134,10 @@ def restart(
             applied = received_databases.consistent_index(backend)
             assert wal.replay is not None
             local, stored = decode_metadata(wal.replay.metadata)[0], _members(backend)
-            former = [url for one in stored if one.id != local for url in one.peer_urls]
-            forcing.note_former_peers(data, former)
+            if former := [url for one in stored if one.id != local for url in one.peer_urls]:
+                markers.FORMER_PEERS.write(data, "\n".join(former))
             make_sole_member(wal, snapshot, applied, stored)
-            notes.LOST.remove(data)
+            markers.LOST.remove(data)
         return resumed(wal, snapshot, backend)
     except BaseException:
         wal.close()

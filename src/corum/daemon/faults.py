@@ -21,7 +21,7 @@ from corum import _transport
 from corum.backend import BackendCorrupt, BackendError, BackendFull
 from corum.backend.bbolt import BboltError
 from corum.config import Config
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.membership.lineage import Replaced
 from corum.raft import LogLost
@@ -140,11 +140,11 @@ def offer_restart(argv: Sequence[str], variables: Mapping[str, str]) -> None:
 def restart() -> None:
     """Become the offered command. Returns if there is none, or if it was restarted too often."""
     times_s = tuple(map(int, os.environ.get(RESTARTS, "").split()))
-    if COMMAND_FD not in os.environ or notes.is_too_often(times_s):
+    if COMMAND_FD not in os.environ or markers.is_too_often(times_s):
         return
     with open(int(os.environ.pop(COMMAND_FD)), encoding="ascii") as pipe:
         argv, variables = json.load(pipe)
-    times_s = (*times_s, int(time.time()))[-notes.TIMES_MAX :]
+    times_s = (*times_s, int(time.time()))[-markers.TIMES_MAX :]
     os.closerange(3, DESCRIPTORS_MAX)  # LMDB leaves the database open across an exec
     os.execve(argv[0], argv, {**os.environ, **variables, RESTARTS: " ".join(map(str, times_s))})
 
@@ -165,7 +165,7 @@ def main(facts: str) -> int:
     number, path, log = json.loads(facts)
     data = DataDir(Path(path))
     error = f"crashed with {signal.Signals(number).name}: {data.backend} may be damaged"
-    notes.DAMAGED.write(data, error)
+    markers.DAMAGED.note(data, error)
     logs.configure(**log)
     logs.get().fatal(DAMAGED, error=error, remedy=REPLACE_FILES)
     restart()

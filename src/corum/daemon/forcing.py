@@ -9,55 +9,42 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from corum.common.files import remove_file, write_file
+from corum.common.files import remove_file
 from corum.common.values import ClusterId
+from corum.datadir.markers import FORCED, FORMER_PEERS
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir
 
 if TYPE_CHECKING:
     from corum.daemon.settings import Settings
 
-SPENT: Final = "forced"
-"""Lies beside the folder `member`, because the flag also outlasts a repair."""
-FORMER_PEERS: Final = "former-peers"
 CALL_MS: Final = 500
 CALLS_MAX_S: Final = 7 * 86_400
 
 
-def is_spent(data: DataDir) -> bool:
-    """Whether this member has had the flag at every start since it last acted or joined."""
-    return (data.path / SPENT).exists()
-
-
 def is_due(data: DataDir, logger: Logger) -> bool:
     """Return whether the flag may act, and log why not."""
-    if not is_spent(data):
+    if not FORCED.read(data):
         return True
     logger(
         "warn",
         "ignoring --force-new-cluster, which this member already had at its last start",
         remedy="remove the flag. If the quorum is lost again, run `corum recover`, "
-        f"or delete {data.path / SPENT} and restart this member",
+        f"or delete {FORCED.path(data)} and restart this member",
     )
     return False
 
 
 def note_start(data: DataDir, *, has_flag: bool) -> None:
     """Record, before the member serves, whether it has the flag. Raises OSError."""
-    if has_flag and not is_spent(data):
-        write_file(data.path / SPENT, [b"--force-new-cluster is ignored while this file exists\n"])
-    elif not has_flag and is_spent(data):
-        remove_file(data.path / SPENT)
-
-
-def note_former_peers(data: DataDir, urls: Sequence[str]) -> None:
-    """Record the peer URLs of the members that are about to be removed. Raises OSError."""
-    if urls:
-        write_file(data.member / FORMER_PEERS, ["\n".join(urls).encode()])
+    if not has_flag:
+        FORCED.remove(data)
+    elif not FORCED.read(data):
+        FORCED.write(data, "--force-new-cluster is ignored while this file exists")
 
 
 def call_former_peers(
@@ -68,7 +55,7 @@ def call_former_peers(
     Their flags may not name this member. Without its calls, `corum member run` on their empty
     disks would find no trace of the cluster, and found a second one.
     """
-    path = data.member / FORMER_PEERS
+    path = FORMER_PEERS.path(data)
     if not path.exists():
         return
     from corum.daemon.blocking_http import ask_all

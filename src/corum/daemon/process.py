@@ -27,11 +27,11 @@ from corum.daemon import (
     rivals,
     service_manager,
     start_checks,
-    successor_file,
     tls,
 )
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings, data_dir_of, settings_of
+from corum.datadir import markers
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
 from corum.membership.lineage import Replaced
 from corum.telemetry import logs
@@ -105,7 +105,7 @@ class Daemon:
             self._announce(settings)
             most = descriptors.connections_max()
             settings = replace(self._secured(settings), connections_max=most)
-            successor_file.check_start(self._data)
+            markers.check_successor(self._data)
             is_new = not self._data.has_wal()
             if is_new:
                 settings = of_flags(settings, self._logger)
@@ -148,7 +148,7 @@ class Daemon:
         failure = self.runtime.failure
         if isinstance(failure, Replaced):
             with suppress(OSError):  # the next start hears of the successor again
-                successor_file.write(self._data, failure.successor)
+                markers.save_successor(self._data, failure.successor)
         if (faults.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
             faults.restart()
         return status

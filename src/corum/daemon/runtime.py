@@ -21,7 +21,7 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import versions
-from corum.daemon import boot, descriptors, faults, notes
+from corum.daemon import boot, descriptors, faults
 from corum.daemon.host import Host, Stored
 from corum.daemon.initial_members import first_list, members_again
 from corum.daemon.jobs import Jobs
@@ -31,6 +31,7 @@ from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings, rules_of
 from corum.daemon.sockets import Sockets
 from corum.daemon.storage import open_data, with_files
+from corum.datadir import markers
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
 from corum.server.core.ports import NodeConfig
@@ -137,7 +138,7 @@ class Runtime(Host[_transport.Transport]):
         backend, booted, received = open_data(data, settings, first, self._logger, self._cleanup)
         assert booted.wal is not None
         self._databases = received
-        notes.publish_repairs(data, metrics)
+        markers.publish_repairs(data, metrics)
         log = LogFiles(
             booted.wal,
             SnapshotFiles(data.snap, metrics.disk.observe_snapshot),
@@ -279,8 +280,8 @@ class Runtime(Host[_transport.Transport]):
     def _note(self, failure: BaseException | None) -> None:
         """Tell the next start about a failure, if it concerns the data."""
         if self._data is not None and faults.may_be_damage(failure):
-            note = notes.LOST if isinstance(failure, faults.DATA_LOST) else notes.DAMAGED
-            note.write(self._data, failure)
+            note = markers.LOST if isinstance(failure, faults.DATA_LOST) else markers.DAMAGED
+            note.note(self._data, failure)
 
     def stop(self) -> None:
         """End the loop after its current turn; safe from any thread."""

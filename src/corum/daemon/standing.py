@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import fields
-from pathlib import Path
 from typing import Any, Final, Literal
 
 from corum import _transport
 from corum.backend import schema
 from corum.common.values import value
 from corum.daemon.blocking_http import ask_all
+from corum.datadir.markers import changed_ns, created_ns
 from corum.datadir.stopped import request_of
 from corum.membership.lineage import STANDING_PATH, Lineage, Successor
 from corum.membership.members import Member
@@ -171,20 +170,3 @@ def _is_write(entry: Entry) -> bool:
 def has_v2_keys(store: V2Store) -> bool:
     root = store.tree.find_or_none(KEYS_PREFIX, 0)
     return bool(root and root.children)
-
-
-def changed_ns(database: str | os.PathLike[str]) -> int:
-    """Return when a database was last written, or 0. Entries have no times."""
-    try:
-        return os.stat(database).st_mtime_ns
-    except OSError:
-        return 0
-
-
-def created_ns(database: str | os.PathLike[str]) -> int:
-    """Return the time of the oldest file or folder in a database's folder `member`, or 0."""
-    if not database:
-        return 0
-    member = Path(database).parents[1]
-    times_ns = [changed_ns(path) for path in (member, *member.rglob("*"))]
-    return min((one for one in times_ns if one), default=0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
@@ -13,10 +14,11 @@ from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import is_bbolt
-from corum.daemon import boot, notes
+from corum.daemon import boot
 from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
+from corum.datadir import markers
 from corum.membership.bootstrap import FirstList
 from corum.mvcc.index import INDEXED_KEY
 from corum.mvcc.revision import stored_key
@@ -37,9 +39,10 @@ def open_data(
     data.create()
     data.lock()
     cleanup.callback(data.unlock)
+    created_ns = time.time_ns() if first else markers.created_ns(data.backend)
     boot.remove_leftovers(data)
     received = Received(data)
-    is_suspect = first is None and notes.DAMAGED.read(data)
+    is_suspect = first is None and markers.DAMAGED.read(data)
     damage = check_for_start(data, logger) if is_suspect else None
     if first is None:
         received.take_over_etcd(logger)
@@ -60,6 +63,8 @@ def open_data(
         boot.require_unused(data, backend)
         joins = flags.initial_cluster_state == "existing" and len(first.members) > 1
         booted = (boot.join if joins else boot.create)(data, first)
+    if markers.CREATED.read(data) != str(created_ns):
+        markers.CREATED.note(data, created_ns)
     data.link_database()
     return backend, booted, received
 
@@ -101,10 +106,10 @@ def with_files(config: NodeConfig, data: DataDir, log: LogFiles) -> NodeConfig:
         backend_path=str(data.backend),
         check_log=check_log,
         open_scratch_file=open_scratch_file,
-        scrub_place=notes.scrub_place(data),
-        save_scrub_place=partial(notes.save_scrub_place, data),
-        v2_learners=notes.v2_learners(data),
-        save_v2_learners=partial(notes.save_v2_learners, data),
+        scrub_place=markers.scrub_place(data),
+        save_scrub_place=partial(markers.save_scrub_place, data),
+        v2_learners=markers.v2_learners(data),
+        save_v2_learners=partial(markers.save_v2_learners, data),
     )
 
 
@@ -132,8 +137,8 @@ def check_database(data: DataDir, logger: Logger) -> None:
             )
         else:
             raise
-        notes.record_repair(data, "index", str(error))
-        notes.DAMAGED.remove(data)
+        markers.record_repair(data, "index", str(error))
+        markers.DAMAGED.remove(data)
 
 
 def _drops_damage(data: DataDir) -> bool:
@@ -176,7 +181,7 @@ def is_usable(data: DataDir) -> bool:
 
 def found_intact(data: DataDir, logger: Logger) -> None:
     """Delete the note of damage, if any, after database and log have passed. Raises OSError."""
-    if sign := notes.DAMAGED.read(data):
+    if sign := markers.DAMAGED.read(data):
         logger("warn", "the last failure was not caused by the files on disk", error=sign)
-        notes.DAMAGED.remove(data)
-        notes.record_repair(data, "check", sign)
+        markers.DAMAGED.remove(data)
+        markers.record_repair(data, "check", sign)

@@ -12,8 +12,9 @@ from corum.backend import BackendError, schema
 from corum.backend.saved import index_in, is_bbolt
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import value
-from corum.daemon import boot, faults, forcing, notes, storage, successor_file
+from corum.daemon import boot, faults, forcing, storage
 from corum.daemon.received_databases import whole_of
+from corum.datadir import markers
 from corum.datadir.stopped import (
     current_v2_store,
     has_v2_content,
@@ -76,7 +77,7 @@ class LocalData:
                 raise
             return Examined("damaged", str(error))
         if damage is not None:
-            notes.DAMAGED.write(self.dir, damage)
+            markers.DAMAGED.note(self.dir, damage)
             is_good = found.state == "good"
             return (
                 replace(found, damage=str(damage)) if is_good else Examined("damaged", str(damage))
@@ -90,7 +91,7 @@ class LocalData:
         is_small = (
             data.backend.exists() and data.backend.stat().st_size <= stored.ALWAYS_CHECKED_BYTES
         )
-        if is_small or notes.DAMAGED.read(data):
+        if is_small or markers.DAMAGED.read(data):
             return storage.check_for_start(data, self._logger)
         return None
 
@@ -111,7 +112,7 @@ class LocalData:
             reason = f"{data.backend} is missing or older than the log's snapshot"
             return Examined("damaged", reason)
         is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
-        if lost := notes.LOST.read(data):
+        if lost := markers.LOST.read(data):
             return Examined("damaged" if is_blank else "doubtful", lost, member, cluster)
         last = first + len(entries)
         # A database of Go etcd that is not imported yet may be ahead of its log.
@@ -146,7 +147,7 @@ class LocalData:
         The log stands in for a damaged database: the flags of a founder may name no other member.
         """
         own = self.dir
-        if not own.has_wal() and (successor := successor_file.read(own)):
+        if not own.has_wal() and (successor := markers.successor(own)):
             return list(successor.members)
         unreadable = (*stored.UNREADABLE, OSError)
         for folder in (own.member, *sorted(own.path.glob("member.damaged-*"))[-1:]):
@@ -202,28 +203,28 @@ class LocalData:
 
     def was_damaged(self) -> bool:
         """Whether files were given up here, which proves that a cluster has existed."""
-        is_replaced = successor_file.path(self.dir).exists()
+        is_replaced = markers.SUCCESSOR.path(self.dir).exists()
         return is_replaced or any(self.dir.path.glob("member.damaged-*"))
 
     def is_force_spent(self) -> bool:
-        return forcing.is_spent(self.dir)
+        return bool(markers.FORCED.read(self.dir))
 
     def spend_force(self) -> None:
         """Keep the --force-new-cluster in this member's settings from ever acting."""
         forcing.note_start(self.dir, has_flag=True)
 
     def rejoins_too_often(self) -> bool:
-        return notes.is_too_often(notes.repairs(self.dir)["rejoin"].times_s)
+        return markers.is_too_often(markers.repairs(self.dir)["rejoin"].times_s)
 
     def count_rejoin(self, cause: str) -> None:
         """Record a rejoin. After a recovery it is no repair, and says nothing about the disk."""
-        if successor_file.path(self.dir).exists():
-            notes.RETURNED.write(self.dir, "after a recovery")
+        if markers.SUCCESSOR.path(self.dir).exists():
+            markers.RETURNED.note(self.dir, "after a recovery")
         else:
-            notes.record_repair(self.dir, "rejoin", cause)
+            markers.record_repair(self.dir, "rejoin", cause)
 
     def has_rejoined(self) -> bool:
-        return bool(notes.repairs(self.dir)["rejoin"].total or notes.RETURNED.read(self.dir))
+        return bool(markers.repairs(self.dir)["rejoin"].total or markers.RETURNED.read(self.dir))
 
     def agreement(self, name: str) -> str | None:
         """Return the text of an agreement to found a cluster, if it exists."""

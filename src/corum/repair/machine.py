@@ -20,9 +20,10 @@ from corum.common import progress
 from corum.common.files import as_owner_of, give_to_owner, make_directories
 from corum.common.values import MemberId
 from corum.config import Config
-from corum.daemon import successor_file, tls
+from corum.daemon import tls
 from corum.daemon.settings import settings_of
 from corum.daemon.standing import Standing
+from corum.datadir import markers
 from corum.datadir.restore import Refused as BadSnapshot
 from corum.datadir.restore import check_snapshot
 from corum.membership.lineage import Successor
@@ -84,7 +85,7 @@ class Machine:
         files = stored.read(self.data, self._config.name).standing
         if locks := list(self.data.snap.glob("*-lock")):  # reading a database creates one
             give_to_owner(self.data.path, *locks)
-        files = replace(files, successor=successor_file.read(self.data))
+        files = replace(files, successor=markers.successor(self.data))
         try:
             backups, store_error = self._backups.standings() if self._backups else (), ""
         except (BackupError, OSError) as error:
@@ -240,7 +241,7 @@ class Machine:
             return self._asking.stop(url, member, successor)
         # The member writes this file as its last act.
         return self._asking.stop(self._own_url, member, successor) and _wait(
-            lambda: successor_file.read(self.data) == successor
+            lambda: markers.successor(self.data) == successor
         )
 
     def commit(self, successor: Successor) -> None:

@@ -29,7 +29,7 @@ from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.common.values import value
 from corum.config import Config
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.datadir.restore import Refused, check_snapshot, write_member
 from corum.membership.bootstrap import BootstrapError
 from corum.repair.founding import Founding
@@ -94,7 +94,7 @@ class Restoring(Founding):
         remedy = "remove the options of the restore"
         if has_quorum:
             reason = "a cluster has a quorum"
-        elif notes.repairs(self._data.dir)["restore"].detail == f"{cluster:x}":
+        elif markers.repairs(self._data.dir)["restore"].detail == f"{cluster:x}":
             reason = "this member has been restored, and has good data"
         else:
             reason = "this member has data that may be newer than the backup"
@@ -170,7 +170,7 @@ class Restoring(Founding):
         if is_relative(self._request.time) and saved.revision > points.BUMP:
             reason = "a relative --time may be left from the restore that founded the cluster"
             self._require_discarded(newest, reason, "Write a date, or remove it")
-        if earlier := notes.repairs(self._data.dir)["restore"].detail:
+        if earlier := markers.repairs(self._data.dir)["restore"].detail:
             self._require_discarded(earlier, "this member has been restored before, as the cluster")
         if newer := self._newer_data(saved):
             own = f"{cluster:x}" if (cluster := self._data.cluster_id()) else earlier or newest
@@ -231,7 +231,7 @@ class Restoring(Founding):
             raise BootstrapError(f"{self._snapshot} is damaged: {error}") from None
         if data.has_files():
             self._logger("warn", "set the old files aside", path=data.set_aside("replaced"))
-        if notes.repairs(data.dir)["restore"].detail != f"{first.cluster:x}":
-            notes.record_repair(data.dir, "restore", f"{first.cluster:x}")
+        if markers.repairs(data.dir)["restore"].detail != f"{first.cluster:x}":
+            markers.record_repair(data.dir, "restore", f"{first.cluster:x}")
         write_member(data.dir, first, self._snapshot, self._bump)
         self._logger("info", "restored the backup", cluster_id=f"{first.cluster:x}")

@@ -12,9 +12,9 @@ from typing import Final, Protocol
 
 from corum.common.retry import Blocked
 from corum.config import Config
-from corum.daemon import successor_file
 from corum.daemon.joining import Running
 from corum.daemon.standing import Standing
+from corum.datadir import markers
 from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Lineage, Successor
 from corum.membership.members import Member
 from corum.repair import stored
@@ -98,7 +98,7 @@ class Returning:
             raise Blocked(
                 f"`corum recover`{maker} has replaced this member's cluster by {noted.cluster:x}, "
                 "of which no member runs: start it, or run `corum recover` again. If that cluster "
-                f"was given up, delete {self._config.data_dir}/{successor_file.NAME}"
+                f"was given up, delete {self._config.data_dir}/{markers.SUCCESSOR.name}"
             )
         if cluster == noted.cluster and self._is_maker(noted) and urls:
             self._require_first(urls, has_listened)
@@ -229,14 +229,14 @@ class LocalFiles:
         return stored.read(self._data.dir, self._name).standing
 
     def successor(self) -> Successor | None:
-        return successor_file.read(self._data.dir)
+        return markers.successor(self._data.dir)
 
     def note(self, successor: Successor | None) -> None:
         """Write or delete the file `successor`."""
         if successor is None:
-            successor_file.remove(self._data.dir)
+            markers.SUCCESSOR.remove(self._data.dir)
         else:
-            successor_file.write(self._data.dir, successor)
+            markers.save_successor(self._data.dir, successor)
 
     def set_aside(self) -> str:
         """Rename the member's files, if there are any, and return their new place."""

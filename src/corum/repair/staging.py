@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.common.files import remove_file, sync_directory, write_file
-from corum.daemon import successor_file
+from corum.datadir import markers
 from corum.membership.lineage import Successor
 from corum.repair.local_data import LocalData
 from corum.wal import DataDir
@@ -41,7 +41,7 @@ class Staging:
 
     def commit(self, successor: Successor) -> None:
         """Make the prepared data the directory's future. The old data no longer starts."""
-        successor_file.write(self._data, successor)
+        markers.save_successor(self._data, successor)
         write_file(self._ready, [])
 
     def install(self, local: LocalData) -> str:

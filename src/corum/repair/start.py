@@ -18,8 +18,9 @@ from typing import Final
 from corum.common.retry import Blocked
 from corum.common.values import ClusterId, MemberId
 from corum.config import Config
-from corum.daemon import faults, notes
+from corum.daemon import faults
 from corum.daemon.joining import Running
+from corum.datadir import markers
 from corum.membership.bootstrap import BootstrapError, FirstList
 from corum.repair import old_identity
 from corum.repair.admin import NO_PLACE, NoLogin, View
@@ -344,8 +345,8 @@ class Start:
             raise Blocked(NO_PLACE)
         if self._unusable and data.rejoins_too_often():
             raise Blocked(
-                f"this member has rejoined {notes.TIMES_MAX} times within an hour: replace its "
-                f"disk, or delete the file `{notes.REPAIRS}` in its data directory"
+                f"this member has rejoined {markers.TIMES_MAX} times within an hour: replace its "
+                f"disk, or delete the file `{markers.REPAIRS.name}` in its data directory"
             )
         if self._may_found:
             self._founding.declined(view.cluster_id, has_quorum=True)

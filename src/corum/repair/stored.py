@@ -12,7 +12,6 @@ from corum.backend import BackendError, schema
 from corum.backend.bbolt import BboltError
 from corum.backend.saved import Saved, index_in, open_saved, value_in
 from corum.common.values import MIB, value
-from corum.daemon import notes
 from corum.daemon.received_databases import whole_of
 from corum.daemon.standing import (
     IS_CORRUPT,
@@ -22,6 +21,7 @@ from corum.daemon.standing import (
     created_ns,
     has_v2_keys,
 )
+from corum.datadir import markers
 from corum.datadir.database import check_rows
 from corum.datadir.stopped import Log, applied_term, consistent_index, current_v2_store, read_log
 from corum.membership.lineage import Lineage
@@ -55,7 +55,7 @@ def read(data: DataDir, name: str) -> Stored:
     """Raises OSError. Damage becomes the standing's `fault`."""
     member, cluster = ids_in(data.wal)
     standing = Standing(name, "stopped", cluster, member, created_ns=created_ns(data.backend))
-    log, faults = None, [notes.LOST.read(data)]
+    log, faults = None, [markers.LOST.read(data)]
     try:
         log = read_log(data) if data.has_wal() else None
     except UNREADABLE as error:
@@ -88,7 +88,7 @@ def read(data: DataDir, name: str) -> Stored:
 def _damage(data: DataDir, database: Path) -> str:
     """Read all rows if a start would, and return the first error."""
     try:
-        if notes.DAMAGED.read(data) or database.stat().st_size <= ALWAYS_CHECKED_BYTES:
+        if markers.DAMAGED.read(data) or database.stat().st_size <= ALWAYS_CHECKED_BYTES:
             check_rows(database)
     except UNREADABLE as error:
         return str(error)

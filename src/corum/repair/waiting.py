@@ -13,8 +13,9 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common.retry import Blocked
 from corum.config import Config
-from corum.daemon import notes, tls
+from corum.daemon import tls
 from corum.daemon.settings import Settings, settings_of
+from corum.datadir import markers
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
 from corum.repair.admin import NO_PLACE, POLL_S
@@ -73,9 +74,9 @@ def prepare(
             break
     data.forget_agreements()
     if config.read_replica and any(directory.wal.glob("*.wal")):
-        notes.REPLICA.write(directory, "started with --read-replica")
+        markers.REPLICA.note(directory, "started with --read-replica")
     directory.unlock()
-    if config.read_replica or notes.REPLICA.read(directory):
+    if config.read_replica or markers.REPLICA.read(directory):
         return False
     # A learner that an operator has added is left for the operator to promote.
     return not repair_only or data.has_rejoined()

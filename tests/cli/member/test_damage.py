@@ -14,7 +14,8 @@ import pytest
 
 import corum
 from corum.client.errors import ClientError
-from corum.daemon import faults, notes
+from corum.daemon import faults
+from corum.datadir import markers
 from corum.wal import DataDir
 from support import servers
 from support.member_run import MEMBER_RUN, member_ids, use_member_run, wait_until_voting
@@ -61,10 +62,10 @@ def test_a_crash_leaves_a_note_and_the_next_start_keeps_intact_data(
         assert name in line["error"]
         assert str(data.backend) in line["error"]
         assert "corum member run" in line["remedy"]
-        assert notes.DAMAGED.read(data) == line["error"]
+        assert markers.DAMAGED.read(data) == line["error"]
         with corum.Client(server.start().endpoint) as client:
             assert client.get("key")
-        assert not notes.DAMAGED.read(data)
+        assert not markers.DAMAGED.read(data)
         assert (repairs(server, "check"), repairs(server, "rejoin")) == (1, 0)
 
 
@@ -117,7 +118,7 @@ def test_damage_that_a_defragmentation_finds_at_the_start_is_noted(tmp_path: Pat
         flip(data.backend, VALUE)
         server.flags = ["--bootstrap-defrag-threshold-megabytes=1"]
         assert "failed to defragment" in server.start().log()
-        until(lambda: str(data.backend) in notes.DAMAGED.read(data))
+        until(lambda: str(data.backend) in markers.DAMAGED.read(data))
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from corum.common.values import ClusterId, MemberId
-from corum.daemon import boot, notes
+from corum.daemon import boot
+from corum.datadir import markers
 from corum.membership.bootstrap import FirstList
 from corum.raft import LogLost
 from corum.wal import DataDir
@@ -166,7 +167,7 @@ def test_a_member_that_etcd_found_outdated_returns_at_its_next_start(three: Prod
     member = three.follower()
     old_id = member_ids(three)[member.name]
     member.stop()
-    notes.LOST.write(DataDir(member.data_dir), LogLost("commit 39 is after the last index 18"))
+    markers.LOST.note(DataDir(member.data_dir), LogLost("commit 39 is after the last index 18"))
     wait_until_voting(member.spawn())
     assert member_ids(three)[member.name] != old_id
 

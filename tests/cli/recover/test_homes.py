@@ -15,7 +15,7 @@ import pytest
 from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.wal import DataDir
 from support.backups import wait_saved
 from support.homes import CORUM, Machines, ok, refused
@@ -71,7 +71,7 @@ def test_a_replica_outlives_the_voters_and_the_old_majority_returns_to_it(tmp_pa
         key = ("--key-file", tmp_path / "m1/backup.key")
         assert re.search(r"backup +saved", ok("recover", "--yes", *machines.at("r1"), *key))
         machines.settle("r1")
-        assert not notes.REPLICA.read(DataDir(tmp_path / "r1/data"))
+        assert not markers.REPLICA.read(DataDir(tmp_path / "r1/data"))
         machines.start("m1")
         until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))
         machines.settle("m1")

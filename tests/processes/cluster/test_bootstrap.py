@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.wal import DataDir
 from support.certificates import Authority
 from support.clusters import Cluster, call
@@ -71,7 +71,7 @@ def test_a_member_that_lost_its_data_does_not_bootstrap_again(
     assert wiped.wait(WAIT_S) == 1
     assert said(wiped) == [refusal] * 3
     assert "Traceback" not in wiped.log()
-    assert notes.LOST.read(DataDir(wiped.data_dir)) == refusal
+    assert markers.LOST.read(DataDir(wiped.data_dir)) == refusal
 
 
 def test_a_restart_ignores_the_initial_cluster_flags(

@@ -17,7 +17,7 @@ from corum.backend.backend import SCRUB_START
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.daemon import notes
+from corum.datadir import markers
 from corum.server.core.ports import NodeConfig
 from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, SAVE_NS, Scrub
 from corum.telemetry.metrics import Metrics
@@ -123,15 +123,15 @@ def test_a_damaged_log_is_reported(backend: LmdbBackend) -> None:
 def test_a_scrub_continues_after_a_restart(backend: LmdbBackend, tmp_path: Path) -> None:
     data = DataDir(tmp_path)
     data.create()
-    save = partial(notes.save_scrub_place, data)
+    save = partial(markers.save_scrub_place, data)
     first = Machine(backend, DAY_NS, save_scrub_place=save)
     for step in range(3):
         first.run(FIRST_NS + step * SAVE_NS, ticks=1)
-    second = Machine(backend, DAY_NS, scrub_place=notes.scrub_place(data), save_scrub_place=save)
+    second = Machine(backend, DAY_NS, scrub_place=markers.scrub_place(data), save_scrub_place=save)
     second.run(FIRST_NS)
     read = [one.metrics.scrubs.read_bytes_total.value for one in (first, second)]
     assert read[1] < backend.size_in_use - read[0] // 2 < sum(read)
-    assert notes.scrub_place(data) == SCRUB_START
+    assert markers.scrub_place(data) == SCRUB_START
 
 
 @pytest.mark.process
