@@ -6,14 +6,18 @@ import base64
 import http.client
 import json
 import os
+import re
 import threading
 from pathlib import Path
 from typing import Any
 
 import grpc
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from corum.api.audit import READS, fields_of, shown
+from corum.api.audit import PUT, READS, write_fields
+from corum.api.audit_fields import TXN, described, fields_of, shown
 from corum.pb import rpc
 from corum.pb.methods import methods
 from corum.telemetry import audit_file
@@ -94,6 +98,10 @@ def test_changes_and_refusals_are_audited(our_program: servers.Program, tmp_path
     assert found[0]["request"] == {"key": "a"}
     assert found[4]["changes"] == [{"put": {"key": "a"}}, {"delete": {"key": "b"}}]
     assert {each["address"] for each in found} == {"127.0.0.1"}
+    for each, line in zip(lines(path), path.read_text().splitlines(), strict=True):
+        assert line == json.dumps(each, ensure_ascii=False)
+        assert list(each)[:5] == ["time", "user", "address", "method", "result"]
+        assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", each["time"])
     assert "secret" not in path.read_text()
     assert path.stat().st_mode & 0o077 == 0
 
@@ -119,14 +127,50 @@ def test_the_audit_log_contains_no_secrets() -> None:
     assert shown(b"\xff" + b"k" * 5_000).endswith("k…")
 
 
+KEYS = st.one_of(
+    st.binary(min_size=1),
+    st.text(min_size=1).map(str.encode),
+    st.sampled_from([b'"}\n{"user": "root', b"\xff" * 251, b"k" * 1_001, "é".encode() * 1_000]),
+)
+PUTS = st.builds(
+    rpc.PutRequest,
+    key=KEYS,
+    value=st.binary(),
+    lease=st.integers(-(2**63), 2**63 - 1),
+    prev_kv=st.booleans(),
+)
+DELETES = st.builds(rpc.DeleteRangeRequest, key=KEYS, range_end=st.binary(), prev_kv=st.booleans())
+STEPS = st.lists(
+    st.builds(rpc.RequestOp, request_put=PUTS)
+    | st.builds(rpc.RequestOp, request_delete_range=DELETES)
+    | KEYS.map(get),
+    max_size=3,
+)
+
+
+@given(PUTS, STEPS, STEPS, st.sampled_from([1, 50]), st.booleans(), st.integers(1, 2**62))
+def test_usual_writes_are_described_like_any_other_request(
+    one: Any, success: Any, failure: Any, times: int, succeeded: bool, revision: int
+) -> None:
+    header = rpc.ResponseHeader(cluster_id=2**64 - 1, member_id=24, revision=revision, raft_term=2)
+    txn = rpc.TxnRequest(success=success * times, failure=failure)
+    for method, request, response in (
+        (PUT, one, rpc.PutResponse(header=header)),
+        (TXN, txn, rpc.TxnResponse(header=header, succeeded=succeeded)),
+    ):
+        call = method, request.SerializeToString(), response.SerializeToString()
+        fields = described(*call, 128, is_refused=False)
+        assert write_fields(*call) == json.dumps(fields or {}, ensure_ascii=False)[1:-1]
+
+
 def test_a_renamed_audit_file_is_reopened(tmp_path: Path) -> None:
     """After logrotate has renamed the file, lines go to a new one."""
     path, aside = tmp_path / "audit.log", tmp_path / "audit.log.1"
     file = AuditFile(str(path))
-    file.write({"n": 1})
+    file.write([json.dumps({"n": 1})])
     until(lambda: path.read_text() == '{"n": 1}\n')
     os.rename(path, aside)
-    file.write({"n": 2})
+    file.write([json.dumps({"n": 2})])
     file.close()
     assert (lines(aside), lines(path), file.lost) == ([{"n": 1}], [{"n": 2}], 0)
 
@@ -140,7 +184,7 @@ def test_a_slow_disk_drops_lines_instead_of_blocking(
     patch_io.setattr(AuditFile, "_follow_path", lambda self: free.wait(20) and None)
     file = AuditFile(str(tmp_path / "audit.log"))
     for number in range(100):
-        file.write({"n": number})
+        file.write([json.dumps({"n": number})])
     free.set()
     file.close()
     kept = len(lines(tmp_path / "audit.log"))
@@ -150,7 +194,7 @@ def test_a_slow_disk_drops_lines_instead_of_blocking(
 
 def test_lines_lost_to_a_full_disk_are_counted() -> None:
     file = AuditFile("/dev/full")
-    file.write({"n": 1})
+    file.write([json.dumps({"n": 1})])
     file.close()
     assert file.lost == 1
 

@@ -1,42 +1,41 @@
 """The audit log: records each change and each refusal, with the user and the address.
 
-A call is noted when it arrives, and logged when its answer is in the outbox. Keys and names are
-logged; values and passwords never are. The limits are `OPEN_MAX` open calls, `CHANGES_MAX` keys per
-transaction and `TEXT_MAX` characters per key.
+A call is noted when it arrives, and logged when its answer is in the outbox. At most `OPEN_MAX`
+calls are open. `audit_fields` describes any request; `write_fields` gives the same text for usual
+puts and transactions, whose cost would otherwise more than double.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from datetime import UTC, datetime
-from itertools import islice
-from typing import Any, Final
-
-from google.protobuf.message import DecodeError
+import json
+from collections.abc import Mapping
+from json.encoder import encode_basestring
+from time import gmtime, strftime, time_ns
+from typing import Final
 
 from corum import errors
-from corum.api.grpc.deep_txn import read_deep
+from corum.api.audit_fields import CHANGES_MAX, TEXT_MAX, TXN, described, shown
 from corum.api.v2.access import BASIC
 from corum.api.v2.callers import basic
-from corum.common.values import NS_PER_S, value
-from corum.pb import lenient, rpc
-from corum.pb.methods import methods
+from corum.common.values import NS_PER_MS, NS_PER_S, value
+from corum.pb import rpc
+from corum.pb.codec.headers import revision_of
+from corum.pb.codec.request_reader import decode_plan, decode_put
+from corum.pb.codec.requests import Delete, Plan, Put
+from corum.pb.codec.responses import has_succeeded
+from corum.pb.scanner import Unusual
 from corum.server.auth.logins import address_of
-from corum.server.core.callers import PEER, Meta, http_meta
+from corum.server.core.callers import AUTHORIZATION, PEER, TOKEN, Meta, http_meta
 from corum.server.core.outbox import GRPC_OK, Message, Outbox, whole
 from corum.server.services.interface import Services
 from corum.telemetry.audit_file import AuditFile
 
 OPEN_MAX: Final = 400_000
-CHANGES_MAX: Final = 100
-TEXT_MAX: Final = 1_000
+CALLERS_MAX: Final = 4_096
 WARN_NS: Final = 10 * NS_PER_S
 """Time between two warnings about lost lines."""
 
-TXN: Final = "/etcdserverpb.KV/Txn"
-ALARM: Final = "/etcdserverpb.Maintenance/Alarm"
-AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
+PUT: Final = "/etcdserverpb.KV/Put"
 READS: Final = frozenset(
     (
         *("/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream", "/etcdserverpb.Watch/Watch"),
@@ -54,10 +53,6 @@ READS: Final = frozenset(
 )
 """Methods that are recorded only when they are refused. All other methods change something or
 return all data."""
-TEXTS: Final = frozenset(
-    ("key", "range_end", "name", "user", "role", "peerURLs", "version", "targetVersion")
-)
-"""Text and bytes fields that are logged. Others may hold secrets."""
 REFUSALS: Final = frozenset(
     (
         errors.AUTH_PERMISSION_DENIED.text,
@@ -66,9 +61,14 @@ REFUSALS: Final = frozenset(
         errors.AUTH_FAILED.text,
     )
 )
+REFUSAL_ENDS: Final = tuple([text.encode() for text in REFUSALS])
+"""The reason is the last field of the response that refuses a watch."""
+REFUSAL_BYTES_MAX: Final = 256
 UNSURE: Final = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
 """Error codes after which a change may still have been applied."""
-DONE, REFUSED, UNKNOWN = "done", "refused", "unknown"
+DONE: Final = "done"
+REFUSED: Final = "refused"
+UNKNOWN: Final = "unknown"
 V2_READS: Final = ("GET", "HEAD", "OPTIONS")
 
 
@@ -95,6 +95,11 @@ class Audit:
         self._ops_max = services.config.txn_ops_max
         self._file = file
         self._open: dict[int, OpenCall] = {}
+        self._lines: list[str] = []
+        """The lines of this turn, without their time."""
+        self._callers: dict[object, str] = {}
+        """The fields "user" and "address" by connection, for calls without credentials."""
+        self._second, self._second_text = 0, ""
         self._lost_reported = 0
         self._next_warning_ns = 0
         services.out.subscribe(self._answered)
@@ -105,7 +110,7 @@ class Audit:
         """Start tracking a gRPC request or stream message."""
         changes = path not in READS
         # look the user up now: the change may invalidate the token
-        user = self._user(meta) if changes else ""
+        user = self._user(meta) if changes and _has_token(meta) else ""
         self._note(call, OpenCall(path, message, meta, user, changes))
 
     def note_v2(
@@ -128,11 +133,13 @@ class Audit:
         pending = self._open.pop(call, None)
         if pending is not None and pending.changes:
             self._write(pending, UNKNOWN)
+            self._flush()
 
     def refused(self, path: str, meta: Meta, error: errors.EtcdError) -> None:
         """Record a call that was refused before it reached a handler."""
         if error.text in REFUSALS:
             self._write(OpenCall(path, b"", meta, "", changes=False), REFUSED)
+            self._flush()
 
     def _user(self, meta: Meta) -> str:
         return self._admission.client(meta).user
@@ -147,15 +154,19 @@ class Audit:
                 if pending is not None and pending.changes:
                     self._write(pending, DONE, response)
             for call, message in out.messages:
-                self._record_refused_watch(call, message)
+                if len(message) <= REFUSAL_BYTES_MAX and message.endswith(REFUSAL_ENDS):
+                    self._record_refused_watch(call, message)
             for call, code, text in out.failures:
                 self._failed(call, code, text)
             for call, status, _, _ in out.pages:
                 self._paged(call, status)
-        if (
-            self._file.lost > self._lost_reported
-            and self._clock.clock_ns() >= self._next_warning_ns
-        ):
+            self._flush()
+        if self._file.has_lost:
+            self._warn()
+
+    def _warn(self) -> None:
+        is_due = self._clock.clock_ns() >= self._next_warning_ns
+        if is_due and self._file.lost > self._lost_reported:
             self._next_warning_ns = self._clock.clock_ns() + WARN_NS
             lost, self._lost_reported = self._file.lost - self._lost_reported, self._file.lost
             text = "lines of the audit log are lost: its disk is full or too slow"
@@ -174,10 +185,8 @@ class Audit:
 
     def _record_refused_watch(self, call: int, message: bytes) -> None:
         """Record a refused watch, which appears as a message on a stream that stays open."""
-        if b"rpc error: code = " not in message or call not in self._open:
-            return
-        pending = self._open[call]
-        if pending.method.endswith("/Watch"):
+        pending = self._open.get(call)
+        if pending is not None and pending.method.endswith("/Watch"):
             reason = rpc.WatchResponse.FromString(message).cancel_reason
             if reason.partition(" desc = ")[2] in REFUSALS:
                 self._write(pending, REFUSED)
@@ -196,82 +205,94 @@ class Audit:
     # ---- lines
 
     def _write(self, pending: OpenCall, result: str, response: Message = b"") -> None:
-        peer = pending.meta[PEER]
-        method = pending.method
-        record: dict[str, object] = {
-            "time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
-            "user": pending.user or self._user(pending.meta),
-            "address": address_of(peer),
-            "method": shown(method),
-            "result": result,
-        }
-        request = self._decoded(pending) if method in methods() else None
-        if request is not None:
-            kind = methods()[method].response_class()
-            done = lenient.message(kind, whole(response)) if response else None
-            if done is not None and hasattr(done, "header"):
-                record["revision"] = done.header.revision
-            if method == ALARM and request.action == rpc.AlarmRequest.GET and result != REFUSED:
-                return  # the request only listed alarms
-            if method == TXN:
-                made = list(islice(changes_of(request, done), CHANGES_MAX + 1))
-                if not made and result != REFUSED:
-                    return  # the request only read
-                record["changes"] = made[:CHANGES_MAX]
-                record["more"] = len(made) > CHANGES_MAX
-            elif pending.message:
-                record["request"] = fields_of(request)
-            if method == AUTHENTICATE:
-                record["user"] = shown(request.name)
-        self._file.write(record)
+        method, answer = pending.method, whole(response)
+        try:
+            fields = write_fields(method, pending.message, answer)
+        except Unusual:
+            self._write_any(pending, result, answer)
+            return
+        if fields:
+            caller = self._caller(pending)
+            self._lines.append(f'{caller}, "method": "{method}", "result": "{result}", {fields}}}')
 
-    def _decoded(self, pending: OpenCall) -> Any:
-        """Decode the request; None if it is invalid. A refused request may be unvalidated."""
-        with suppress(DecodeError):
-            return methods()[pending.method].request_class().FromString(pending.message)
-        if pending.method == TXN:
-            with suppress(errors.EtcdError):
-                deep = read_deep(pending.message, self._ops_max)
-                return None if deep is None else deep[0]
-        return None
+    def _write_any(self, pending: OpenCall, result: str, response: bytes) -> None:
+        method, is_refused = pending.method, result == REFUSED
+        fields = described(method, pending.message, response, self._ops_max, is_refused=is_refused)
+        if fields is not None:
+            record: dict[str, object] = {
+                "user": pending.user or self._user(pending.meta),
+                "address": address_of(pending.meta[PEER]),
+                "method": shown(method),
+                "result": result,
+            }
+            self._lines.append(json.dumps(record | fields, ensure_ascii=False)[1:])
 
+    def _caller(self, pending: OpenCall) -> str:
+        meta = pending.meta
+        has_token = _has_token(meta)
+        text = None if has_token else self._callers.get(meta[PEER])
+        if text is None:
+            user = encode_basestring(pending.user or self._user(meta))
+            text = f'"user": {user}, "address": {encode_basestring(address_of(meta[PEER]))}'
+            if len(self._callers) >= CALLERS_MAX:
+                self._callers.clear()
+            if not has_token:
+                self._callers[meta[PEER]] = text
+        return text
 
-def changes_of(request: Any, response: Any) -> Iterator[dict[str, object]]:
-    """Yield a transaction's writes. Without a response, yield those of both branches."""
-    if response is None:
-        taken = [*request.success, *request.failure]
-    else:
-        taken = request.success if response.succeeded else request.failure
-    for number, operation in enumerate(taken):
-        kind = operation.WhichOneof("request")
-        if kind == "request_put":
-            yield {"put": fields_of(operation.request_put)}
-        elif kind == "request_delete_range":
-            yield {"delete": fields_of(operation.request_delete_range)}
-        elif kind == "request_txn":
-            inner = None if response is None else response.responses[number].response_txn
-            yield from changes_of(operation.request_txn, inner)
+    def _flush(self) -> None:
+        if self._lines:
+            second, ms = divmod(time_ns() // NS_PER_MS, 1_000)
+            if second != self._second:
+                self._second, self._second_text = second, strftime("%FT%T", gmtime(second))
+            start = f'{{"time": "{self._second_text}.{ms:03}Z", '
+            self._file.write([start + line for line in self._lines])
+            self._lines.clear()
 
 
-def fields_of(message: Any) -> dict[str, object]:
-    """Return the fields of a request that the audit log shows: no values and no secrets."""
-    found: dict[str, object] = {}
-    for field, content in message.ListFields():
-        if isinstance(content, str | bytes):
-            if field.name in TEXTS:
-                found[field.name] = shown(content)
-        elif isinstance(content, int):
-            found[field.name] = content
-        elif field.message_type is None:
-            if field.name in TEXTS:
-                found[field.name] = [shown(each) for each in islice(content, CHANGES_MAX)]
-        elif hasattr(content, "ListFields"):
-            found[field.name] = fields_of(content)
-    return found
+def _has_token(meta: Meta) -> bool:
+    return meta[TOKEN] is not None or meta[AUTHORIZATION] is not None
 
 
-def shown(text: str | bytes) -> str:
-    """Decode and truncate a key, name or path for the log."""
-    if isinstance(text, bytes):
-        text = text[: 4 * TEXT_MAX].decode("utf-8", "backslashreplace")
-    return text if len(text) <= TEXT_MAX else text[:TEXT_MAX] + "…"
+def write_fields(method: str, message: bytes, response: bytes) -> str:
+    """Return `described` as JSON without braces, or "" for None.
+
+    Raises Unusual for all but answered puts and transactions without nested ones.
+    """
+    if not response or method not in (PUT, TXN):
+        raise Unusual
+    if method == PUT:
+        return f'"revision": {revision_of(response)}, "request": {_put(decode_put(message))}'
+    plan = decode_plan(message)
+    changes: list[str] = []
+    for step in plan.success if has_succeeded(response) else plan.failure:
+        if isinstance(step, Put):
+            changes.append(f'{{"put": {_put(step)}}}')
+        elif isinstance(step, Delete):
+            changes.append(f'{{"delete": {_delete(step)}}}')
+        elif isinstance(step, Plan):
+            raise Unusual
+    if not changes:
+        return ""
+    listed = ", ".join(changes[:CHANGES_MAX])
+    more = "true" if len(changes) > CHANGES_MAX else "false"
+    return f'"revision": {revision_of(response)}, "changes": [{listed}], "more": {more}'
+
+
+def _put(put: Put) -> str:
+    if put.ignore_value or put.ignore_lease:
+        raise Unusual
+    lease = f', "lease": {put.lease}' if put.lease else ""
+    previous = ', "prev_kv": true' if put.prev_kv else ""
+    return f'{{"key": {_quoted(put.key)}{lease}{previous}}}'
+
+
+def _delete(delete: Delete) -> str:
+    end = f', "range_end": {_quoted(delete.range_end)}' if delete.range_end else ""
+    previous = ', "prev_kv": true' if delete.prev_kv else ""
+    return f'{{"key": {_quoted(delete.key)}{end}{previous}}}'
+
+
+def _quoted(key: bytes) -> str:
+    is_short = 4 * len(key) <= TEXT_MAX  # an escaped byte has four characters
+    return encode_basestring(key.decode("utf-8", "backslashreplace") if is_short else shown(key))

@@ -6,12 +6,9 @@ A slow or full disk loses lines but never blocks the member. When the file was r
 
 from __future__ import annotations
 
-import json
 import os
 import threading
-import time
-from contextlib import suppress
-from queue import Empty, Full, Queue
+from collections import deque
 from typing import Final
 
 QUEUE_MAX: Final = 20_000
@@ -22,17 +19,17 @@ CLOSE_S: Final = 5.0
 FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
 MODE: Final = 0o600
 
-Record = dict[str, object]
-
 
 class AuditFile:
-    """Writes audit records in the background. Only the member's loop may call `write`."""
+    """Writes lines in the background. Only the member's loop may call `write`."""
 
     def __init__(self, path: str) -> None:
         """Open the file and start the writer thread. Raises OSError if the path is not writable."""
         self._path = path
         self._fd = os.open(path, FLAGS, MODE)
-        self._queue: Queue[Record | None] = Queue(QUEUE_MAX)
+        self._queue: deque[str] = deque()
+        self._has_work, self._is_closed = threading.Event(), threading.Event()
+        self.has_lost = False
         self._overflowed = self._failed = 0
         self._is_torn = False
         """The file ends in the middle of a line."""
@@ -41,38 +38,37 @@ class AuditFile:
 
     @property
     def lost(self) -> int:
-        """The number of records dropped because the queue was full or a write failed."""
+        """The number of lines dropped because the queue was full or a write failed."""
         return self._overflowed + self._failed
 
-    def write(self, record: Record) -> None:
-        """Queue a line, or drop it if the queue is full."""
-        try:
-            self._queue.put_nowait(record)
-        except Full:
-            self._overflowed += 1
+    def write(self, lines: list[str]) -> None:
+        """Queue lines, which have no line ends. Those beyond the queue's limit are dropped."""
+        free = QUEUE_MAX - len(self._queue)
+        if len(lines) > free:
+            self._overflowed += len(lines) - free
+            self.has_lost, lines = True, lines[:free]
+        self._queue.extend(lines)
+        if not self._has_work.is_set():
+            self._has_work.set()
 
     def close(self) -> None:
-        """Write the queued records, within a time limit."""
-        with suppress(Full):
-            self._queue.put(None, timeout=CLOSE_S)
-            self._thread.join(CLOSE_S)
+        """Write the queued lines, within a time limit."""
+        self._is_closed.set()
+        self._has_work.set()
+        self._thread.join(CLOSE_S)
 
     def _work(self) -> None:
-        while (first := self._queue.get()) is not None:
-            batch = [first]
-            time.sleep(GATHER_S)
-            with suppress(Empty):
-                while len(batch) < QUEUE_MAX:
-                    record = self._queue.get_nowait()
-                    if record is None:
-                        self._write(batch)
-                        return
-                    batch.append(record)
-            self._write(batch)
+        is_last = False
+        while not is_last:
+            self._has_work.wait()
+            self._is_closed.wait(GATHER_S)
+            self._has_work.clear()
+            is_last = self._is_closed.is_set()
+            if batch := [self._queue.popleft() for _ in range(len(self._queue))]:
+                self._write(batch)
 
-    def _write(self, batch: list[Record]) -> None:
-        text = "".join([json.dumps(record, ensure_ascii=False) + "\n" for record in batch])
-        data = text.encode("utf-8", "backslashreplace")
+    def _write(self, batch: list[str]) -> None:
+        data = "\n".join([*batch, ""]).encode("utf-8", "backslashreplace")
         written = 0
         try:
             self._follow_path()
@@ -82,6 +78,7 @@ class AuditFile:
             while written < len(data):
                 written += os.write(self._fd, data[written:])
         except OSError:
+            self.has_lost = True
             there = data[:written]
             self._failed += len(batch) - there.count(b"\n")
             self._is_torn = self._is_torn or (not there.endswith(b"\n") and written > 0)

@@ -6,7 +6,6 @@ from typing import Final
 
 from corum.pb import tag_bytes, tags
 from corum.pb.varints import optional_number, read_varint, sized, varint
-from corum.pb.wire import Fields
 
 _HEADER: Final = tag_bytes.RANGE_RESPONSE_HEADER
 """Every response has its header in the same field."""
@@ -57,4 +56,12 @@ def revision_of(response: bytes) -> int:
     if not response.startswith(_HEADER):
         return 0
     size, at = read_varint(response, 1)
-    return Fields(response[at : at + size]).number(tags.HEADER_REVISION)
+    end = min(at + size, len(response))
+    while at < end and not response[at] & 7:  # all fields of a header are varints
+        if response[at] == tags.HEADER_REVISION:
+            return read_varint(response, at + 1)[0]
+        at += 1
+        while at < end and response[at] & 0x80:
+            at += 1
+        at += 1
+    return 0

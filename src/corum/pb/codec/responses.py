@@ -13,7 +13,7 @@ from corum.pb.codec.headers import revision_only
 from corum.pb.codec.records import Permission, alarm_bytes, permission_fields
 from corum.pb.codec.results import DeleteResult, PutResult, RangeResult, TxnResult
 from corum.pb.text import bytes_of
-from corum.pb.varints import optional_content, optional_number, sized, varint
+from corum.pb.varints import optional_content, optional_number, read_varint, sized, varint
 
 _ONE_KEY: Final = tag_bytes.RANGE_RESPONSE_COUNT + varint(1)
 _SUCCEEDED: Final = tag_bytes.TXN_RESPONSE_SUCCEEDED + varint(1)
@@ -112,6 +112,12 @@ def txn_body(result: TxnResult) -> bytes:
         else:
             parts.append(tag_bytes.TXN_RESPONSE_RESPONSES + sized(b""))
     return b"".join(parts)
+
+
+def has_succeeded(response: bytes) -> bool:
+    """Return `succeeded` of a TxnResponse that is a header and a `txn_body`."""
+    size, at = read_varint(response, 1)
+    return response.startswith(_SUCCEEDED, at + size)
 
 
 def txn_range_head(size: int) -> bytes:
