@@ -1,0 +1,143 @@
+"""Checks that a cluster can spare a member, and that corum would keep the same data as the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from corum import Client, errors
+from corum.apps.doctor.facts import Cluster
+from corum.apps.doctor.findings import Finding
+from corum.client import methods
+from corum.client.errors import ClientError
+from corum.client.options import Options
+from corum.common import versions
+from corum.common.plain_text import printable
+from corum.config import Config, images
+from corum.moving.machine_checks import finding
+from corum.pb import rpc
+
+UNCHECKED: Final = "unchecked"
+HASH_S: Final = 600.0
+HASH_ATTEMPTS: Final = 3
+SORTED_STABLY_MAX: Final = 12
+"""Go sorts more permissions than this in an order that depends on their history."""
+
+
+def check_members(cluster: Cluster, config: Config) -> Iterator[Finding]:
+    if not cluster.serving:
+        reason = "; ".join(f"{one.endpoint}: {one.error or 'no quorum'}" for one in cluster.answers)
+        yield _unchecked("the cluster", reason)
+        return
+    if config.name not in {member.name for member in cluster.members}:
+        fact = f"the cluster at {cluster.answers[0].endpoint} has no member {config.name}"
+        yield finding("critical", "members", fact, "Give --endpoints of this member's cluster.")
+    voters = {member.member_id for member in cluster.members if not member.is_learner}
+    for missing in sorted(voters - {answer.member_id for answer in cluster.serving}):
+        meaning = "Never stop a member while another one is missing."
+        yield finding("critical", "members", f"{cluster.name(missing)} does not serve", meaning)
+    if len(voters) < 3:
+        meaning = "Clients are not served while the member restarts and converts its database."
+        yield finding("note", "members", "the cluster has fewer than three voters", meaning)
+
+
+def check_versions(cluster: Cluster) -> Iterator[Finding]:
+    for answer, status in cluster.statuses:
+        numbers = versions.numbers_of(status.version)
+        fact = f"{cluster.name_of(answer)} runs etcd {status.version}"
+        if status.version and f"{numbers[0]}.{numbers[1]}" not in versions.EMULATED:
+            known = f"{min(versions.EMULATED)} to {max(versions.EMULATED)}"
+            yield finding("critical", "version", fact, f"Corum replaces etcd {known}.")
+        if (3, 5, 0) <= numbers <= (3, 5, 2):
+            meaning = "Killed under load, it may lose an acknowledged write. Stop it with SIGTERM."
+            yield finding("warning", "version", fact, meaning)
+        if numbers == (3, 5, 1) and len(cluster.members) > 1:
+            meaning = (
+                "Unlike corum, it applies a transaction that writes and also reads a future "
+                "revision. Send none while the cluster is mixed."
+            )
+            yield finding("warning", "version", fact, meaning)
+
+
+def check_hashes(cluster: Cluster, options: Options) -> Iterator[Finding]:
+    if len(cluster.serving) < 2:
+        return
+    try:
+        hashes = next(filter(None, (_hashes(cluster, options) for _ in range(HASH_ATTEMPTS))), None)
+    except ClientError as error:
+        yield _unchecked("the members' hashes", str(error))
+        return
+    if hashes is None:
+        yield _unchecked("the members' hashes", "a compaction came in between; write, and repeat")
+    elif len(set(hashes.values())) > 1:
+        shown = ", ".join(f"{name} {number}" for name, number in sorted(hashes.items()))
+        meaning = "The members have different data. First replace the one that differs."
+        yield finding("critical", "hashes", f"the hashes differ: {shown}", meaning)
+
+
+def _hashes(cluster: Cluster, options: Options) -> dict[str, int] | None:
+    """Return the voters' hashes of one span of revisions, or None if the spans differ."""
+    hashes: dict[str, int] = {}
+    compacted: set[int] = set()
+    revision = 0
+    with suppress(errors.COMPACTED, errors.FUTURE_REV):
+        for answer in cluster.serving:
+            with Client.from_options(options.replace(endpoints=answer.endpoint)) as client:
+                client.members()  # linearizable, so the member catches up
+                # Some versions hash a compacted revision only if it is asked for as the newest.
+                is_newest = client.status().header.revision == revision
+                request = rpc.HashKVRequest(revision=0 if is_newest else revision)
+                found = client.session.call(methods.HASH_KV, request, timeout_s=HASH_S)
+                if is_newest and found.header.revision != revision:
+                    request.revision = revision
+                    found = client.session.call(methods.HASH_KV, request, timeout_s=HASH_S)
+            revision = revision or found.header.revision
+            hashes[cluster.name_of(answer)] = found.hash
+            compacted.add(max(found.compact_revision, 0))
+        return hashes if len(compacted) == 1 else None
+    return None
+
+
+def check_users(cluster: Cluster, options: Options, config: Config) -> Iterator[Finding]:
+    if not cluster.serving:
+        return
+    try:
+        with Client.from_options(options.replace(endpoints=cluster.serving[0].endpoint)) as client:
+            if len(cluster.members) > 1:
+                yield from _roles(client)
+            has_v2 = "enable-v2" in config.given and config.serves_v2
+            is_on = (has_v2 or config.root_password) and _asks_for_logins(client)
+    except ClientError as error:
+        yield _unchecked("users and roles", str(error))
+        return
+    if config.root_password and not is_on:
+        fact = f"{images.PASSWORD} is set, but authentication is off"
+        yield finding("critical", "users", fact, "Corum would not start. Remove the variable.")
+    if has_v2 and is_on and not config.enable_v2_guests:
+        meaning = "Corum asks v2 clients for a login too, unless ETCD_ENABLE_V2_GUESTS is true."
+        yield finding("warning", "users", "the v2 API and v3 authentication are on", meaning)
+
+
+def _asks_for_logins(client: Client) -> bool:
+    if versions.major_minor(client.status().version) < (3, 5):  # it has no call for this
+        return "root" in client.auth.users()
+    return client.auth.is_enabled()
+
+
+def _roles(client: Client) -> Iterator[Finding]:
+    for role in client.auth.roles():
+        keys = [key for _, key, _ in client.auth.permissions_of(role)]
+        if len(set(keys)) < len(keys):
+            who = "Any Go member" if len(keys) > SORTED_STABLY_MAX else "An old Go member"
+            meaning = (
+                f"{who} may apply a repeated grant differently. While the cluster is mixed, "
+                "revoke a range before you grant it again."
+            )
+            fact = f"two permissions of the role {printable(role)} start at the same key"
+            yield finding("warning", "users", fact, meaning)
+
+
+def _unchecked(what: str, reason: str) -> Finding:
+    meaning = "Log in as root, with --endpoints and --user, or with --cacert, --cert and --key."
+    return finding("critical", UNCHECKED, f"cannot check {what}: {reason}", meaning)
