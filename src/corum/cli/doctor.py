@@ -7,7 +7,7 @@ import os
 import sys
 import time
 from dataclasses import asdict, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 from click.core import ParameterSource
@@ -15,6 +15,7 @@ from click.core import ParameterSource
 from corum.cli.backup import STORE_VARIABLE, key_file_option, opened_log
 from corum.cli.connection import cluster_options, connection_of, home_backup, login_home
 from corum.cli.homes import plain_errors
+from corum.cli.moving import swap_report
 from corum.common.versions import BUILD_VERSION
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from corum.apps.doctor.facts import Backup, Cluster
     from corum.apps.doctor.findings import Finding
     from corum.home.layout import Home
+    from corum.moving.swap import Report
 
 EXIT_WARNING: Final = 3
 EXIT_CRITICAL: Final = 4
@@ -42,6 +44,12 @@ _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
     help="file with the authority of the peer certificates, to check them against",
 )
 @click.option("--store", envvar=STORE_VARIABLE, metavar="STORE", help="examine this backup too")
+@click.option("--move", is_flag=True, help="say whether corum can replace this machine's etcd")
+@click.option(
+    "--settings",
+    metavar="FILE|PID",
+    help="for --move: the member's environment file, configuration file, pod manifest or process",
+)
 @key_file_option
 @cluster_options
 def doctor(
@@ -50,6 +58,8 @@ def doctor(
     peer_cacert: str | None,
     store: str | None,
     key_file: Path | None,
+    move: bool,
+    settings: str | None,
     **options: object,
 ) -> None:
     """Examine a cluster of corum or etcd members and print problems.
@@ -65,6 +75,10 @@ def doctor(
     from corum.apps.doctor.findings import Shell
     from corum.apps.doctor.rules import examine, verdict
 
+    if move:
+        _print_swap(swap_report(settings, options, _typed_options(options)), as_json)
+    if settings:
+        raise click.UsageError("--settings needs --move")
     if home := login_home():
         peer_cacert = peer_cacert or home.file("tls/members-ca.crt")
         store = store or home_backup().get(STORE_VARIABLE)
@@ -96,6 +110,24 @@ def doctor(
         if judged:
             click.secho(judged.text, bold=True)
         _print(findings)
+    _exit(findings)
+
+
+def _print_swap(report: Report, as_json: bool) -> NoReturn:
+    if as_json:
+        click.echo(json.dumps({"version": BUILD_VERSION, **asdict(report)}, indent=2))
+        _exit(report.findings)
+    for subject, text in report.details.items():
+        click.echo(f"  {subject}: {text}")
+    _print(report.findings)
+    click.secho(report.verdict, bold=True)
+    for title, steps in (("Next:", report.next_steps), ("The way back:", report.way_back)):
+        if steps:
+            click.echo("\n  ".join((title, *steps)))
+    _exit(report.findings)
+
+
+def _exit(findings: list[Finding]) -> NoReturn:
     worst = findings[0].severity if findings else ""
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
 

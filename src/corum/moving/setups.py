@@ -57,7 +57,9 @@ def find(named: str | None) -> Setup:
         with suppress(OSError):  # the process has ended
             running += [name.parent.name] * (name.read_bytes() == b"etcd\n")
     if len(running) != 1:
-        found = f"several members run here ({', '.join(running)})" if running else "no etcd runs here"
+        found = (
+            f"several members run here ({', '.join(running)})" if running else "no etcd runs here"
+        )
         raise Refused(f"{found}: give --settings with a member's file or process id")
     return _of_process(running[0])
 
@@ -153,5 +155,7 @@ def _of_manifest(path: Path, text: str) -> Setup:
             variables = {variable.name: variable.value for variable in container.env}
             users = (container.security_context.run_as_user, spec.security_context.run_as_user, 0)
             user = next(user for user in users if user is not None)
-            return Setup("pod", str(path), words[1:], variables, user, container.working_dir, mounts)
+            return Setup(
+                "pod", str(path), words[1:], variables, user, container.working_dir, mounts
+            )
     raise Refused(f"{path} does not start etcd with fixed flags: give the member's process id")

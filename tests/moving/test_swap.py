@@ -1,0 +1,169 @@
+"""`corum doctor --move` on members of Go's etcd."""
+
+import json
+import os
+import shutil
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+import corum
+from corum.client.errors import ClientError
+from support import moving, production, servers
+from support.clusters import Cluster
+from support.homes import refused, run
+from support.scripts import printed
+from support.servers import Program, Server
+from support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.compat]
+
+
+def ask(settings: object, *flags: str) -> dict[str, Any]:
+    done = run("doctor", "--move", "--json", "--settings", settings, *flags)
+    report = json.loads(done.stdout)
+    assert report["can_swap"] == (done.exit_code != 4) == bool(report["next_steps"])
+    return report
+
+
+def facts(report: dict[str, Any], severity: str) -> str:
+    return "\n".join(found["fact"] for found in report["findings"] if found["severity"] == severity)
+
+
+def manifest(member: Server, *more: str, user: int = 0) -> Path:
+    """Describe the member as kubeadm would, with its data at another path inside the pod."""
+    container = {
+        "command": ["etcd", *member.argv()[1:], "--data-dir=/data", *more],
+        "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+    }
+    volume = {"name": "data", "hostPath": {"path": str(member.data_dir)}}
+    spec = {"containers": [container], "volumes": [volume], "securityContext": {"runAsUser": user}}
+    path = member.folder / "etcd.yaml"
+    path.write_text(yaml.safe_dump({"apiVersion": "v1", "kind": "Pod", "spec": spec}))
+    return path
+
+
+@pytest.fixture(scope="module")
+def lone(go_program: Program, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    with servers.running(go_program, tmp_path_factory.mktemp("lone")) as member:
+        yield member
+
+
+def test_every_form_of_settings_leads_to_the_member_and_changes_nothing(
+    lone: Server, tmp_path: Path
+) -> None:
+    given = dict(word.removeprefix("--").split("=", 1) for word in lone.argv()[1:])
+    given["api-token"] = "only-an-example"
+    lines = [f'ETCD_{name.upper().replace("-", "_")}="{text}"\n' for name, text in given.items()]
+    (tmp_path / "etcd.env").write_text("".join(lines))
+    (tmp_path / "etcd.yml").write_text(yaml.safe_dump(given))
+    before = set(lone.data_dir.rglob("*"))
+    for settings, ignored in (
+        (tmp_path / "etcd.env", "ETCD_API_TOKEN"),
+        (tmp_path / "etcd.yml", "api-token"),
+        (manifest(lone, "--experimental-enable-distributed-tracing"), "distributed-tracing"),
+        (lone.pid, ""),
+    ):
+        report = ask(settings)
+        assert report["verdict"] == "default can be swapped.", report
+        assert report["details"]["data"] == str(lone.data_dir)
+        assert ignored in facts(report, "note")
+        assert "3.5.1" in facts(report, "warning")
+        assert "only-an-example" not in str(report)
+    assert set(lone.data_dir.rglob("*")) == before
+
+
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [
+        ("--patched 1 --forked=2", "know --patched\ncorum does not know --forked"),
+        ("--heartbeat-interval=soon", "invalid value"),
+        ("--force-new-cluster", "--force-new-cluster is set"),
+        ("--experimental-enable-v2v3=/v2", "v2v3 is set"),
+        ("--data-dir=/data/other", "has no member's data"),
+        ("--peer-cert-file=/data/no.crt --peer-key-file=/data/no.key", "no.crt"),
+        ("--name=other", "has no member other"),
+    ],
+)
+def test_settings_that_stand_in_the_way_are_named(lone: Server, flags: str, expected: str) -> None:
+    assert expected in facts(ask(manifest(lone, *flags.split())), "critical")
+
+
+def test_foreign_files_and_a_lack_of_space_are_named(lone: Server, tmp_path: Path) -> None:
+    for name in ("member/wal/0.wal", "member/snap/db"):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).touch(0o600)
+    os.truncate(tmp_path / "member/snap/db", shutil.disk_usage(tmp_path).free)  # a sparse file
+    found = facts(ask(manifest(lone, f"--data-dir={tmp_path}", user=54_321)), "critical")
+    (tmp_path / "member/snap/db").unlink()
+    assert "user 54321 cannot write" in found
+    assert "free, and needs" in found
+
+
+@pytest.mark.parametrize("text", ["apiVersion: v1\nspec: [", "apiVersion: v1\n", "services:\n"])
+def test_other_files_are_refused_by_name(tmp_path: Path, text: str) -> None:
+    (tmp_path / "file").write_text(text)
+    assert str(tmp_path / "file") in refused("doctor", "--move", "--settings", tmp_path / "file")
+
+
+def test_a_cluster_with_users_is_cleared_only_when_all_of_it_was_checked(
+    newest: Program, tmp_path: Path
+) -> None:
+    with production.running(tmp_path, programs=[newest] * 3) as cluster:
+        settings, login = manifest(cluster.follower()), f"--user=root:{production.PASSWORD}"
+        with cluster.client() as root:
+            root.auth.permit("app", "read", "/app/")
+            root.put("k", "v")
+            root.compact(root.status().header.revision)
+        assert "cannot check" in facts(ask(settings), "critical")
+        report = ask(settings, login)
+        assert report["can_swap"], report
+        assert "role app start at the same key" in facts(report, "warning")
+        assert production.PASSWORD not in str(report)
+        leader = cluster.leader()
+        leader.stop()
+        cluster.leader()
+        assert f"{leader.name} does not serve" in facts(ask(settings, login), "critical")
+
+
+def test_members_with_different_data_are_not_cleared(cluster: Cluster, go_program: Program) -> None:
+    first, second = (cluster.add(go_program, name) for name in "ab")
+    cluster.start(["a", "b"])
+    assert moving.put(second, "k", "first value")
+    assert ask(first.pid)["can_swap"]
+    second.stop()
+    database = second.data_dir / "member/snap/db"
+    database.write_bytes(database.read_bytes().replace(b"first value", b"other value"))
+    second.start()
+    assert "the hashes differ" in facts(ask(first.pid), "critical")
+
+
+@pytest.mark.parametrize("is_pinned", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_the_printed_way_back_keeps_the_writes_made_on_corum(
+    go_program: Program, our_program: Program, tmp_path: Path, is_pinned: bool
+) -> None:
+    def restart_as(version: str) -> None:
+        member.stop()
+        member.program, member.environment = our_program, {"ETCD_EMULATE_VERSION": version}
+        member.start()
+        until(lambda: f'cluster":"{version}' in member.http("GET", "/version")[1].decode())
+
+    with servers.running(go_program, tmp_path / "member") as member:
+        report = ask(member.pid)
+        assert "ETCD_EMULATE_VERSION=3.5" in str(report["next_steps"])
+        restart_as("3.5" if is_pinned else "3.7")
+        assert moving.put(member, "k", "v")
+        assert "runs corum already" in ask(member.pid)["verdict"]
+        for version in () if is_pinned else ("3.6", "3.5"):
+            with corum.Client(member.endpoint) as client:
+                enable = partial(client.downgrade, "enable", version)
+                until(enable, tolerating=(ClientError,))
+            restart_as(version)
+        member.stop()
+        printed("\n".join(["set -e", *report["way_back"]]), tmp_path)
+        member.program = go_program
+        assert moving.get(member.start(), "k") == "v"
