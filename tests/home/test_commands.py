@@ -15,7 +15,7 @@ import pytest
 from corum import config
 from corum.backend.saved import open_saved, value_in
 from corum.common.retry import Blocked
-from corum.home import contents, layout, machine, steps
+from corum.home import contents, layout, machine, service, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, remember
 from corum.home.recovering import new_voter
@@ -205,8 +205,8 @@ def test_the_service_takes_the_place_of_the_packages_unused_member(
     home = Home(tmp_path / "etcd")
     patch_io.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     patch_io.setattr(layout, "DEFAULT", home.path)
-    patch_io.setattr(machine, "SYSTEMD", tmp_path)
-    patch_io.setattr(machine, "PLAIN_SETTINGS", tmp_path / "default")
+    patch_io.setattr(service, "SYSTEMD", tmp_path)
+    patch_io.setattr(service, "PLAIN_SETTINGS", tmp_path / "default")
     place = Place("m1", "127.0.0.1", free_ports())
 
     def init() -> None:

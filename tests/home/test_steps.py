@@ -72,6 +72,9 @@ class Machine(Home):
         self.write(layout.DATA, b"unfinished")
         self.write(layout.DATA, f"{first.cluster:x} {user}".encode())
 
+    def has_data(self) -> bool:
+        return self.has(layout.DATA)
+
     def set_data_aside(self) -> None:
         self.write("data.removed", self.files.pop(layout.DATA))
 
@@ -189,18 +192,21 @@ def test_join_is_killed_anywhere_and_repeated(invites_again: bool) -> None:
     assert effects > 12
 
 
-def test_an_invitation_works_once_and_expires() -> None:
+def test_an_invitation_works_once_and_expires_by_the_clusters_clock() -> None:
     cluster, first, late = Cluster(), Machine(), Machine()
     replaced, invitation = cluster.invite(), cluster.invite()
-    late.time_s += 3_601
-    with pytest.raises(Refused, match="used, has expired or was replaced"):
-        cluster.join(late, invitation)
+    first.time_s += 3_601
     with pytest.raises(Refused, match="used, has expired or was replaced"):
         cluster.join(first, replaced)
     cluster.join(first, invitation)
     cluster.join(first, invitation)
     with pytest.raises(Refused, match="used, has expired or was replaced"):
         cluster.join(Machine(), invitation)
+    unused = cluster.invite(Place("m3", "10.0.0.3"))
+    admissions.tend(cluster.roster, cluster.secrets, [], (), NOW_S + 3_601)
+    cluster.publish()
+    with pytest.raises(Refused, match="used, has expired or was replaced"):
+        cluster.join(late, unused)
 
 
 def test_an_invitation_holds_no_key_but_its_own_and_yields_only_the_invited_address() -> None:

@@ -6,27 +6,29 @@ import json
 import os
 import time
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from corum.cli.homes import (
-    WAIT_S,
     home_option,
-    manage,
+    managing,
+    note,
     pem_file,
-    plain_errors,
     supplied_authority,
 )
 from corum.common.plain_text import table
 
 if TYPE_CHECKING:
+    from corum.home.access import Entry
     from corum.home.layout import Home
     from corum.home.roster import Side
 
 DAY_S: Final = 86_400
 EXIT_PAUSED: Final = 3
+USAGE_PAGE: Final = "docs/operating/production.md#programs"
 
 
 @click.group()
@@ -51,6 +53,12 @@ def access() -> None:
     type=click.Path(file_okay=False, path_type=Path),
     help="directory for its files  [default: NAME]",
 )
+@click.option(
+    "--common-name",
+    metavar="CN",
+    help="its user: one that exists, or the name in certificates that it has from the clients' CA. "
+    "Files are then written only with --output",
+)
 @home_option
 def add(
     name: str,
@@ -59,6 +67,7 @@ def add(
     admin: bool,
     days: int,
     output: Path | None,
+    common_name: str | None,
     home: Home,
 ) -> None:
     """Make a user, a role and a certificate for the program NAME.
@@ -69,12 +78,24 @@ def add(
     """
     from corum.home import access as programs
 
-    prefixes: dict[str, Literal["read", "readwrite"]] = dict.fromkeys(read_prefix, "read")
-    prefixes |= dict.fromkeys(prefix, "readwrite")
-    permissions = programs.Permissions(prefixes, admin) if prefixes or admin else None
+    has_files = common_name is None or output is not None
+    permissions = programs.Permissions.of(prefix, read_prefix, admin)
     folder, until_s = Path(os.path.abspath(output or name)), time.time() + days * DAY_S
-    user = manage(home, lambda manager: programs.add(manager, name, permissions, until_s, folder))
-    click.echo(f"{name} logs in as the user {user} with the settings in {folder / 'env'}.")
+    with managing(home) as manager:
+        if has_files:
+            add = partial(programs.add, manager, name, permissions, until_s, folder, common_name)
+            means = f"the settings in {folder / 'env'}"
+        else:
+            add = partial(programs.enrol, manager, name, permissions, common_name)
+            means = "its own certificates"
+        user = manager.repeat(add)
+        click.echo(f"{name} logs in as the user {user} with {means}.")
+        granted = manager.repeat(partial(programs.permissions_of, manager.client, user))
+        click.echo(f"Its permissions: {', '.join(granted) or 'none'}.")
+        if has_files:
+            click.echo(f"For Python, Patroni and kube-apiserver, see {USAGE_PAGE}")
+        if "" in (*prefix, *read_prefix):
+            note("Warning: an empty prefix opens all keys. If a variable was unset, add it again.")
 
 
 @access.command("list")
@@ -84,7 +105,11 @@ def list_programs(as_json: bool, home: Home) -> None:
     """Show each program's permissions, and when its certificates expire."""
     from corum.home.access import entries
 
-    found, now_s = manage(home, entries), time.time()
+    with managing(home) as manager:
+        _print_entries(manager.repeat(partial(entries, manager)), as_json, time.time())
+
+
+def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
     if as_json:
         listed = [
             {"name": one.name, "user": one.user, "permissions": one.permissions}
@@ -97,7 +122,8 @@ def list_programs(as_json: bool, home: Home) -> None:
     for one in found:
         valid_s = [end_s for end_s in one.expires_s if end_s > now_s] or one.expires_s[-1:]
         ends = [f"{_moment(end_s):%F}{' (expired)' * (end_s <= now_s)}" for end_s in valid_s]
-        expires = ", ".join(dict.fromkeys(ends)) or "no valid certificate"
+        other = "unknown" if one.has_own_certificates else "no valid certificate"
+        expires = ", ".join(dict.fromkeys(ends)) or other
         rows.append((one.name, one.user, expires, ", ".join(one.permissions) or "none"))
     click.echo(table(rows))
 
@@ -108,21 +134,31 @@ def _moment(time_s: float) -> datetime:
 
 @access.command()
 @click.argument("name")
+@click.option(
+    "--expiring",
+    is_flag=True,
+    help="only revoke its certificates that end within 30 days and have a successor",
+)
 @home_option
-def remove(name: str, home: Home) -> None:
+def remove(name: str, expiring: bool, home: Home) -> None:
     """End a program's access at once, also on its open connections.
 
     Its certificates stay invalid even if the name is added again.
     """
     from corum.home import access as programs
 
-    manage(home, lambda manager: programs.remove(manager, name))
-    click.echo(f"{name} has no access any more.")
+    with managing(home) as manager:
+        if expiring:
+            count = manager.repeat(partial(manager.change, partial(programs.revoke_expiring, name)))
+            click.echo(f"Revoked {count} of the certificates of {name}.")
+        else:
+            manager.repeat(partial(programs.remove, manager, name))
+            click.echo(f"{name} has no access any more.")
 
 
 @click.group()
 def authority() -> None:
-    """Replace an authority of a cluster of `corum init`."""
+    """Rotate a certificate authority (CA), or change the names that it signs."""
 
 
 @authority.command()
@@ -134,7 +170,7 @@ def authority() -> None:
     "--timeout",
     "timeout_s",
     type=click.FloatRange(min=0),
-    default=WAIT_S,
+    default=60.0,
     show_default=True,
     help="seconds to wait for all machines in each step",
 )
@@ -150,15 +186,15 @@ def rotate(
 
     If programs need certificates of the new authority, it pauses after step 1 with exit status 3.
     """
-    from corum.home.manager import manager_of
     from corum.home.rotation import Rotation
 
     supplied = supplied_authority(ca, ca_key, "--ca")
-    with plain_errors(), manager_of(home) as manager:
-        waiting = Rotation(manager, side, click.echo, timeout_s).run(supplied, force=force)
-    if waiting:
-        click.echo("Give these programs new files, and when they use them, run this command again:")
-        for name in waiting:
-            click.echo(f"  corum access add {name}")
-        raise click.exceptions.Exit(EXIT_PAUSED)
-    click.echo(f"The {side}' authority is replaced.")
+    with managing(home) as manager:
+        if waiting := Rotation(manager, side, click.echo, timeout_s).run(supplied, force=force):
+            click.echo(
+                "Give these programs new files, and when they use them, run this command again:"
+            )
+            for name in waiting:
+                click.echo(f"  corum access add {name}")
+            raise click.exceptions.Exit(EXIT_PAUSED)
+        click.echo(f"The {side}' authority is replaced.")

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import shlex
+import os
+import select
 import sys
 import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
@@ -21,15 +21,13 @@ from corum.home.layout import Home, Refused
 
 if TYPE_CHECKING:
     from corum.home.certificates import Authority
-    from corum.home.machine import ThisMachine
     from corum.home.manager import Manager
-    from corum.home.roster import Place, Roster, Secrets, Side
+    from corum.home.roster import Side
+    from corum.home.steps import Invitation
 
 F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
 
-WAIT_S: Final = 60.0
-INVITATION_LIFE_MAX_S: Final = 7 * 86_400
+PASTE_S: Final = 0.5
 pem_file = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
@@ -71,12 +69,13 @@ def note(text: str) -> None:
     click.echo(text, err=True)
 
 
-def manage(home: Home, work: Callable[[Manager], T]) -> T:
-    """Repeat `work` on a voter's cluster until it is done. Raises ClickException."""
-    from corum.home.manager import manager_of, retry
+@contextmanager
+def managing(home: Home) -> Generator[Manager]:
+    """Connect to a voter's cluster. Raises ClickException."""
+    from corum.home.manager import manager_of
 
-    with plain_errors(), manager_of(home) as manager:
-        return retry(partial(work, manager), note, WAIT_S)
+    with plain_errors(), manager_of(home, note) as manager:
+        yield manager
 
 
 def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Authority | None:
@@ -87,8 +86,7 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
     if chain is None or key is None:
         raise click.UsageError(f"give both {flag} and {flag}-key")
     try:
-        texts = (pasted(path.read_bytes()) for path in (chain, key))
-        return Authority.supplied(*texts, now_s=time.time())
+        return Authority.read(chain, key, time.time())
     except (ValueError, OSError) as error:
         raise click.ClickException(f"{chain} with {key}: {error}") from None
 
@@ -96,41 +94,49 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
 @click.command()
 @_place_options
 @click.option("--backup", metavar="STORE", help="keep an encrypted backup in a directory or in S3")
-@click.option("--clients-ca", type=pem_file, help="your authority for clients, and its issuers")
+@click.option(
+    "--client-name",
+    "names",
+    metavar="HOST",
+    multiple=True,
+    help="a further name by which clients reach the members, such as a balancer's; with "
+    "127.0.0.1 they also listen there",
+)
+@click.option("--clients-ca", type=pem_file, help="your CA for clients, and its issuers")
 @click.option("--clients-ca-key", type=pem_file, help="key file for --clients-ca")
-@click.option("--members-ca", type=pem_file, help="your authority for members, and its issuers")
+@click.option("--members-ca", type=pem_file, help="your CA for members, and its issuers")
 @click.option("--members-ca-key", type=pem_file, help="key file for --members-ca")
 @home_option
 def init(
-    address: str, name: str | None, port: int, backup: str | None, home: Home, **files: Path | None
+    address: str,
+    name: str | None,
+    port: int,
+    backup: str | None,
+    names: tuple[str, ...],
+    home: Home,
+    **files: Path | None,
 ) -> None:
-    """Found a secure cluster, with this machine as its first member.
+    """Create a secure cluster, with this machine as its first member.
 
     The cluster has mutual TLS with two authorities, users, compaction, metrics and an audit log.
     The command refuses a home that has been used. After an interruption, run it again.
     """
-    from corum.home import steps
-    from corum.home.machine import ThisMachine, checked_backup
+    from corum.home import setting_up
+    from corum.home.machine import ThisMachine
     from corum.home.roster import SIDES, Place
-    from corum.home.rotation import require_usable
 
     supplied: dict[Side, Authority] = {}
-    with plain_errors(), home.setting_up():
-        place, machine = Place.checked(name, address, port), ThisMachine(home)
-        steps.require_unused(home)
-        for side in SIDES:
-            pair = files[f"{side}_ca"], files[f"{side}_ca_key"]
-            if authority := supplied_authority(*pair, f"--{side}-ca"):
-                if any(other.key == authority.key for other in supplied.values()):
-                    raise Refused("with one authority, clients could act as members: give two")
-                require_usable(authority, place.hosts)
-                supplied[side] = authority
-        store = None if backup is None else checked_backup(home, backup)
-        steps.init(home, machine, place, supplied, store)
+    for side in SIDES:
+        pair = files[f"{side}_ca"], files[f"{side}_ca_key"]
+        if authority := supplied_authority(*pair, f"--{side}-ca"):
+            supplied[side] = authority
+    with plain_errors():
+        place = Place.checked(name, address, port)
+        setting_up.create(home, ThisMachine(home), place, supplied, backup, names)
         click.echo(f"Founded a cluster with the member {place.name} at {place.client_url}.")
-        if store:
+        if backup:
             _name_backup_key(home)
-        _finish(home, machine, place)
+        _finish(home)
 
 
 def _name_backup_key(home: Home) -> None:
@@ -138,34 +144,15 @@ def _name_backup_key(home: Home) -> None:
     click.echo(f"Copy {path} to a safe place: without it the backup cannot be restored.")
 
 
-def _finish(home: Home, machine: ThisMachine, place: Place) -> None:
+def _finish(home: Home) -> None:
     """Wait until the service's member serves, or say how to start the member."""
-    from corum import Client
-    from corum.common.retry import Blocked
-    from corum.home import contents
-    from corum.home.manager import ClientMailbox, retry
-    from corum.home.roster import KEY
+    from corum.home import setting_up
+    from corum.home.service import Service
 
-    def serves() -> None:
-        has_voted = contents.own_machine(home, contents.own_roster(home)).has_voted
-        if has_voted or place.is_replica:
-            options = home.connection().replace(endpoints=[place.client_url])
-            with Client.from_options(options) as client:
-                if ClientMailbox(client).get(KEY):
-                    return
-        raise Blocked(f"{place.name} is still starting or catching up")
-
-    if not machine.service.exists:
-        path = shlex.quote(str(home.path))
-        click.echo(f"Start the member with: corum member run --home {path}")
-        return
-    try:
-        retry(serves, note, 5 * WAIT_S)
-    except Refused:
-        raise Refused(
-            "the home is complete, but its member does not serve yet: see `journalctl -u corum`"
-        ) from None
-    click.echo("The member runs as the service corum.")
+    if setting_up.finish(home, note):
+        click.echo("The member runs as the service corum.")
+    else:
+        click.echo(f"Start the member with: {Service(home).command}")
 
 
 @click.command()
@@ -181,22 +168,15 @@ def invite(
     Pipe it to `corum join -` on that machine, and keep it secret until then. A new invitation for
     the same address replaces it. To bring back a machine that has lost its home, invite it again.
     """
-    from corum.home import admissions
+    from corum.home import changes
     from corum.home.roster import Place
 
-    if ttl > INVITATION_LIFE_MAX_S:
+    if ttl > changes.INVITATION_LIFE_MAX_S:
         raise click.BadParameter("an invitation lasts at most 7d", param_hint="--ttl")
     with plain_errors():
-        asked = Place.checked(name, address, port, is_replica=replica)
-
-    def edit(roster: Roster, secrets: Secrets) -> str:
-        known = roster.at(asked)
-        place = asked if name or not known else Place(known.place.name, asked.host, port, replica)
-        return admissions.invite(roster, secrets, place, time.time() + ttl).encode()
-
-    invitation = manage(home, lambda manager: manager.change(edit))
-    manage(home, lambda manager: manager.match_users())
-    click.echo(invitation)
+        place = Place.checked(name, address, port, is_replica=replica)
+    with managing(home) as manager:
+        click.echo(changes.invite(manager, place, ttl, is_named=bool(name)).encode())
 
 
 @click.command()
@@ -208,48 +188,43 @@ def join(file: str, home: Home) -> None:
     The machine makes its own keys, and the cluster signs certificates for the invited address.
     After an interruption, run the command again, with the same invitation or a new one.
     """
-    from corum import Client, errors
-    from corum.client.errors import Unavailable
-    from corum.client.options import Options
-    from corum.home import contents, steps
-    from corum.home.machine import ThisMachine, make_store
-    from corum.home.manager import ClientMailbox, retry, temporary_login
-    from corum.repair.admin import REVOKED
+    from corum.home import setting_up, steps
 
     if file.startswith(steps.INVITATION):
         raise click.UsageError("other users can read arguments: pipe the invitation to `join -`")
     with plain_errors():
-        source: BinaryIO = sys.stdin.buffer if file == "-" else Path(file).open("rb")  # noqa: SIM115
-        with source:
-            text = pasted(source.read(steps.INVITATION_BYTES_MAX))
-        invitation, machine = steps.Invitation.decode(text), ThisMachine(home)
-        with (
-            home.setting_up(),
-            temporary_login(invitation.ca, invitation.certificate, invitation.key) as tls,
-            Client.from_options(Options(invitation.endpoints, tls=tls)) as client,
-        ):
-            joining = steps.Join(home, machine, invitation, ClientMailbox(client))
-
-            def attempt() -> None:
-                try:
-                    joining.attempt()
-                except errors.AUTH_PERMISSION_DENIED:
-                    raise Refused(steps.SPENT) from None
-                except Unavailable as error:
-                    if REVOKED in str(error):
-                        raise Refused(steps.SPENT) from None
-                    if "certificate" in str(error):
-                        raise Refused(f"{error}. Compare the clocks, and invite again") from None
-                    raise
-
-            retry(attempt, note, WAIT_S)
+        if file == "-" and sys.stdin.isatty():
+            invitation = _pasted_invitation()
+        else:
+            with click.open_file(file, "rb") as source:
+                text = pasted(source.read(steps.INVITATION_BYTES_MAX))
+            invitation = steps.Invitation.decode(text)
+        setting_up.join(home, invitation, note)
         place = invitation.place
-        try:
-            make_store(home, "" if place.is_replica else contents.own_roster(home).store)
-        except OSError as error:
-            note(f"This machine cannot write the backup: {error}")
         click.echo(f"The cluster has admitted {place.name} at {place.client_url}.")
-        _finish(home, machine, place)
+        _finish(home)
+
+
+def _pasted_invitation() -> Invitation:
+    """Read without the terminal's line editing, which cuts a line at 4,096 characters."""
+    import termios
+    import tty
+
+    from corum.home.steps import INVITATION_BYTES_MAX, Invitation
+
+    fd, text = sys.stdin.fileno(), ""
+    before = termios.tcgetattr(fd)
+    try:
+        tty.setcbreak(fd, termios.TCSANOW)
+        note("Paste the output of `corum invite`, and press Enter. It is not shown.")
+        while len(text) < INVITATION_BYTES_MAX and (chunk := os.read(fd, INVITATION_BYTES_MAX)):
+            text += chunk.decode(errors="replace")
+            # A mail program may have wrapped the line, so more may follow.
+            if text.endswith(("\n", "\r", "\x04")) and not select.select([fd], [], [], PASTE_S)[0]:
+                break
+    finally:
+        termios.tcsetattr(fd, termios.TCSAFLUSH, before)
+    return Invitation.decode(text)
 
 
 @click.command("remove")
@@ -260,36 +235,11 @@ def remove_member(name: str, home: Home) -> None:
 
     This removes its member, and ends its login and its invitations. Run it on another machine.
     """
-    from corum import errors
-    from corum.common.retry import Blocked
-    from corum.home import contents
-    from corum.home.admissions import member_at
+    from corum.home import changes
 
-    def forget(roster: Roster, _: Secrets) -> None:
-        roster.dismiss(one for one in (*roster.machines, *roster.invited) if one.place.name == name)
-
-    def find(manager: Manager) -> Place:
-        roster = manager.roster()
-        places = {one.place.name: one.place for one in (*roster.invited, *roster.machines)}
-        if name not in places:
-            raise Refused(f"no machine is called {name}; the cluster has {', '.join(places)}")
-        if contents.own_machine(home, roster).place.name == name:
-            raise Refused(f"this machine is {name}: run the command on another voter")
-        return places[name]
-
-    def remove(manager: Manager) -> None:
-        try:
-            if member := member_at(manager.client.members(), place):
-                manager.client.remove_member(member.member_id)
-        except (errors.UNHEALTHY, errors.MEMBER_NOT_FOUND) as error:
-            raise Blocked(str(error)) from None
-
-    place = manage(home, find)
-    manage(home, remove)
-    manage(home, lambda manager: manager.change(forget))
-    manage(home, lambda manager: manager.match_users())
-    manage(home, remove)  # it may have rejoined meanwhile
-    click.echo(f"Removed {name}. Its disk still holds the data and keys: erase it.")
+    with managing(home) as manager:
+        changes.remove_machine(manager, name)
+        click.echo(f"Removed {name}. Its disk still holds the data and keys: erase it.")
 
 
 @click.command("use")
@@ -301,17 +251,8 @@ def use_store(store: str, home: Home) -> None:
     Another store must be empty, and gets a new key. With the same store, the command only replaces
     the AWS_* variables by those of this shell.
     """
-    from corum.home import contents
-    from corum.home.machine import checked_backup
+    from corum.home import changes
 
-    current = manage(home, lambda manager: manager.roster().store)
-    with plain_errors():
-        backup = checked_backup(home, store, current)
-    manage(home, lambda manager: manager.change(backup.record))
-
-    def applied(manager: Manager) -> None:
-        roster = manager.roster()
-        manager.require_applied(roster, [contents.own_machine(home, roster).user])
-
-    manage(home, applied)
-    _name_backup_key(home)
+    with managing(home) as manager:
+        changes.use_store(manager, store)
+        _name_backup_key(home)

@@ -224,7 +224,7 @@ def _act(machine: Machine, seen: Survey, plan: Plan, home: Home | None) -> None:
 
 def _finish(seen: Survey, home: Home | None) -> None:
     """Start the member if that is possible, and say what is left to do."""
-    from corum.home.machine import Service
+    from corum.home.service import Service
 
     local, service = seen.local, home and Service(home)
     flags = click.get_current_context().params["flags"]

@@ -5,19 +5,23 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
+from typing import Final, Literal
 
-from corum import errors
+from corum import Client, errors
 from corum.client.requests import key_range
 from corum.common.files import make_directories, replacing
 from corum.common.values import value
 from corum.home import certificates, contents, keys
 from corum.home.layout import Refused, lines_of
 from corum.home.manager import Manager
-from corum.home.roster import NAME, Issued, Program, Roster, Secrets
+from corum.home.roster import ADOPTED_ROLE, NAME, Issued, Program, Roster, Secrets
+
+FILES: Final = ("client.crt", "client.key", "ca.crt", "env")
+"""In the order of writing: the certificate shows that the others are this command's."""
+EXPIRING_S: Final = 30 * certificates.DAY_S
 
 
 @value
@@ -25,41 +29,93 @@ class Permissions:
     prefixes: Mapping[str, Literal["read", "readwrite"]]
     is_admin: bool = False
 
+    @staticmethod
+    def of(writable: Sequence[str], readable: Sequence[str], is_admin: bool) -> Permissions | None:
+        prefixes: dict[str, Literal["read", "readwrite"]] = dict.fromkeys(readable, "read")
+        prefixes |= dict.fromkeys(writable, "readwrite")
+        return Permissions(prefixes, is_admin) if prefixes or is_admin else None
 
-def add(
-    manager: Manager, name: str, permissions: Permissions | None, until_s: float, output: Path
+
+def enrol(
+    manager: Manager, name: str, permissions: Permissions | None, common_name: str | None = None
 ) -> str:
-    """Write a new certificate for a program, and return its user.
+    """Give a program a user with these permissions, and return that user.
 
-    Without `permissions`, the program must exist and keeps its own. Its earlier certificates stay
-    valid.
+    Without `permissions`, the user must exist and keeps its own. With `common_name`, the user is
+    the one of certificates that the program already has.
     """
-    if not NAME.fullmatch(name) or name == "root" or name.startswith("corum-"):
+    if not NAME.fullmatch(name) or _is_reserved(name):
         raise Refused(
             f"{name!r} cannot name a program: use up to 40 letters, digits and . _ -, but neither "
             "root nor corum-…"
         )
     auth = manager.client.auth
     manager.roster()
+    manager.finish_removals()
     users, roles = set(auth.users()), set(auth.roles())
 
-    def enrol(roster: Roster, _: Secrets) -> str:
+    def edit(roster: Roster, _: Secrets) -> str:
         program = roster.programs.setdefault(name, Program("", 0, []))
-        if program.issued and program.user not in users:  # someone has deleted it with etcdctl
-            _end(roster, program)
-        if permissions is None and not program.issued:
+        if common_name is not None:
+            _adopt(roster, name, common_name)
+        elif program.issued and program.user not in users:  # someone has deleted it with etcdctl
+            roster.end(program)
+        if permissions is None and program.user not in users:
             raise Refused(f"say what {name} may do, with --prefix, --read-prefix or --admin")
         if not program.user:
             program.lives += 1
-            program.user = name if program.lives == 1 else f"{name}@{program.lives}"
-            if program.user in users | roles:
-                raise Refused(f"a user or role {program.user} exists: delete it, or choose a name")
-        make_directories(output)
+            program.user = user = user_of(name, program.lives)
+            if user in users | roles:
+                raise Refused(
+                    f"a user or role {user} exists: choose another name, or take that user over "
+                    f"with --common-name {user}"
+                )
         return program.user
 
-    user, key = manager.change(enrol), keys.new_key()
+    user = manager.change(edit)
+    if common_name is not None and not manager.roster().programs[name].issued:
+        with suppress(errors.ROLE_ALREADY_EXIST):
+            auth.add_role(ADOPTED_ROLE + user)
     if permissions is not None:
         _grant(manager, user, permissions)
+    return user
+
+
+def user_of(name: str, life: int) -> str:
+    return name if life == 1 else f"{name}@{life}"
+
+
+def _is_reserved(user: str) -> bool:
+    return user == "root" or user.startswith("corum-")
+
+
+def _adopt(roster: Roster, name: str, user: str) -> None:
+    if not user.isprintable() or not 0 < len(user.encode()) <= 64 or _is_reserved(user):
+        raise Refused(
+            f"{user!r} cannot be a program's common name: it has 1 to 64 bytes, and is neither "
+            "root, which needs no permissions, nor corum-…"
+        )
+    for other, program in roster.programs.items():
+        if program.user and (other == name) != (program.user == user):
+            raise Refused(
+                f"the program {other} logs in as {program.user}: first run `corum access remove "
+                f"{other}`"
+            )
+    roster.programs[name].user = user
+
+
+def add(
+    manager: Manager,
+    name: str,
+    permissions: Permissions | None,
+    until_s: float,
+    output: Path,
+    common_name: str | None = None,
+) -> str:
+    """`enrol` a program, and write a new certificate for it. Its earlier ones stay valid."""
+    _require_own_files(output, name, manager.roster())
+    user, key = enrol(manager, name, permissions, common_name), keys.new_key()
+    make_directories(output)
 
     def issue(roster: Roster, secrets: Secrets) -> dict[str, str]:
         trust, program = roster.trust["clients"], roster.programs[name]
@@ -72,16 +128,45 @@ def add(
         program.issued = [*earlier, issued]
         return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
 
-    for file, text in manager.change(issue).items():
-        _write(output / file, text.encode())
+    texts = manager.change(issue)
     variables = {
         "ETCDCTL_ENDPOINTS": ",".join(_endpoints(manager.roster())),
         "ETCDCTL_CACERT": str(output / "ca.crt"),
         "ETCDCTL_CERT": str(output / "client.crt"),
         "ETCDCTL_KEY": str(output / "client.key"),
     }
-    _write(output / "env", lines_of(variables))
+    lines = _text(output / "env").splitlines(keepends=True)
+    added = (line for line in lines if line.partition("=")[0] not in variables)
+    texts["env"] = os.fsdecode(lines_of(variables)) + "".join(added)
+    for file in FILES:
+        _write(output / file, os.fsencode(texts[file]))
     return user
+
+
+def _require_own_files(output: Path, name: str, roster: Roster) -> None:
+    """Refuse to replace files that an earlier `add` of this program has not written."""
+    found = [file for file in FILES if os.path.lexists(output / file)]
+    program = roster.programs.get(name, Program("", 0, []))
+    with suppress(ValueError):
+        chain = _text(output / "client.crt")
+        serial, user = certificates.first_of(chain).serial_number, certificates.common_name(chain)
+        if any(issued.serial == serial for issued in program.issued):
+            return
+        # The roster forgets certificates that have ended.
+        is_named = user == program.user or user.partition("@")[0] == name
+        if is_named and "ETCDCTL_CERT=" in _text(output / "env"):
+            return
+    if found:
+        raise Refused(
+            f"{output} has files that this command has not written for {name} "
+            f"({', '.join(found)}): move them aside, or give another --output"
+        )
+
+
+def _text(path: Path) -> str:
+    with suppress(ValueError):
+        return certificates.read_pem(path) if path.is_file() else ""
+    return ""
 
 
 def _write(path: Path, content: bytes) -> None:
@@ -102,19 +187,19 @@ def _endpoints(roster: Roster) -> list[str]:
 
 
 def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
-    """Give the user exactly these permissions, through the role of the same name."""
-    auth = manager.client.auth
+    """Give the user's own role exactly these permissions."""
+    auth, role = manager.client.auth, manager.role_of(user)
     with suppress(errors.ROLE_ALREADY_EXIST):
-        auth.add_role(user)
+        auth.add_role(role)
     for prefix, access in permissions.prefixes.items():
-        auth.permit(user, access, prefix, prefix=True)
+        auth.permit(role, access, prefix, prefix=True)
     wanted = {
         key_range(prefix, None, prefix=True, from_key=False) for prefix in permissions.prefixes
     }
-    for _, key, end in auth.permissions_of(user):
+    for _, key, end in auth.permissions_of(role):
         if (key, end) not in wanted:
-            auth.forbid(user, key, end or None)
-    manager.add_user(user, user)
+            auth.forbid(role, key, end or None)
+    manager.add_user(user, role)
     if permissions.is_admin:
         auth.grant_role(user, "root")
     elif "root" in auth.roles_of(user):
@@ -123,17 +208,25 @@ def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
 
 def remove(manager: Manager, name: str) -> None:
     """Delete a program's user, which also affects its open connections, and revoke its logins."""
-    program = manager.roster().programs.get(name)
-    if program is None:
+    if user := _program(manager.roster(), name).user:
+        manager.dismiss([user])
+
+
+def revoke_expiring(name: str, roster: Roster, _: Secrets) -> int:
+    """Revoke a program's certificates that end soon and have a successor. Return their number."""
+    program = _program(roster, name)
+    last_s = max((issued.expires_s for issued in program.issued), default=0)
+    limit_s = min(last_s, time.time() + EXPIRING_S)
+    ending = [issued for issued in program.issued if issued.expires_s < limit_s]
+    roster.revoked += ending
+    program.issued = [issued for issued in program.issued if issued not in ending]
+    return len(ending)
+
+
+def _program(roster: Roster, name: str) -> Program:
+    if name not in roster.programs:
         raise Refused(f"no program is called {name}: see `corum access list`")
-    if program.user:
-        manager.delete_user(program.user)
-        manager.change(lambda roster, _: _end(roster, roster.programs[name]))
-
-
-def _end(roster: Roster, program: Program) -> None:
-    roster.revoked += program.issued
-    program.user, program.issued = "", []
+    return roster.programs[name]
 
 
 @value
@@ -143,22 +236,29 @@ class Entry:
     permissions: list[str]
     expires_s: list[float]
     """The ends of its certificates whose authority is still trusted, the newest last."""
+    has_own_certificates: bool
 
 
 def entries(manager: Manager) -> list[Entry]:
-    roster, auth = manager.roster(), manager.client.auth
+    roster = manager.roster()
     trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
     found: list[Entry] = []
     for name, program in sorted(roster.programs.items()):
         if program.user:
-            permissions: list[str] = []
-            with suppress(errors.USER_NOT_FOUND):
-                for role in auth.roles_of(program.user):
-                    permitted = [] if role == "root" else auth.permissions_of(role)
-                    permissions += ["admin"] * (role == "root")
-                    permissions += [f"{how} {_shown(key)}" for how, key, _ in permitted]
+            permissions = permissions_of(manager.client, program.user)
             ends_s = [one.expires_s for one in program.issued if one.authority in trusted]
-            found.append(Entry(name, program.user, permissions, ends_s))
+            found.append(Entry(name, program.user, permissions, ends_s, not program.issued))
+    return found
+
+
+def permissions_of(client: Client, user: str) -> list[str]:
+    """Describe what all roles of a user allow."""
+    found: list[str] = []
+    with suppress(errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND):
+        for role in client.auth.roles_of(user):
+            permitted = [] if role == "root" else client.auth.permissions_of(role)
+            found += ["admin"] * (role == "root")
+            found += [f"{how} {_shown(key)}" for how, key, _ in permitted]
     return found
 
 

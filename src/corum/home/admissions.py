@@ -30,6 +30,9 @@ def invite(roster: Roster, secrets: Secrets, place: Place, expires_s: float) -> 
             )
     if place.is_replica and sum(other.is_replica for other in others) >= REPLICAS_MAX:
         raise Refused(f"a cluster has places for {REPLICAS_MAX} replicas: remove one")
+    for trust in roster.trust.values():
+        if not certificates.permits(trust.newest, place.host):
+            raise Refused(f"the cluster's authorities cannot sign for {place.host}: use another")
     user, key = INVITED_USER + token_hex(8), keys.new_key()
     roster.invited.append(Invited(place, user, keys.public_of(key), expires_s))
     clients, serial = roster.trust["clients"], certificates.serial_of(user)
@@ -110,4 +113,5 @@ def tend(
         for name in contents.SIGNERS:
             chain = machine.certificates.get(name, "")
             if not contents.is_fresh(chain, name, machine, roster, now_s):
-                machine.certificates[name] = contents.issue(name, machine, roster, secrets, now_s)
+                chain = contents.issue(name, machine, roster, secrets, now_s, chain)
+                machine.certificates[name] = chain

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from ipaddress import ip_address
-from typing import Final
+from pathlib import Path
+from typing import Final, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -20,11 +21,17 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from corum.common.values import value
+from corum.common.textfiles import pasted
+from corum.common.values import KIB, value
 from corum.home import keys
+
+E = TypeVar("E", bound=x509.ExtensionType)
 
 DAY_S: Final = 86_400
 AUTHORITY_LIFE_S: Final = 3_650 * DAY_S
+SERVER_LIFE_MAX_S: Final = 824 * DAY_S
+"""Apple's systems refuse a server's certificate that is valid for more than 825 days."""
+PEM_BYTES_MAX: Final = 64 * KIB
 _USAGES: Final = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
 
 
@@ -48,10 +55,15 @@ class Authority:
         return Authority(_pem([made]), key)
 
     @staticmethod
+    def read(chain: Path, key: Path, now_s: float) -> Authority:
+        """Read and check the files of an organisation's authority. Raises ValueError, OSError."""
+        return Authority.supplied(read_pem(chain), read_pem(key), now_s)
+
+    @staticmethod
     def supplied(chain: str, key: str, now_s: float) -> Authority:
         """Check an organisation's authority. Raises ValueError."""
         try:
-            found = x509.load_pem_x509_certificates(chain.encode())
+            found = _all_of(chain)
         except ValueError:
             raise ValueError("expected certificates in PEM format") from None
         made = Authority(_pem(found), keys.normalized(key))
@@ -70,16 +82,23 @@ class Authority:
         return made
 
     def issue(
-        self, name: str, public: str, until_s: float, hosts: Sequence[str] = (), *, serial: int = 0
+        self,
+        name: str,
+        public: str,
+        until_s: float,
+        hosts: Sequence[str] = (),
+        *,
+        serial: int = 0,
+        from_s: float = 0,
     ) -> str:
         """Return the chain of a new certificate. Without `hosts` it is only a client's.
 
-        It is valid from the authority's own start, so that a signer whose clock is ahead does no
-        harm. Its serial number is random unless it is given.
+        By default it is valid from the authority's own start, so that a signer whose clock is ahead
+        does no harm. Its serial number is random unless it is given.
         """
-        chain = x509.load_pem_x509_certificates(self.chain.encode())
+        chain = _all_of(self.chain)
         own, key = chain[0], keys.signing(self.key)
-        times_s = _time_s(own, "before"), min(until_s, _time_s(own, "after"))
+        times_s = max(from_s, _time_s(own, "before")), min(until_s, _time_s(own, "after"))
         builder = (
             _builder(_name(name), own.subject, keys.verifying(public), times_s[0], max(times_s))
             .serial_number(serial or x509.random_serial_number())
@@ -148,8 +167,78 @@ def is_issued_by(chain: str, authority: str) -> bool:
     return True
 
 
-def is_for(chain: str, common_name: str, public: str) -> bool:
-    return first_of(chain).subject == _name(common_name) and public_key(chain) == public
+def common_name(chain: str) -> str:
+    names = first_of(chain).subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    return str(names[0].value) if names else ""
+
+
+def is_for(chain: str, name: str, public: str) -> bool:
+    return first_of(chain).subject == _name(name) and public_key(chain) == public
+
+
+def names_exactly(chain: str, hosts: Iterable[str]) -> bool:
+    """Whether the certificate has these addresses, and no others."""
+    found = _extensions([first_of(chain)], x509.SubjectAlternativeName)
+    return {name for names in found for name in names} == set(map(_host, hosts))
+
+
+def constraints(chain: str) -> list[x509.NameConstraints]:
+    return _extensions(_all_of(chain), x509.NameConstraints)
+
+
+def permits(chain: str, host: str) -> bool:
+    """Whether the name constraints of an authority and its issuers allow an address."""
+    name = _host(host)
+
+    def matches(subtrees: Iterable[x509.GeneralName] | None) -> list[bool]:
+        trees = [tree.value for tree in subtrees or () if type(tree) is type(name)]
+        if isinstance(name, x509.IPAddress):
+            return [name.value in network for network in trees]
+        domains = [str(tree).lower() for tree in trees]
+        return [d in ("", host) or host.endswith(f".{d.removeprefix('.')}") for d in domains]
+
+    return all(
+        any(matches(limits.permitted_subtrees) or [True])
+        and not any(matches(limits.excluded_subtrees))
+        for limits in constraints(chain)
+    )
+
+
+def is_below(chain: str, authority: str) -> bool:
+    """Whether trusting `authority` makes the certificates of the authority in `chain` valid."""
+    links = [_pem([link]) for link in _all_of(chain)]
+    key = public_key(authority)
+    return any(public_key(link) == key or is_issued_by(link, authority) for link in links)
+
+
+def may_be_below(chain: str, authority: str) -> bool:
+    """Whether `chain` lacks issuers, of which `authority` could have signed one."""
+    top, above = _all_of(chain)[-1], _all_of(authority)
+    depths = [limit.path_length for limit in _extensions(above[:1], x509.BasicConstraints)]
+    is_complete = top.issuer in (top.subject, *(link.issuer for link in above))
+    return not is_complete and all(depth is None or depth > 1 for depth in depths)
+
+
+def chain_expiry_s(chain: str) -> float:
+    """Return when the first of a chain's certificates expires."""
+    return min(_time_s(link, "after") for link in _all_of(chain))
+
+
+def _all_of(chain: str) -> list[x509.Certificate]:
+    return x509.load_pem_x509_certificates(chain.encode())
+
+
+def _extensions(links: Iterable[x509.Certificate], kind: type[E]) -> list[E]:
+    values = (extension.value for link in links for extension in link.extensions)
+    return [found for found in values if isinstance(found, kind)]
+
+
+def read_pem(path: Path) -> str:
+    with path.open("rb") as file:
+        content = file.read(PEM_BYTES_MAX + 1)
+    if len(content) > PEM_BYTES_MAX:
+        raise ValueError(f"{path} is larger than 64 KiB: give one authority and its issuers")
+    return pasted(content)
 
 
 def _builder(

@@ -6,13 +6,14 @@ A machine's keys never change, so a renewal replaces one file and is atomic.
 from __future__ import annotations
 
 from base64 import b64decode
+from contextlib import suppress
 from typing import Final
 
 from corum.common.values import GIB
 from corum.home import certificates, keys, layout
 from corum.home.certificates import AUTHORITY_LIFE_S, DAY_S
 from corum.home.layout import Home, Refused, lines_of
-from corum.home.roster import SIDES, Machine, Place, Roster, Secrets, Side
+from corum.home.roster import LOOPBACK, SIDES, Machine, Place, Roster, Secrets, Side
 
 LIFE_S: Final = 90 * DAY_S
 RENEW_AFTER_S: Final = 30 * DAY_S
@@ -51,7 +52,7 @@ def own_roster(home: Home) -> Roster:
     try:
         roster = Roster.decode(content)
         return Roster.decode(content, roster.authority_keys())
-    except (ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError) as error:
         raise Refused(
             f"{home.file(layout.ROSTER)}: {error}. Copy the file from another member's home"
         ) from None
@@ -76,19 +77,42 @@ def is_fresh(chain: str, name: str, machine: Machine, roster: Roster, now_s: flo
     authority = roster.trust[SIGNERS[name]].current
     if not certificates.is_issued_by(chain, authority):
         return False
-    if not certificates.is_for(chain, _common_name(name, machine), machine.keys[name]):
-        return False
+    public, plain_name = machine.keys[name], _plain_name(name, machine)
+    if certificates.is_for(chain, _common_name(name, machine, authority), public):
+        fits = certificates.names_exactly(chain, _hosts(name, machine, roster))
+    else:
+        # A voter of 0.5.0 would change the name back for ever, so it waits for the next renewal.
+        may_stay = not machine.has_voted and not roster.names
+        fits = may_stay and certificates.is_for(chain, plain_name, public)
     end_s, wanted_s = certificates.expiry_s(chain), now_s + _life_s(name) - RENEW_AFTER_S
-    return end_s >= min(wanted_s, certificates.expiry_s(authority))
+    return fits and end_s >= min(wanted_s, certificates.expiry_s(authority))
 
 
-def issue(name: str, machine: Machine, roster: Roster, secrets: Secrets, now_s: float) -> str:
+def issue(
+    name: str, machine: Machine, roster: Roster, secrets: Secrets, now_s: float, old: str = ""
+) -> str:
+    """Return a certificate in place of the `old` one."""
     authority = secrets.authority(roster.trust[SIGNERS[name]].current)
-    hosts = () if name == "login" else machine.place.hosts
-    common_name = _common_name(name, machine)
-    serial = certificates.serial_of(machine.user) if name == "login" else 0
+    common_name, public = _common_name(name, machine, authority.chain), machine.keys[name]
     until_s = now_s + _life_s(name)
-    return authority.issue(common_name, machine.keys[name], until_s, hosts, serial=serial)
+    if name == "login":
+        serial = certificates.serial_of(machine.user)
+        return authority.issue(common_name, public, until_s, serial=serial)
+    from_s = until_s - certificates.SERVER_LIFE_MAX_S
+    with suppress(ValueError):  # a clock that jumps years ahead must not postpone its start
+        from_s = min(from_s, certificates.expiry_s(old) - LIFE_S)
+    hosts = _hosts(name, machine, roster)
+    return authority.issue(common_name, public, until_s, hosts, from_s=from_s)
+
+
+def _hosts(name: str, machine: Machine, roster: Roster) -> list[str]:
+    """Leave out what the authority may not sign for, which would void the whole certificate."""
+    if name == "login":
+        return []
+    authority = roster.trust[SIGNERS[name]].current
+    further = [*LOOPBACK, *(roster.names if name == "client-port" else ())]
+    permitted = (host for host in further if certificates.permits(authority, host))
+    return list(dict.fromkeys([*machine.place.hosts, *permitted]))
 
 
 def _life_s(name: str) -> float:
@@ -96,7 +120,14 @@ def _life_s(name: str) -> float:
     return AUTHORITY_LIFE_S if name == "login" else LIFE_S
 
 
-def _common_name(name: str, machine: Machine) -> str:
+def _common_name(name: str, machine: Machine, authority: str) -> str:
+    """OpenSSL holds a common name with dots to the authority's constraints on host names."""
+    plain = _plain_name(name, machine)
+    is_constrained = name != "login" and certificates.constraints(authority)
+    return plain.replace(".", "-") if is_constrained else plain
+
+
+def _plain_name(name: str, machine: Machine) -> str:
     """The client port's certificate could log in too, so it names a user who never exists."""
     return machine.user if name == "login" else f"corum-{name}-{machine.place.name}"
 
@@ -118,7 +149,7 @@ def install(home: Home, roster: Roster, now_s: float) -> list[str]:
         old = (home.read(f"tls/{name}.crt") or b"").decode(errors="replace")
         if not is_fresh(old, name, machine, roster, now_s):
             given = machine.certificates.get(name, old)
-            new = issue(name, machine, roster, secrets, now_s) if secrets else given
+            new = issue(name, machine, roster, secrets, now_s, old) if secrets else given
             home.write(f"tls/{name}.crt", new.encode())
             renewed += [name] * (new != old)
     home.write(layout.LOGIN, lines_of(login(home, roster)))
@@ -191,3 +222,18 @@ def settings(home: Home, roster: Roster, place: Place) -> dict[str, str]:
     if place.is_replica:
         found["READ_REPLICA"] = "true"
     return {f"ETCD_{name}": text for name, text in found.items()}
+
+
+def start_settings(home: Home, roster: Roster) -> dict[str, str]:
+    """Return the settings that the member runs with. Raises Refused.
+
+    Those that `etcd.env` need not hold are added here, so that an older home gets them too.
+    """
+    place = own_machine(home, roster).place
+    found = {"ETCD_GATEWAY_CERT_AUTH": "true"} | home.settings()
+    found["ETCD_INITIAL_CLUSTER"] = initial_cluster(roster, place)
+    found["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
+    is_unchanged = found.get("ETCD_LISTEN_CLIENT_URLS") == place.client_url
+    if is_unchanged and set(roster.names) & set(LOOPBACK) and "127.0.0.1" not in place.hosts:
+        found["ETCD_LISTEN_CLIENT_URLS"] += f",{place.url('https', 0, '127.0.0.1')}"
+    return found

@@ -8,7 +8,7 @@ import os
 import shlex
 import signal
 import sys
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Iterable, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,6 +17,7 @@ from typing import Final
 
 from corum.client.options import FLAGS, Options
 from corum.common.files import as_owner_of, make_directories, remove_file, write_file
+from corum.home import env_files
 
 DEFAULT: Final = Path("/var/lib/etcd")
 VARIABLE: Final = "CORUM_HOME"
@@ -30,6 +31,12 @@ DATA: Final = "data"
 BACKUP_KEY: Final = "backup.key"
 BACKUP_SETTINGS: Final = "backup.env"
 REVOKED: Final = "tls/revoked.crl"
+_ANCHORS: Final = {
+    "ETCD_PEER_KEY_FILE": "/tls/peer.key",
+    "ETCDCTL_KEY": "/tls/login.key",
+    "CORUM_BACKUP_KEY_FILE": f"/{BACKUP_KEY}",
+}
+"""Variables that name a file of the home, and so tell where it was when they were written."""
 
 
 class Refused(Exception):
@@ -100,19 +107,52 @@ class Home:
                         self.path.rmdir()
 
     def variables(self, name: str) -> dict[str, str]:
-        """Return the `NAME=value` lines of a file. Raises Refused if it is missing or invalid."""
+        """Return a file's variables. Their paths into the home lead to where it is now.
+
+        The files keep absolute paths, so that a shell or Go's etcd can use them. Raises Refused.
+        """
+        found = self._stored(name)
+        origin = self._origin(found)
+        return {variable: self._moved(text, origin) for variable, text in found.items()}
+
+    def settings(self) -> dict[str, str]:
+        """Return the member's settings, unless they lead a copy to its original's data.
+
+        Raises Refused.
+        """
+        found, original = self.variables(SETTINGS), Home(self._origin(self._stored(SETTINGS)))
+        if os.access(original.file(SETTINGS), os.R_OK) and not original.path.samefile(self.path):
+            theirs = original.variables(SETTINGS)
+            for name in {"ETCD_DATA_DIR", "ETCD_WAL_DIR"} & found.keys() & theirs.keys():
+                folder = os.path.realpath(found[name])
+                if found[name] and folder == os.path.realpath(theirs[name]):
+                    raise Refused(
+                        f"{self.path} is a copy of {original.path}, and both use {folder}: copy "
+                        f"that too, and name it as {name} in {self.file(SETTINGS)}. If the home "
+                        f"has moved, rename {original.path}"
+                    )
+        return found
+
+    def _stored(self, name: str) -> dict[str, str]:
         content = self.read(name)
         if content is None:
             raise self.unused()
-        found: dict[str, str] = {}
-        for number, line in enumerate(os.fsdecode(content).splitlines(), 1):
-            if line.strip() and not line.lstrip().startswith("#"):
-                try:
-                    variable, text = line.split("=", 1)
-                    found[variable.strip()] = " ".join(shlex.split(text))
-                except ValueError:
-                    raise Refused(f"{self.file(name)}:{number}: expected NAME=value") from None
-        return found
+        try:
+            return env_files.parse(os.fsdecode(content))
+        except ValueError as error:
+            raise Refused(f"{self.file(name)}:{error}") from None
+
+    def _origin(self, stored: Mapping[str, str]) -> Path:
+        for variable, file in _ANCHORS.items():
+            if (text := stored.get(variable, "")).startswith("/") and text.endswith(file):
+                return Path(text.removesuffix(file) or "/")
+        return self.path
+
+    def _moved(self, text: str, origin: Path) -> str:
+        is_current = self.path.is_relative_to(origin) and text.startswith(f"{self.path}/")
+        if is_current or not f"{text}/".startswith(f"{origin}/"):
+            return text
+        return str(self.path) + text.removeprefix(str(origin))
 
     def unused(self) -> Refused:
         return Refused(
@@ -151,3 +191,12 @@ def folder_for_keys() -> Generator[Path]:
 def lines_of(variables: Mapping[str, str]) -> bytes:
     """Format variables so that both a shell and systemd can read them."""
     return os.fsencode("".join(f"{name}={shlex.quote(text)}\n" for name, text in variables.items()))
+
+
+def bypass_proxy(urls: Iterable[str]) -> None:
+    """Let this process and its children reach these members directly, as their peers do."""
+    if os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy"):
+        old = os.environ.get("NO_PROXY") or os.environ.get("no_proxy", "")
+        entries = [*old.split(","), *(url.removeprefix("https://") for url in urls)]
+        if old not in ("*", new := ",".join(dict.fromkeys(filter(None, entries)))):
+            os.environ["NO_PROXY"] = new

@@ -1,4 +1,4 @@
-"""The real machine around a home: its ports, its first data, its backup store and its service."""
+"""The real machine around a home: its ports, its first data and its service."""
 
 from __future__ import annotations
 
@@ -6,16 +6,12 @@ import errno
 import os
 import shutil
 import socket
-import subprocess
 import time
 from collections.abc import Generator
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
 
-from corum.apps.backup.errors import BackupError
-from corum.apps.backup.stores import open_store
 from corum.auth.store import ROOT, AuthStore
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
@@ -24,56 +20,11 @@ from corum.datadir.restore import write_member
 from corum.home import layout
 from corum.home.layout import Home, Refused
 from corum.home.roster import PORTS, Place
-from corum.home.steps import Backup
+from corum.home.service import Service
 from corum.membership.bootstrap import FirstList
 from corum.repair.local_data import LocalData
 from corum.telemetry import logs
 from corum.wal import DataDir
-
-UNIT: Final = "corum.service"
-PLAIN_UNIT: Final = "etcd.service"
-"""The package starts this one at its installation, as a lone member on localhost."""
-PLAIN_SETTINGS: Final = Path("/etc/default/etcd")
-SYSTEMD: Final = Path("/run/systemd/system")
-
-
-class Service:
-    """The systemd service of the default home. Methods do nothing if there is none."""
-
-    def __init__(self, home: Home) -> None:
-        is_possible = home.path == layout.DEFAULT and SYSTEMD.is_dir()
-        self.exists = is_possible and _systemctl("cat", UNIT).returncode == 0
-
-    def start(self) -> None:
-        """Raises Refused."""
-        self._run("enable", UNIT)
-        self._run("start", "--no-block", UNIT)
-
-    def stop(self) -> None:
-        """Raises Refused."""
-        self._run("stop", UNIT)
-
-    def retire_plain_member(self) -> None:
-        """Stop the package's own member, unless someone has configured it. Raises Refused."""
-        if self.exists and _systemctl("is-active", PLAIN_UNIT).returncode == 0:
-            lines = PLAIN_SETTINGS.read_text().splitlines() if PLAIN_SETTINGS.exists() else []
-            if any(line.strip() and not line.lstrip().startswith("#") for line in lines):
-                raise Refused(
-                    f"{PLAIN_UNIT} runs with the settings of {PLAIN_SETTINGS}. If it is not "
-                    f"needed, run `systemctl disable --now {PLAIN_UNIT}`"
-                )
-        self._run("disable", "--now", PLAIN_UNIT)
-
-    def _run(self, *words: str) -> None:
-        if self.exists and (done := _systemctl(*words)).returncode:
-            raise Refused(f"systemctl {' '.join(words)}: {done.stderr.strip()}")
-
-
-def _systemctl(*words: str) -> subprocess.CompletedProcess[str]:
-    command = ["systemctl", *words]
-    return subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
-    )
 
 
 class ThisMachine:
@@ -92,6 +43,7 @@ class ThisMachine:
         for pattern in ("member", "*/member", "*/data/member"):
             for folder in (found.parent for found in home.path.glob(pattern)):
                 is_own = folder.parent == home.path and folder.name.split(".")[0] == layout.DATA
+                is_own |= folder == self._data().path
                 if not is_own and LocalData(DataDir(folder), logs.get()).newest_revision() > 1:
                     raise Refused(f"{folder} holds a member's keys: move it aside, or give --home")
         _require_free(place, (0,))  # a wrong address must not cost the package's member its life
@@ -119,10 +71,28 @@ class ThisMachine:
             write_member(data, first, users)
             shutil.rmtree(users.parent)
 
+    def has_data(self) -> bool:
+        return bool(self._data_folders())
+
     def set_data_aside(self) -> None:
-        data = self._home.path / layout.DATA
-        data.rename(f"{data}.removed-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}")
-        sync_directory(data.parent)
+        suffix = f".removed-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
+        for folder in self._data_folders():
+            folder.rename(f"{folder}{suffix}")
+            sync_directory(folder.parent)
+
+    def _data(self) -> DataDir:
+        home = self._home
+        settings = home.settings() if home.has(layout.SETTINGS) else {}
+        path, wal = settings.get("ETCD_DATA_DIR"), settings.get("ETCD_WAL_DIR")
+        return DataDir(Path(path or home.file(layout.DATA)), Path(wal) if wal else None)
+
+    def _data_folders(self) -> list[Path]:
+        """Return a separate log first. A directory that leads to another disk stays in place."""
+        data = self._data()
+        is_plain = data.path == self._home.path / layout.DATA and not data.path.is_symlink()
+        main = data.path if is_plain and not data.path.is_mount() else data.member
+        folders = [main] if data.wal.is_relative_to(main) else [data.wal, main]
+        return [folder for folder in folders if folder.exists()]
 
     def start_service(self) -> None:
         self.service.start()
@@ -168,41 +138,3 @@ def _require_free(place: Place, ports: range | tuple[int, ...]) -> None:
                 raise Refused(f"this user may not open port {port}: give another --port") from None
             reason = "is not an address of this machine"
             raise Refused(f"{host} {reason} ({error.strerror})") from None
-
-
-def checked_backup(home: Home, location: str, current: str = "") -> Backup:
-    """Check that a store can be written, and is empty unless it is the `current` one.
-
-    Raises Refused, OSError.
-    """
-    is_bucket = location.startswith("s3://")
-    if location and "://" not in location:
-        location = os.path.abspath(location)
-        if Path(location).is_relative_to(home.path):
-            raise Refused(f"{location} would be lost with this home: choose another disk, or S3")
-        make_store(home, location)
-    try:
-        store = open_store(location)
-        if location != current and next(store.names("log"), None):
-            raise Refused(
-                f"{location} holds a backup: choose an empty store, or to restore that one, run "
-                "`corum recover`"
-            )
-        with nullcontext() if is_bucket or not home.path.exists() else home.as_owner():
-            store.write("corum-probe", [b""])
-            store.delete(["corum-probe"])
-    except BackupError as error:
-        raise Refused(str(error)) from None
-    wanted = {name: text for name, text in os.environ.items() if name.startswith("AWS_")}
-    return Backup(location, wanted if is_bucket else {})
-
-
-def make_store(home: Home, location: str) -> None:
-    """Create a store's missing directory for the user of the service. Raises OSError."""
-    path = Path(location)
-    if location and "://" not in location and not path.exists():
-        make_directories(path.parent, 0o755)
-        make_directories(path)
-        if os.geteuid() == 0 and home.path.exists():
-            owner = home.path.stat()
-            os.chown(path, owner.st_uid, owner.st_gid)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
+from functools import partial
 from typing import Final, TypeVar
 
 from corum import Client, errors
@@ -17,17 +18,23 @@ from corum.common.retry import Blocked
 from corum.home import contents, layout
 from corum.home.layout import Home, Refused
 from corum.home.roster import (
+    ADOPTED_ROLE,
     INVITED_USER,
     KEY,
     MACHINE_USER,
+    REMOVED_ROLE,
     Roster,
     Secrets,
     applied_key,
     request_key,
+    saving_key,
 )
+from corum.home.service import Service
 
 T = TypeVar("T")
+Report = Callable[[str], None]
 
+WAIT_S: Final = 60.0
 TEMPORARY: Final = (Blocked, Unavailable, DeadlineExceeded)
 
 
@@ -92,9 +99,14 @@ def remember(home: Home, document: bytes) -> None:
 class Manager(ClientMailbox):
     """A voter's access to its cluster. Methods raise Blocked, Refused, ClientError."""
 
-    def __init__(self, home: Home, client: Client) -> None:
+    def __init__(self, home: Home, client: Client, report: Report = lambda _: None) -> None:
         super().__init__(client)
         self.home = home
+        self.report = report
+
+    def repeat(self, step: Callable[[], T], timeout_s: float = WAIT_S) -> T:
+        """Repeat a command's step until no temporary obstacle is left."""
+        return retry(step, self.report, timeout_s)
 
     def roster(self) -> Roster:
         return self._read()[1]
@@ -107,8 +119,7 @@ class Manager(ClientMailbox):
             raise Blocked("the cluster does not know this machine's login") from None
         except Unavailable:
             if connect_error(contents.own_machine(self.home, own).place.client_url):
-                start = f"corum member run --home {self.home.path}"
-                raise Blocked(f"no member answers: start this one with `{start}`") from None
+                raise Blocked(f"no member answers: {Service(self.home).advice()}") from None
             raise
         if roster := verified(stored, own):
             return stored, roster
@@ -146,10 +157,11 @@ class Manager(ClientMailbox):
         roster = self.roster()
         wanted = {one.user: one.has_voted for one in roster.machines}
         wanted |= {one.user: False for one in roster.invited}
+        wanted = {user: voted for user, voted in wanted.items() if REMOVED_ROLE + user not in names}
         for user in names - set(wanted):
             if user.startswith((MACHINE_USER, INVITED_USER)):
-                self.client.delete(request_key(user))
-                self.client.delete(applied_key(user))
+                for key in (request_key, applied_key, saving_key):
+                    self.client.delete(key(user))
                 self.delete_user(user)
         for user, has_voted in wanted.items():
             role = "root" if has_voted else user
@@ -174,12 +186,50 @@ class Manager(ClientMailbox):
             self.client.auth.add_user(user, None)
         self.client.auth.grant_role(user, role)
 
+    def role_of(self, user: str) -> str:
+        """Return the role that holds a user's own permissions."""
+        adopted = ADOPTED_ROLE + user
+        return adopted if adopted in self.client.auth.roles() else user
+
     def delete_user(self, user: str) -> None:
-        """Delete a user, and the role of the same name."""
+        """Delete a user and its own role."""
+        auth, role = self.client.auth, self.role_of(user)
+        is_own = role.startswith("corum-")
         with suppress(errors.USER_NOT_FOUND):
-            self.client.auth.delete_user(user)
-        with suppress(errors.ROLE_NOT_FOUND):
-            self.client.auth.delete_role(user)
+            auth.delete_user(user)
+            is_own = True
+        if is_own:
+            with suppress(errors.ROLE_NOT_FOUND):
+                auth.delete_role(role)
+
+    def dismiss(self, users: Collection[str]) -> None:
+        """End the logins of machines, invitations or programs, and revoke their certificates.
+
+        A full cluster refuses a new roster, but still changes users. They are then marked, and a
+        steward finishes the removal when there is space.
+        """
+        for program in self.roster().programs.values():
+            if program.user in users:
+                self.delete_user(program.user)
+        try:
+            self.change(partial(_strike, users))
+        except errors.NO_SPACE:
+            for user in users:
+                with suppress(errors.ROLE_ALREADY_EXIST):
+                    self.client.auth.add_role(REMOVED_ROLE + user)
+        self.match_users()
+
+    def marked_users(self) -> list[str]:
+        """Return the users whose removal waits for space."""
+        roles = self.client.auth.roles()
+        return [role.removeprefix(REMOVED_ROLE) for role in roles if role.startswith(REMOVED_ROLE)]
+
+    def finish_removals(self) -> None:
+        if users := self.marked_users():
+            self.change(partial(_strike, users))
+            for user in users:
+                with suppress(errors.ROLE_NOT_FOUND):
+                    self.client.auth.delete_role(REMOVED_ROLE + user)
 
     def require_applied(self, roster: Roster, users: Sequence[str] = ()) -> None:
         """Raise Blocked until these machines, or all, have written this roster's files."""
@@ -194,15 +244,24 @@ class Manager(ClientMailbox):
                     )
 
 
+def _strike(users: Collection[str], roster: Roster, _: Secrets) -> None:
+    roster.dismiss(login for login in (*roster.machines, *roster.invited) if login.user in users)
+    for program in roster.programs.values():
+        if program.user in users:
+            roster.end(program)
+
+
 def connection(home: Home, roster: Roster) -> Options:
     """Return the machine's login for all machines: voters first, and itself before them."""
     own = contents.own_machine(home, roster)
     machines = sorted(roster.machines, key=lambda one: (not one.has_voted, one is not own))
-    return home.connection().replace(endpoints=[one.place.client_url for one in machines])
+    urls = [machine.place.client_url for machine in machines]
+    layout.bypass_proxy(urls)
+    return home.connection().replace(endpoints=urls)
 
 
 @contextmanager
-def manager_of(home: Home) -> Generator[Manager]:
+def manager_of(home: Home, report: Report) -> Generator[Manager]:
     """Connect for a command that only a voter may give. Raises Refused, OSError."""
     if not home.has(layout.SETTINGS):
         raise home.unused()
@@ -210,4 +269,4 @@ def manager_of(home: Home) -> Generator[Manager]:
     if contents.own_machine(home, roster).place.is_replica:
         raise Refused("a replica cannot do this: run the command on a voter's machine")
     with Client.from_options(connection(home, roster)) as client:
-        yield Manager(home, client)
+        yield Manager(home, client, report)

@@ -12,12 +12,16 @@ from dataclasses import asdict, dataclass, field
 from ipaddress import ip_address
 from typing import Any, Final, Literal
 
+import msgspec
+
 from corum.common.values import value
 from corum.home import certificates, keys
 from corum.home.certificates import Authority
 from corum.home.layout import Refused
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Format 2 adds `names`. A roster without any is written as format 1, which 0.5.0 reads."""
+LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 PREFIX: Final = "_corum/"
 KEY: Final = f"{PREFIX}roster"
 PORT: Final = 2379
@@ -25,6 +29,10 @@ PORTS: Final = 4
 """For clients, peers, the member's metrics and the backup agent's metrics."""
 MACHINE_USER: Final = "corum-machine-"
 INVITED_USER: Final = "corum-invited-"
+ADOPTED_ROLE: Final = "corum-program-"
+"""Begins the role of a common name: a role of its own name may belong to other users too."""
+REMOVED_ROLE: Final = "corum-removed-"
+"""Begins an empty role that marks a user for removal, while a full cluster refuses a new roster."""
 BACKUP: Final = "backup"
 """The recipient of the secrets that stands for the backup's key."""
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
@@ -32,6 +40,18 @@ _HOST: Final = re.compile(r"(?=.{1,253}$)([a-z0-9][a-z0-9-]{0,62}\.)*[a-z][a-z0-
 
 Side = Literal["members", "clients"]
 SIDES: Final[tuple[Side, ...]] = ("members", "clients")
+
+
+def checked_host(host: str) -> str:
+    """Return an IP address or a host name in its usual spelling. Raises Refused."""
+    try:
+        address = ip_address(host)
+        if not (address.is_unspecified or "%" in host):
+            return str(address)
+    except ValueError:
+        if host.isascii() and _HOST.fullmatch(name := host.lower().removesuffix(".")):
+            return name
+    raise Refused(f"cannot connect to {host!r}: give an IP address or a name")
 
 
 @value
@@ -46,13 +66,9 @@ class Place:
     @staticmethod
     def checked(name: str | None, host: str, port: int, *, is_replica: bool = False) -> Place:
         """Validate what the user typed, and name the member by its address. Raises Refused."""
-        try:
-            address = ip_address(host)
-            is_valid, host = not (address.is_unspecified or "%" in host), str(address)
-        except ValueError:
-            is_valid = _HOST.fullmatch(host) is not None
-        if not is_valid or not 0 < port <= 65_536 - PORTS:
-            raise Refused(f"cannot connect to {host!r}, port {port}: give an IP address or a name")
+        host = checked_host(host)
+        if not 0 < port <= 65_536 - PORTS:
+            raise Refused(f"cannot use port {port} and the next three: give another --port")
         if name is None:
             name = host.replace(":", "-").strip("-")[:34] + f"-{port}" * (port != PORT)
         if not NAME.fullmatch(name):
@@ -130,6 +146,7 @@ class Program:
     lives: int
     """How often the name was added. Each time it gets another user, so old logins stay invalid."""
     issued: list[Issued]
+    """Empty for a program that has brought certificates of its own."""
 
 
 @dataclass
@@ -183,6 +200,8 @@ class Roster:
     revocation_list: str = ""
     sealed: dict[str, str] = field(default_factory=dict[str, str])
     """The secrets, encrypted for each voter's user and for `BACKUP`."""
+    names: list[str] = field(default_factory=list[str])
+    """Further names by which clients reach the members, such as a balancer's."""
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -191,6 +210,11 @@ class Roster:
 
     def at(self, place: Place) -> Machine | None:
         return next((one for one in self.machines if one.place.peer_url == place.peer_url), None)
+
+    def end(self, program: Program) -> None:
+        """Revoke a program's certificates, and forget its user."""
+        self.revoked += program.issued
+        program.user, program.issued = "", []
 
     def dismiss(self, leaving: Iterable[Machine | Invited]) -> None:
         """Remove machines and invitations, and revoke their certificates for the client port.
@@ -216,7 +240,7 @@ class Roster:
     def secrets(self, recipient: str, key: str) -> Secrets | None:
         """Decrypt the secrets, unless they are not meant for that recipient's sealing key."""
         plain = keys.unseal(key, self.sealed[recipient]) if recipient in self.sealed else None
-        return None if plain is None else Secrets(**json.loads(plain))
+        return None if plain is None else msgspec.json.decode(plain, type=Secrets)
 
     def sign_next(self, secrets: Secrets) -> bytes:
         """Become the next generation, and return its signed form."""
@@ -233,7 +257,10 @@ class Roster:
         revoked = clients.revoke(one.serial for one in self.revoked)
         self.revocation_list = b64encode(revoked).decode()
         signer = secrets.authority(self.trust["members"].current)
-        return signed("roster", {"format": FORMAT, **asdict(self)}, signer.key)
+        content = {"format": FORMAT if self.names else 1, **asdict(self)}
+        if not self.names:
+            del content["names"]
+        return signed("roster", content, signer.key)
 
     @staticmethod
     def decode(content: bytes, signers: Iterable[str] | None = None) -> Roster:
@@ -242,21 +269,12 @@ class Roster:
         Raises ValueError, Refused.
         """
         found = opened("roster", content, signers)
-        if found.pop("format") != FORMAT:
+        if found.get("format", 1) not in (1, FORMAT):
             raise Refused("a newer release has written the roster: upgrade corum")
-        found["trust"] = {side: Trust(**one) for side, one in found["trust"].items()}
-        found["machines"] = [Machine(**_with_place(one)) for one in found["machines"]]
-        found["invited"] = [Invited(**_with_place(one)) for one in found["invited"]]
-        found["revoked"] = [Issued(**one) for one in found["revoked"]]
-        found["programs"] = {
-            name: Program(one["user"], one["lives"], [Issued(**each) for each in one["issued"]])
-            for name, one in found["programs"].items()
-        }
-        return Roster(**found)
-
-
-def _with_place(fields: dict[str, Any]) -> dict[str, Any]:
-    return fields | {"place": Place(**fields["place"])}
+        try:
+            return msgspec.convert(found, Roster)
+        except msgspec.ValidationError as error:
+            raise ValueError(f"the roster is damaged: {error}") from None
 
 
 def request_key(user: str) -> str:
@@ -267,6 +285,11 @@ def request_key(user: str) -> str:
 def applied_key(user: str) -> str:
     """Return the key that holds the generation whose files a machine has written."""
     return f"{PREFIX}applied/{user}"
+
+
+def saving_key(user: str) -> str:
+    """Return the key in which a voter reports whether it can save the backup."""
+    return f"{PREFIX}saving/{user}"
 
 
 def signed(kind: str, content: dict[str, Any], key: str) -> bytes:

@@ -78,7 +78,12 @@ class Rotation:
         taken = [chain for side in SIDES for chain in roster.trust[side].trusted]
         if certificates.public_key(new.chain) in map(certificates.public_key, taken):
             raise Refused("the cluster already uses this authority's key: supply a new one")
-        require_usable(new, {host for one in roster.machines for host in one.place.hosts})
+        if certificates.is_below(trust.current, new.chain):
+            raise Refused("this authority has signed the old one, which would stay valid")
+        for chain in set(taken) - {trust.current}:
+            require_apart(new.chain, chain)
+        hosts = {host for machine in roster.machines for host in machine.place.hosts}
+        require_usable(new, hosts.union(roster.names if self._side == "clients" else ()))
         roster.trust[self._side] = Trust(trust.current, secrets.keep(new), 1)
         roster.dismiss(roster.invited)  # they name the old authority
 
@@ -97,7 +102,7 @@ class Rotation:
         return [
             name
             for name, program in sorted(programs)
-            if program.issued and all(one.authority != new for one in program.issued)
+            if program.user and all(one.authority != new for one in program.issued)
         ]
 
     def _check(self) -> None:
@@ -127,6 +132,20 @@ def _answers(url: str, ca: str, authority: Authority) -> bool:
         )
         answers = list(ask_all([url], "/version", PROBE_MS, dial, None))
     return any(answer.status == 200 for _, answer in answers)
+
+
+def require_apart(chain: str, other: str) -> None:
+    """Check that neither side's authority vouches for the other's. Raises Refused."""
+    pairs = (chain, other), (other, chain)
+    if any(certificates.is_below(*pair) for pair in pairs):
+        raise Refused(
+            "clients could act as members, or members as clients: give two authorities of which "
+            "neither has signed the other, or let corum make the members' authority"
+        )
+    if any(certificates.may_be_below(*pair) for pair in pairs):
+        raise Refused(
+            "one authority may be above the other: put all issuers up to the root into their files"
+        )
 
 
 def require_usable(authority: Authority, hosts: Iterable[str]) -> None:

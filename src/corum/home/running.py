@@ -31,7 +31,8 @@ def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
 
     Return the machine's login, and the other machines' client URLs. Raises Refused, OSError.
     """
-    settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
+    roster = contents.own_roster(home)
+    settings = contents.start_settings(home, roster)
     given = [word.lstrip("-").partition("=")[0] for word in flags if word.startswith("-")]
     found = [f"--{flag}" for flag in given if flag.startswith(FOUNDING_FLAGS)]
     found += [name for name in (*os.environ, *settings) if name.startswith(FOUNDING_VARIABLES)]
@@ -43,14 +44,12 @@ def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
     home.remove(layout.FOUNDING)
     contents.install(home, roster, time.time())
     place = contents.own_machine(home, roster).place
-    if not place.is_replica:  # a replica that `corum recover` has made a voter inherits this
+    if not place.is_replica:  # after a recovery, it may be left from when this was a replica
         os.environ.pop("ETCD_READ_REPLICA", None)
     os.environ.update(settings)
-    os.environ["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, place)
-    os.environ["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     os.environ[layout.VARIABLE] = str(home.path)  # for the restart of a damaged member
-    companions.start(home)
     login = connection(home, roster)
+    companions.start(home)
     return login, tuple(url for url in login.endpoints if url != place.client_url)
 
 

@@ -10,13 +10,17 @@ from __future__ import annotations
 import json
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from secrets import token_hex
 from typing import Final, Protocol
 
+import msgspec
+
 from corum.common.retry import Blocked
 from corum.common.textfiles import pasted
+from corum.common.values import MIB
 from corum.home import contents, layout
 from corum.home.certificates import Authority
 from corum.home.keys import sealing_key
@@ -38,7 +42,7 @@ from corum.home.roster import (
 from corum.membership import bootstrap
 
 INVITATION: Final = "corum-invitation-1:"
-INVITATION_BYTES_MAX: Final = 100_000
+INVITATION_BYTES_MAX: Final = MIB
 REFUSAL: Final = b"refused: "
 """Begins the answer with which a steward replaces a request."""
 TAKEN: Final = b"taken"
@@ -58,6 +62,10 @@ class Host(Protocol):
 
     def create_data(self, first: bootstrap.FirstList, user: str) -> None:
         """Write a founder's data, with authentication on, in place of any unfinished data."""
+        ...
+
+    def has_data(self) -> bool:
+        """Whether a member has left data where the home's settings put it."""
         ...
 
     def set_data_aside(self) -> None: ...
@@ -89,7 +97,8 @@ class Backup:
 
 
 def new_machine(place: Place, public_keys: dict[str, str], *, has_voted: bool = False) -> Machine:
-    return Machine(place, f"{MACHINE_USER}{place.name}-{token_hex(4)}", public_keys, has_voted)
+    name = place.name.replace(".", "-")  # OpenSSL takes a common name with dots for a host name
+    return Machine(place, f"{MACHINE_USER}{name}-{token_hex(4)}", public_keys, has_voted)
 
 
 def init(
@@ -98,6 +107,7 @@ def init(
     place: Place,
     supplied: Mapping[Side, Authority],
     backup: Backup | None = None,
+    names: Sequence[str] = (),
 ) -> None:
     """Found a cluster in an unused home. Raises Refused, OSError."""
     require_unused(home)
@@ -105,7 +115,7 @@ def init(
         host.claim(place)
         home.write(layout.FOUNDING, b"corum init has not finished here\n")
         machine = new_machine(place, contents.make_keys(home), has_voted=True)
-        roster, secrets = Roster(token_hex(8), {}, [machine]), Secrets()
+        roster, secrets = Roster(token_hex(8), {}, [machine], names=list(names)), Secrets()
         for side in SIDES:
             authority = supplied.get(side) or Authority.create(side, host.now_s())
             roster.trust[side] = Trust(secrets.keep(authority))
@@ -114,9 +124,10 @@ def init(
         members = {place.name: [place.peer_url]}
         first = bootstrap.static(members, roster.cluster, place.name, [place.peer_url])
         host.create_data(first, machine.user)
-        _complete(home, roster.sign_next(secrets), host.now_s())
+        complete(home, roster.sign_next(secrets), host.now_s())
     roster = contents.own_roster(home)
-    if (roster.machines[0].place, roster.store) != (place, backup.store if backup else ""):
+    wanted = place, backup.store if backup else "", list(names)
+    if (roster.machines[0].place, roster.store, roster.names) != wanted:
         raise Refused(f"`corum init` began in {home.path} with other options: repeat those")
     host.start_service()
     home.remove(layout.FOUNDING)
@@ -133,7 +144,7 @@ def require_unused(home: Home) -> None:
         )
 
 
-def _complete(home: Home, document: bytes, now_s: float) -> None:
+def complete(home: Home, document: bytes, now_s: float) -> None:
     home.write(layout.ROSTER, document)
     roster = contents.own_roster(home)
     contents.install(home, roster, now_s)
@@ -156,13 +167,13 @@ def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: fl
     secrets = backup_secrets(roster, backup_key)
     if secrets is None:
         raise Refused("the authorities in this backup are encrypted with another key")
-    _require_same_cluster(home, roster.cluster)
+    require_same_cluster(home, roster.cluster)
     if old := roster.at(place):
         place = replace(old.place, is_replica=False)
     roster.dismiss([*roster.invited, *(m for m in roster.machines if m.place.name == place.name)])
     roster.machines.insert(0, new_machine(place, contents.make_keys(home), has_voted=True))
     roster.generation += REBUILT_AHEAD
-    _complete(home, roster.sign_next(secrets), now_s)
+    complete(home, roster.sign_next(secrets), now_s)
 
 
 def backup_secrets(roster: Roster, backup_key: bytes) -> Secrets | None:
@@ -170,7 +181,7 @@ def backup_secrets(roster: Roster, backup_key: bytes) -> Secrets | None:
     return roster.secrets(BACKUP, sealing_key(pasted(backup_key)))
 
 
-def _require_same_cluster(home: Home, cluster: str) -> None:
+def require_same_cluster(home: Home, cluster: str) -> None:
     if home.has(layout.ROSTER):
         is_foreign = contents.own_roster(home).cluster != cluster
     else:
@@ -202,18 +213,19 @@ class Invitation:
         """Raises Refused."""
         if not text.strip().startswith(INVITATION):
             raise Refused("this is not an invitation: give the output of `corum invite`")
-        try:
+        with suppress(ValueError, RecursionError, msgspec.DecodeError, zlib.error):
             packed = urlsafe_b64decode(text.strip().removeprefix(INVITATION))
-            found = json.loads(zlib.decompress(packed))
-            return Invitation(**found | {"place": Place(**found["place"])})
-        except (ValueError, KeyError, TypeError, zlib.error):
-            raise Refused("the invitation is incomplete or damaged: copy all of it") from None
+            stream = zlib.decompressobj()
+            content = stream.decompress(packed, INVITATION_BYTES_MAX)
+            if stream.eof:
+                return msgspec.json.decode(content, type=Invitation)
+        raise Refused("the invitation is incomplete or damaged: copy all of it")
 
 
 class Join:
     """Makes a home for an invited machine. Its member then joins as any member without data does.
 
-    Call `attempt` until it returns.
+    Call `attempt` until it returns. The cluster's clock decides whether the invitation has expired.
     """
 
     def __init__(self, home: Home, host: Host, invitation: Invitation, mailbox: Mailbox) -> None:
@@ -222,7 +234,7 @@ class Join:
         self._host = host
         self._invitation = invitation
         self._mailbox = mailbox
-        _require_same_cluster(home, invitation.cluster)
+        require_same_cluster(home, invitation.cluster)
         self._before = contents.own_roster(home).at(invitation.place) if self._is_used() else None
         if not self._is_used():
             host.claim(invitation.place)
@@ -251,10 +263,10 @@ class Join:
         machine = self._admitted(Roster.decode(document))
         assert machine is not None
         # Under another user the machine was removed, and its member with it.
-        if home.has(layout.DATA) and (self._before is None or self._before.user != machine.user):
+        if self._host.has_data() and (self._before is None or self._before.user != machine.user):
             self._host.claim(machine.place)
             self._host.set_data_aside()
-        _complete(home, document, self._host.now_s())
+        complete(home, document, self._host.now_s())
         self._host.start_service()
 
     def _admitted(self, roster: Roster) -> Machine | None:
@@ -267,8 +279,6 @@ class Join:
 
     def _fetch(self) -> bytes:
         invitation, mailbox = self._invitation, self._mailbox
-        if self._host.now_s() > invitation.expires_s:
-            raise Refused(SPENT)
         document = mailbox.get(KEY) or b""
         try:
             roster = Roster.decode(document, invitation.signers)

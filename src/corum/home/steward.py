@@ -9,6 +9,7 @@ import os
 import sys
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -67,6 +68,8 @@ def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s:
             else:
                 _change_members(manager, asker, request)
     members = manager.client.members()
+    with suppress(errors.NO_SPACE):
+        manager.finish_removals()
     manager.change(lambda new, secrets: admissions.tend(new, secrets, members, settled, now_s))
     manager.match_users()
 

@@ -1,0 +1,103 @@
+"""The systemd service that runs the member of the default home."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from corum.common.plain_text import printable
+from corum.home import layout
+from corum.home.layout import Home, Refused
+
+LOG_LINES_MAX: Final = 100
+UNIT: Final = "corum.service"
+PLAIN_UNIT: Final = "etcd.service"
+"""The package starts this one at its installation, as a lone member on localhost."""
+PLAIN_SETTINGS: Final = Path("/etc/default/etcd")
+SYSTEMD: Final = Path("/run/systemd/system")
+
+
+class Service:
+    """The systemd service of the default home. Methods do nothing if there is none."""
+
+    def __init__(self, home: Home) -> None:
+        self.command = f"corum member run --home {shlex.quote(str(home.path))}"
+        is_possible = home.path == layout.DEFAULT and SYSTEMD.is_dir()
+        self.exists = is_possible and _systemctl("cat", UNIT).returncode == 0
+
+    def start(self) -> None:
+        """Raises Refused."""
+        self._run("enable", UNIT)
+        self._run("start", "--no-block", UNIT)
+
+    def stop(self) -> None:
+        """Raises Refused."""
+        self._run("stop", UNIT)
+
+    def retire_plain_member(self) -> None:
+        """Stop the package's own member, unless someone has configured it. Raises Refused."""
+        if self.exists and _systemctl("is-active", PLAIN_UNIT).returncode == 0:
+            lines = PLAIN_SETTINGS.read_text().splitlines() if PLAIN_SETTINGS.exists() else []
+            if any(line.strip() and not line.lstrip().startswith("#") for line in lines):
+                raise Refused(
+                    f"{PLAIN_UNIT} runs with the settings of {PLAIN_SETTINGS}. If it is not "
+                    f"needed, run `systemctl disable --now {PLAIN_UNIT}`"
+                )
+        self._run("disable", "--now", PLAIN_UNIT)
+
+    def shows(self, name: str) -> str:
+        """Return a property of the unit."""
+        shown = _systemctl("show", "--value", "-p", name, UNIT).stdout if self.exists else ""
+        return shown.strip()
+
+    def has_failed(self) -> bool:
+        return self.shows("SubState") in ("auto-restart", "failed")
+
+    def complaint(self) -> str:
+        """Return the last warning or error of the service's current or last run, or ""."""
+        if run := self.shows("InvocationID"):
+            with suppress(OSError):
+                words = "-q", "-o", "cat", "-n", str(LOG_LINES_MAX), f"_SYSTEMD_INVOCATION_ID={run}"
+                return last_complaint(_output_of("journalctl", *words).stdout)
+        return ""
+
+    def advice(self) -> str:
+        """Say why the member does not run, or how to start it."""
+        if complaint := self.complaint():
+            return f"this one logs: {complaint}"
+        return f"start this one with `{'systemctl start corum' if self.exists else self.command}`"
+
+    def _run(self, *words: str) -> None:
+        if self.exists and (done := _systemctl(*words)).returncode:
+            raise Refused(f"systemctl {' '.join(words)}: {done.stderr.strip()}")
+
+
+def last_complaint(log: str) -> str:
+    """Return a log's last error, or else its last warning. A line that is not JSON is an error."""
+    error = warning = ""
+    for line in filter(str.strip, log.splitlines()):
+        try:
+            fields = dict(json.loads(line))
+        except (ValueError, TypeError):
+            fields = {"level": "error", "msg": line.removeprefix("Error: ")}
+        parts = map(fields.get, ("msg", "error", "reason", "remedy"))
+        text = ": ".join(str(part) for part in parts if part)
+        if fields.get("level") == "warn":
+            warning = text
+        elif fields.get("level") not in ("debug", "info"):
+            error = text
+    return printable(error or warning)
+
+
+def _systemctl(*words: str) -> subprocess.CompletedProcess[str]:
+    return _output_of("systemctl", *words)
+
+
+def _output_of(*command: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
+    )

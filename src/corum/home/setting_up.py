@@ -1,0 +1,139 @@
+"""`corum init` and `corum join` on a real machine: the checks before `steps`, and the wait after.
+
+Functions raise Refused, ClientError, OSError.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import combinations
+from typing import Final
+
+from corum import Client, errors
+from corum.client.errors import Unavailable
+from corum.client.options import Options, Tls
+from corum.client.sockets import connect_error, handshake, reason
+from corum.common.retry import Blocked
+from corum.home import contents, layout, steps, stores
+from corum.home.certificates import Authority
+from corum.home.layout import Home, Refused
+from corum.home.machine import ThisMachine
+from corum.home.manager import (
+    TEMPORARY,
+    WAIT_S,
+    ClientMailbox,
+    Report,
+    connection,
+    retry,
+    temporary_login,
+)
+from corum.home.roster import KEY, Place, Side, checked_host
+from corum.home.rotation import require_apart, require_usable
+from corum.home.service import Service
+from corum.repair.admin import REVOKED
+
+START_S: Final = 5 * WAIT_S
+_SPENT_ALERTS: Final = (REVOKED, "CertificateExpired", "UnknownCA")
+"""The TLS alerts with which a member refuses an invitation that has ended."""
+
+
+def create(
+    home: Home,
+    machine: ThisMachine,
+    place: Place,
+    supplied: Mapping[Side, Authority],
+    store: str | None = None,
+    names: Sequence[str] = (),
+) -> None:
+    """Create a cluster, and start its service if there is one."""
+    with home.setting_up():
+        steps.require_unused(home)
+        names = sorted(set(map(checked_host, names)))
+        for first, second in combinations(supplied.values(), 2):
+            require_apart(first.chain, second.chain)
+        for side, authority in supplied.items():
+            require_usable(authority, {*place.hosts, *(names if side == "clients" else ())})
+        backup = None if store is None else stores.checked_backup(home, store)
+        steps.init(home, machine, place, supplied, backup, names)
+
+
+def join(home: Home, invitation: steps.Invitation, report: Report) -> None:
+    """Have the cluster admit this machine, and start its service if there is one."""
+    layout.bypass_proxy(invitation.endpoints)
+    with (
+        home.setting_up(),
+        temporary_login(invitation.ca, invitation.certificate, invitation.key) as tls,
+        Client.from_options(Options(invitation.endpoints, tls=tls)) as client,
+    ):
+        joining = steps.Join(home, ThisMachine(home), invitation, ClientMailbox(client))
+        retry(partial(_attempt, joining, invitation.endpoints, tls), report, WAIT_S)
+    if not invitation.place.is_replica:
+        try:
+            stores.make_store(home, contents.own_roster(home).store)
+        except OSError as error:
+            report(f"This machine cannot write the backup: {error}")
+
+
+def _attempt(joining: steps.Join, endpoints: Sequence[str], tls: Tls) -> None:
+    try:
+        joining.attempt()
+    except errors.AUTH_PERMISSION_DENIED:
+        raise Refused(steps.SPENT) from None
+    except Unavailable as error:
+        if any(alert in str(error) for alert in _SPENT_ALERTS):
+            raise Refused(steps.SPENT) from None
+        for url in endpoints:
+            _require_trusted(url, tls)
+        raise
+
+
+def _require_trusted(url: str, tls: Tls) -> None:
+    try:
+        handshake(url, tls).close()
+    except ssl.SSLCertVerificationError as error:
+        raise Refused(f"{url}: {reason(error)}. Compare the clocks, and invite again") from None
+    except OSError:
+        return
+
+
+def finish(home: Home, report: Report) -> bool:
+    """Wait until the service's member does its job. Return False if there is no service."""
+    service = Service(home)
+    if not service.exists:
+        return False
+    roster = contents.own_roster(home)
+    place = contents.own_machine(home, roster).place
+    own = connection(home, roster).replace(endpoints=[place.client_url])
+    try:
+        retry(partial(_require_serving, home, service, own), report, START_S)
+    except Refused as error:
+        raise Refused(
+            f"the home is complete, but its member does not serve: {error}\n"
+            "The service keeps trying: see `journalctl -u corum`"
+        ) from None
+    return True
+
+
+def _require_serving(home: Home, service: Service, own: Options) -> None:
+    machine = contents.own_machine(home, contents.own_roster(home))
+    place = machine.place
+    state = f"{place.name} is starting"
+    if not connect_error(place.client_url):
+        try:
+            if machine.has_voted or place.is_replica:
+                with Client.from_options(own) as client:
+                    if client.get(KEY):
+                        return
+            else:
+                state = (
+                    f"{place.name} does not vote yet. It catches up, or a firewall keeps the "
+                    f"others from {place.peer_url}"
+                )
+        except (*TEMPORARY, errors.AUTH_PERMISSION_DENIED) as error:
+            state = str(error)
+    has_failed, complaint = service.has_failed(), service.complaint()
+    if has_failed:
+        raise Refused(complaint or "it has exited")
+    raise Blocked(f"{state}. Its log says: {complaint}" if complaint else state)
