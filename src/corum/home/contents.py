@@ -100,7 +100,7 @@ def issue(
         return authority.issue(common_name, public, until_s, serial=serial)
     from_s = until_s - certificates.SERVER_LIFE_MAX_S
     with suppress(ValueError):  # a clock that jumps years ahead must not postpone its start
-        from_s = min(from_s, certificates.expiry_s(old) - LIFE_S)
+        from_s = min(from_s, certificates.expiry_s(old) - LIFE_S - DAY_S)
     hosts = _hosts(name, machine, roster)
     return authority.issue(common_name, public, until_s, hosts, from_s=from_s)
 
