@@ -2,11 +2,9 @@
 
 import random
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 from corum.backend.memory_backend import MemoryBackend
-from corum.daemon.memory_log import MemoryLog
 from corum.raft import (
     ConfChange,
     ConfChangeType,
@@ -29,37 +27,11 @@ from corum.server.core.request_ids import RequestIds
 from corum.server.core.state import NodeState
 from corum.server.core.tasks import NEVER
 from corum.server.drive import AHEAD_BYTES_MAX, BACKLOG_MAX, Driver
-from support.lone_node import HandClock
+from support.lone_node import HandClock, HandLog, Lone
 
 TERM = 5
 ME, LEADER, THIRD = 1, 2, 3
 COMMIT_WAIT_NS = 100
-
-
-class HandLog(MemoryLog):
-    """A log whose writes end when the test wants them to."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.open: list[int] = []
-        self.entries: list[list[Entry]] = []
-        self.states: list[Any] = []
-
-    def commits(self) -> list[int]:
-        """Commit indexes as written; 0 where the state had not changed."""
-        return [state.commit if state is not None else 0 for state in self.states]
-
-    def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
-        if sync:
-            self.open.append(token)
-        self.entries.append(entries)
-        self.states.append(state)
-        return True
-
-    def write_now(
-        self, token: int, state: HardState | None, entries: list[Entry], sync: bool
-    ) -> bool:
-        raise AssertionError("the loop of a cluster's member waits for the disk")
 
 
 class Machine:
@@ -85,9 +57,6 @@ class Machine:
     def roles_changed(self, changes: Any) -> None: ...
     def read_confirmed(self, context: bytes, index: int) -> None: ...
 
-    def send(self, messages: list[Message]) -> None:
-        self.sent += messages
-
     def changed(self, soft: Any) -> None:
         self.role = soft.role
 
@@ -100,19 +69,15 @@ class Bench:
         storage.apply_snapshot(Snapshot(1, 1, ConfState((ME, LEADER, THIRD)), b""))
         storage.set_hard_state(HardState(TERM - 1, 0, 1))
         self.log, self.machine = HandLog(), Machine()
+        self.log.is_slow = True
         config = Config(id=ME, rng=random.Random(1))
         self.raft = RawNode(config, storage)
         self.state = NodeState(self.raft, storage.snapshot(), MemoryBackend())
         machine = self.machine
-        context = SimpleNamespace(
-            raft=self.raft,
-            state=self.state,
-            ports=SimpleNamespace(log=self.log, send=machine.send),
-            config=SimpleNamespace(tick_ns=COMMIT_WAIT_NS),
-        )
-        self.driver = Driver(
-            context, storage, machine, machine, machine, machine.read_confirmed, lambda: None
-        )
+        ports = Lone(elect=False, tick_ns=COMMIT_WAIT_NS)
+        ports.log, ports.sent = self.log, machine.sent
+        context = replace(ports.node.context, raft=self.raft, state=self.state)
+        self.driver = Driver(context, storage, machine, machine, machine, machine.read_confirmed)
         self.proposals = proposals(HandClock())
 
     def turn(self, *messages: Message) -> None:
@@ -123,8 +88,12 @@ class Bench:
     def synced(self) -> None:
         """Everything under way is on the disk, and what follows from that."""
         while self.log.open:
-            self.driver.synced(self.log.open.pop(0), None, 0)
+            self.driver.synced(self.log.finish(), None, 0)
             self.turn()
+
+    def commits(self) -> list[int]:
+        """Commit indexes as written; 0 where the state had not changed."""
+        return [write.state.commit if write.state else 0 for write in self.log.writes]
 
     def append(self, index: int, count: int = 1) -> Message:
         """Entries of a leader behind `index`."""
@@ -269,11 +238,11 @@ def test_entries_that_arrive_during_a_write_are_batched() -> None:
     bench.turn(bench.append(3, 2))
     bench.turn(bench.append(5, 2))
     assert len(bench.log.open) == 1
-    bench.driver.synced(bench.log.open.pop(0), None, 0)
+    bench.driver.synced(bench.log.finish(), None, 0)
     bench.turn()
     assert answered(bench) == [3]
     assert len(bench.log.open) == 1
-    assert [e.index for e in bench.log.entries[-1]] == [4, 5, 6, 7]
+    assert [e.index for e in bench.log.writes[-1].entries] == [4, 5, 6, 7]
     bench.synced()
     assert answered(bench) == [3, 7]
 
@@ -287,26 +256,26 @@ def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
     bench.turn(bench.append(1, 2))
     bench.synced()
     bench.turn(replace(bench.append(3, 0), commit=2))
-    assert bench.log.commits() == [1]
+    assert bench.commits() == [1]
     bench.state.now_ns += COMMIT_WAIT_NS - 1
     bench.turn()
-    assert bench.log.commits() == [1]
+    assert bench.commits() == [1]
     bench.state.now_ns += 1
     assert bench.driver.due_ns == bench.state.now_ns
     bench.turn()
     assert bench.driver.due_ns == NEVER
     assert not bench.log.open
-    assert bench.log.commits() == [1, 2]
+    assert bench.commits() == [1, 2]
     assert answered(bench) == [3]
     bench.turn(bench.append(3, 2))
     bench.turn(replace(bench.append(5, 0), commit=3))
     bench.turn(bench.append(5, 2))
     assert len(bench.log.open) == 1
     assert answered(bench) == [3]
-    bench.driver.synced(bench.log.open.pop(0), None, 0)
+    bench.driver.synced(bench.log.finish(), None, 0)
     bench.turn()
     assert answered(bench) == [3, 5]
-    assert bench.log.commits()[-1] == 3
+    assert bench.commits()[-1] == 3
 
 
 def test_a_lost_acknowledgement_is_sent_again() -> None:
@@ -339,10 +308,10 @@ def test_a_vote_is_durable_before_it_is_sent() -> None:
     )
     bench.turn(vote)
     assert MessageType.VOTE_RESP not in kinds(bench.machine.sent)
-    bench.driver.synced(bench.log.open.pop(0), None, 0)
+    bench.driver.synced(bench.log.finish(), None, 0)
     bench.turn()
     assert MessageType.VOTE_RESP not in kinds(bench.machine.sent)
-    state = bench.log.states[-1]
+    state = bench.log.writes[-1].state
     assert state is not None
     assert (state.term, state.vote) == (TERM + 1, THIRD)
     bench.synced()
@@ -450,7 +419,7 @@ def test_a_snapshots_hard_state_is_written_after_its_record() -> None:
     any restart (seeds 3/60180 and 3/60053).
     """
     bench = Bench()
-    story = bench.machine.story = bench.log.states
+    story = bench.machine.story = bench.log.writes
     bench.turn(bench.append(1, count=2))
     bench.turn(bench.append(3, count=2))  # waits for the write of the first two
     snapshot = Snapshot(9, TERM, ConfState((ME, LEADER, THIRD)), b"")
@@ -459,9 +428,9 @@ def test_a_snapshots_hard_state_is_written_after_its_record() -> None:
     )
     bench.synced()
     at = story.index(snapshot)
-    assert [state.commit for state in story[:at] if state is not None] == [1]
-    assert [state.commit for state in story[at + 1 :] if state is not None] == [9]
-    assert bench.machine.installed_behind == [len(bench.log.states)]
+    assert [write.state.commit for write in story[:at] if write.state] == [1]
+    assert [write.state.commit for write in story[at + 1 :] if write.state] == [9]
+    assert bench.machine.installed_behind == [len(bench.log.writes)]
 
 
 def test_a_new_leader_holds_a_membership_change_until_raft_can_accept_it() -> None:
@@ -474,4 +443,4 @@ def test_a_new_leader_holds_a_membership_change_until_raft_can_accept_it() -> No
     assert bench.proposals.forwarded
     bench.state.applied(2, TERM)
     bench.turn()
-    assert bench.log.entries[-1][0].data == data
+    assert bench.log.writes[-1].entries[0].data == data

@@ -1,49 +1,65 @@
-"""Which messages of other members go to Raft at once, which join a batch, and which are dropped."""
-
-from __future__ import annotations
-
-from unittest.mock import Mock
+"""What a member does with the messages of others."""
 
 import pytest
 
-from corum.raft import Entry, Message, MessageType, RaftError
-from corum.server.inbox import Inbox
-from support.stage import ME, Stage
-
-pytestmark = pytest.mark.interpreted
-ENTRIES = [Entry(data=b"x")]
-PROPOSAL, APPEND = (Message(kind, entries=ENTRIES) for kind in (MessageType.PROP, MessageType.APP))
-HEARTBEAT = Message(MessageType.HEARTBEAT)
+from corum.raft import Message, MessageType
+from corum.server.core import proposals
+from corum.server.policies import CLUSTER, KV, MAINTENANCE
+from server.nodes import Nodes
+from server.services.members import begin
 
 
 @pytest.mark.parametrize(
-    ("message", "leader", "facts", "route"),
+    "invalid",
     [
-        (PROPOSAL, ME, {}, "forward check_queued"),
-        (PROPOSAL, 0, {"drops_entries": True}, "forward check_queued"),
-        (PROPOSAL, 2, {}, "step"),
-        (PROPOSAL, ME, {"forward.return_value": False}, "forward step"),
-        (Message(MessageType.PROP), ME, {}, "step"),
-        (Message(MessageType.PROP, term=3, entries=ENTRIES), ME, {}, "step"),
-        (APPEND, 0, {}, "step"),
-        (APPEND, 2, {"drops_entries": True}, ""),
-        (HEARTBEAT, 2, {"drops_entries": True}, "step join"),
-        (HEARTBEAT, 2, {"step.side_effect": RaftError()}, "step"),
+        Message(MessageType.APP_RESP, to=1, sender=9, term=2),
+        Message(MessageType.HEARTBEAT, to=1, sender=2),
+        Message(MessageType.PROP, to=1, sender=2),
     ],
+    ids=["from a stranger", "without a term", "an empty proposal"],
 )
-def test_the_route_of_a_message(message: Message, leader: int, facts: dict, route: str) -> None:
-    stage = Stage()
-    stage.raft = parts = Mock(
-        leader=leader, is_leader=leader == ME, **{"drops_entries": False} | facts
-    )
-    Inbox(stage, parts, parts, parts, parts).receive([message, message])
-    assert [name for name, _, _ in parts.mock_calls] == route.split() * 2
+def test_an_invalid_message_does_not_harm_those_behind_it(invalid: Message) -> None:
+    nodes = Nodes()
+    begin(nodes[2], KV + "Put", key=b"k", value=b"v")
+    nodes[1].turn(0, lambda: nodes[1].node.inbox.receive([invalid, nodes[2].sent.pop()]))
+    nodes.deliver()
+    assert nodes.value(1) == b"v"
 
 
-@pytest.mark.parametrize(("beyond", "is_noted"), [(0, False), (1, True)])
-def test_a_commit_index_beyond_the_entries_shows_a_lag(beyond: int, is_noted: bool) -> None:
-    stage, commit = Stage().set(leader_committed=0), 7 + len(ENTRIES) + beyond
-    stage.raft = parts = Mock(leader=2, is_leader=False, drops_entries=True)
-    message = Message(MessageType.APP, index=7, entries=ENTRIES, commit=commit)
-    Inbox(stage, parts, parts, parts, parts).receive([message])
-    assert stage.state.leader_committed == commit * is_noted
+def test_a_former_leader_passes_a_late_proposal_on() -> None:
+    nodes = Nodes()
+    begin(nodes[3], KV + "Put", key=b"k", value=b"v")
+    late = nodes[3].sent.pop()
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
+    nodes.receive(late)
+    nodes.deliver()
+    assert nodes.value(2) == b"v"
+
+
+def test_a_proposal_that_finds_the_leaders_queue_full_is_not_lost(monkeypatch) -> None:
+    monkeypatch.setattr(proposals, "FORWARDED_BYTES_MAX", 1)
+    assert Nodes().put(2)().header.revision == 2
+
+
+@pytest.mark.parametrize("through", [1, 3])
+def test_the_removal_of_the_leader_costs_no_election_timeout(through: int) -> None:
+    nodes = Nodes(strict_reconfig=False)
+    nodes.ask(through, CLUSTER + "MemberRemove", ID=1)
+    nodes.run(300)
+    assert sorted(nodes[3].node.members.by_id) == [2, 3]
+    assert nodes.put(3)().header.revision == 2
+
+
+def test_a_follower_knows_that_it_is_behind_while_it_gets_old_entries() -> None:
+    nodes = Nodes()
+    state = nodes[3].node.state
+    nodes.cut_off(3)
+    last = state.committed
+    for _ in range(3):
+        nodes.put(1, bytes(700_000))
+    nodes.loses = lambda message: message.to == 3 and bool(message.entries) and message.index > last
+    nodes.run(300)
+    assert (state.applied_index > last, state.is_caught_up) == (True, False)
+    nodes.cut_off()
+    nodes.run(300)
+    assert state.is_caught_up

@@ -2,8 +2,8 @@
 
 import random
 from collections import deque
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
 
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
@@ -12,9 +12,9 @@ from corum.daemon import boot
 from corum.daemon.memory_log import MemoryLog
 from corum.pb import rpc
 from corum.pb.codec.requests import delete_of, plan_of, put_of
-from corum.raft import Config, Message, RawNode, Snapshot
+from corum.raft import Config, Entry, HardState, Message, RawNode, Snapshot
 from corum.server.core.outbox import whole
-from corum.server.core.peering import NoPeers, Peering
+from corum.server.core.peering import Headers, NoPeers, Peering
 from corum.server.core.ports import NodeConfig
 from corum.server.node import Node
 from corum.telemetry.metrics import Metrics
@@ -65,6 +65,98 @@ class HandJobs:
         return count
 
 
+class Write(NamedTuple):
+    token: int
+    state: HardState | None
+    entries: list[Entry]
+    sync: bool
+
+
+class HandLog(MemoryLog):
+    """Keeps its writes. While it `is_slow`, those with a sync last until `finish`."""
+
+    def __init__(self) -> None:
+        self.is_slow = False
+        self.writes: list[Write] = []
+        self.open: deque[int] = deque()
+
+    @property
+    def in_flight(self) -> bool:
+        return bool(self.open)
+
+    @property
+    def idle(self) -> bool:
+        return self.ready and not self.open
+
+    @property
+    def prompt(self) -> bool:
+        return self.idle and not self.is_slow
+
+    def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
+        self.writes.append(Write(token, state, entries, sync))
+        if self.is_slow and sync:
+            self.open.append(token)
+        return token in self.open
+
+    def write_now(
+        self, token: int, state: HardState | None, entries: list[Entry], sync: bool
+    ) -> bool:
+        assert not (self.is_slow and sync), "the loop waits for a slow disk"
+        return not self.write(token, state, entries, sync)
+
+    def finish(self) -> int:
+        """End the oldest write, and return its token."""
+        self.finished_total += 1
+        return self.open.popleft()
+
+
+class Post(NamedTuple):
+    member: int
+    path: str
+    headers: Headers
+    body: bytes
+    timeout_ms: int
+    done: Callable[[int, bytes], None]
+    verb: str
+
+
+class HandPeers(NoPeers):
+    """Collects the requests to other members, and knows what the test says about those."""
+
+    def __init__(self, reachable: Iterable[int] = ()) -> None:
+        super().__init__()
+        self.posts: list[Post] = []
+        self.since = dict.fromkeys(reachable, 1)
+        """When each reachable member was connected."""
+        self.versions: list[str] | None = []
+
+    def post(
+        self,
+        member: int,
+        path: str,
+        headers: Headers,
+        body: bytes,
+        timeout_ms: int,
+        done: Callable[[int, bytes], None],
+        *,
+        verb: str = "POST",
+    ) -> None:
+        self.posts.append(Post(member, path, headers, body, timeout_ms, done, verb))
+
+    def answer(self, *responses: tuple[int, bytes]) -> list[Post]:
+        """Give each open request its (status, body), and return the requests."""
+        posts, self.posts = self.posts, []
+        for post, response in zip(posts, responses, strict=True):
+            post.done(*response)
+        return posts
+
+    def active_since(self, member: int) -> int:
+        return self.since.get(member, 0)
+
+    def versions_of_others(self) -> list[str] | None:
+        return self.versions
+
+
 class Wire:
     """Records the node's responses."""
 
@@ -72,6 +164,7 @@ class Wire:
         self.replies: dict[int, bytes] = {}
         self.failures: dict[int, tuple[int, str]] = {}
         self.sent: list[tuple[int, bytes]] = []
+        self.pages: list[tuple[int, int, bytes, bytes]] = []
         self.tracked: dict[int, Any] = {}
         self.unread: set[int] = set()
         """Calls whose client does not read the answer."""
@@ -94,6 +187,9 @@ class Wire:
     def reply(self, batch: Any) -> None:
         self.replies.update({call: whole(message) for call, message in batch})
 
+    def http_replies(self, batch: Any) -> None:
+        self.pages += batch
+
     def fail(self, batch: Any) -> None:
         self.failures.update({call: (code, text) for call, code, text in batch})
 
@@ -112,24 +208,30 @@ class Lone:
     """A single node, and the `Ports` that it runs on."""
 
     def __init__(
-        self, *, elect: bool = True, log: Any = None, backend: Any = None, **options: Any
+        self,
+        *,
+        elect: bool = True,
+        log: Any = None,
+        backend: Any = None,
+        booted: boot.Booted | None = None,
+        **options: Any,
     ) -> None:
         self.transport = Wire()
         self.jobs = HandJobs()
         self.log = log or MemoryLog()
-        self.rng = self.secrets = random.Random(1)
+        self.rng = self.secrets = random.Random(booted.members.local if booted else 1)
         self.lines: list[str] = []
         self.sent: list[Message] = []
         self.published_count = 0
-        self.was_removed = False
+        self.was_removed = self.sends_clients_away = self.holds_new_clients = False
         self.failure: BaseException | None = None
         self.now_ns = 0
         self.wall_offset_ns = 0
         self._call = 0
         self.disk = MemoryDisk()
         first = boot.new_members({"default": [PEER]}, "etcd-cluster", "default", [PEER])
-        booted = boot.in_memory(first)
-        raft = RawNode(Config(id=first.local, rng=self.rng), booted.storage)
+        booted = booted or boot.in_memory(first)
+        raft = RawNode(Config(id=booted.members.local, rng=self.rng), booted.storage)
         config = NodeConfig(**{"client_urls": ("http://127.0.0.1:2379",), **options})
         self.backend = backend or MemoryBackend(self.disk, thresholds=config.thresholds)
         self.metrics = Metrics()
@@ -192,7 +294,12 @@ class Lone:
     def members_changed(self) -> None: ...
     def note_damage(self, error: BaseException) -> None: ...
     def leaderless(self) -> None: ...
-    def replica_lags(self, lags: bool) -> None: ...
+
+    def replica_lags(self, lags: bool) -> None:
+        self.sends_clients_away = lags
+
+    def hold_new_clients(self, is_held: bool) -> None:
+        self.holds_new_clients = is_held
 
     def bug(self, where: str, error: Exception) -> None:
         raise error

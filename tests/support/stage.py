@@ -1,104 +1,95 @@
 """The surroundings of one part of a node, for tests of its limits to the nanosecond.
 
-A `Stage` is the part's context and its ports. The test sets the state, moves the clock, answers for
-the other members, and reads the log. Compiled classes refuse such stand-ins, so mark these tests
-`interpreted`.
+A `Stage` is the part's context and its ports. The state, Raft, the backend and the queues are real,
+but nothing drives them: the test sets the state, moves the clock and answers for the other members.
+Compiled classes refuse a stage, so mark these tests `interpreted`.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable
-from types import SimpleNamespace
-from typing import Any, NamedTuple
-from unittest.mock import Mock
+from collections.abc import Iterable
+from functools import cached_property
+from typing import Any
 
+from corum import errors
+from corum.backend.memory_backend import MemoryBackend
 from corum.common.values import NS_PER_S
+from corum.daemon.memory_log import MemoryLog
 from corum.membership.members import Member, Members
+from corum.raft import Config, ConfState, HardState, MemoryStorage, RawNode, Snapshot
+from corum.server.core.context import NodeContext
+from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Outbox
-from corum.server.core.ports import NodeConfig
+from corum.server.core.ports import NodeConfig, Ports
+from corum.server.core.proposals import Proposals, Waiter
+from corum.server.core.request_ids import RequestIds
+from corum.server.core.state import NodeState
 from corum.server.core.streams import Streams
+from corum.server.core.tasks import NEVER
 from corum.telemetry.metrics import Metrics
-from support.lone_node import UNIX_NS, HandJobs
+from support.lone_node import UNIX_NS, HandJobs, HandPeers, Wire
+from support.stand_ins import stand_in
 
 CLUSTER, ME = 0xC1, 1
 SECOND = NS_PER_S
 
 
-class Post(NamedTuple):
-    member: int
-    path: str
-    headers: list[tuple[str, str]]
-    body: bytes
-    timeout_ms: int
-    done: Callable[[int, bytes], None]
-    verb: str
-
-
-class Peers:
-    """Collects the requests to other members, and knows what the test says about those."""
-
-    def __init__(self) -> None:
-        self.posts: list[Post] = []
-        self.since: dict[int, int] = {}
-        """When each reachable member was connected."""
-        self.versions: list[str] | None = []
-
-    def post(self, *arguments: Any, verb: str = "POST") -> None:
-        self.posts.append(Post(*arguments, verb))
-
-    def answer(self, *responses: tuple[int, bytes]) -> list[Post]:
-        """Give each open request its (status, body), and return the requests."""
-        posts, self.posts = self.posts, []
-        for post, response in zip(posts, responses, strict=True):
-            post.done(*response)
-        return posts
-
-    def active_since(self, member: int) -> int:
-        return self.since.get(member, 0)
-
-    def versions_of_others(self) -> list[str] | None:
-        return self.versions
-
-    def go_versions(self) -> list[str]:
-        return []
-
-
 class Stage:
-    """By default the member leads three voters, with the ids 1 to 3, at time 0."""
+    """By default the member leads the voters 1 to 3 in term 2, and has applied 10 entries."""
+
+    is_replica = NodeContext.is_replica
 
     def __init__(self, voters: int = 3, learners: Iterable[int] = (), **options: Any) -> None:
-        self.config = NodeConfig(**options)
-        everybody = {one: one in learners for one in {*range(1, voters + 1), *learners}}
+        self._other_ports = stand_in(Ports)
+        self.config = config = NodeConfig(**options)
+        roles = ConfState(tuple({*range(1, voters + 1)} - {*learners}), tuple(learners))
         listed = [
-            Member(one, [f"http://{one}"], flag, f"m{one}") for one, flag in everybody.items()
+            Member(member, [f"http://{member}"], member in roles.learners, f"m{member}")
+            for member in sorted([*roles.voters, *roles.learners])
         ]
         self.members = Members(CLUSTER, ME, listed)
-        self.state = SimpleNamespace(
-            now_ns=0, leader=ME, is_leader=True, leader_since_ns=0, term=2, published=True
-        )
-        self.set(stopping=False, replaying=False, log_full=False, backend_full=False)
-        self.set(is_behind=False, is_silent=False, votes_alone=voters == 1, apply_gap=0)
-        self.set(applied_index=10, applied_term=2, committed=10, consistent_index=0)
-        self.set(awaits_compaction=False, unapplied_bytes=0)
-        self.raft: Any = SimpleNamespace(id=ME)
-        self.backend: Any = SimpleNamespace(damage=None)
-        self.out, self.streams, self.peers, self.jobs = Outbox(), Streams(), Peers(), HandJobs()
         self.ports, self.rng, self.secrets = self, random.Random(1), random.Random(1)
-        self.told = Mock()
-        """Gets the calls of all other ports, such as `fatal`."""
+        self.storage = storage = MemoryStorage()
+        storage.apply_snapshot(Snapshot(10, 2, roles, b""))
+        storage.set_hard_state(HardState(2, 0, 10))
+        self.raft = RawNode(Config(id=ME, rng=self.rng), storage)
+        self.backend: Any = MemoryBackend()
+        self.state = NodeState(self.raft, storage.snapshot(), self.backend)
+        self.set(leader=2 if ME in roles.learners else ME, published=True)
+        self.proposals = Proposals(
+            self.state, RequestIds(ME, 0), config.request_bytes_max, config.timeout_ns
+        )
+        self.reads = Reads(config.timeout_ns)
+        self.out, self.streams, self.transport = Outbox(), Streams(), Wire()
+        self.peers, self.jobs, self.log = HandPeers(), HandJobs(), MemoryLog()
         self.fields: dict[str, Any] = {}
         """Those of the latest log line."""
         self._lines: list[str] = []
 
     def __getattr__(self, name: str) -> Any:
-        if name == "metrics":  # few tests need them, and they take long to create
-            self.metrics = Metrics()
-            return self.metrics
-        return getattr(self.told, name)
+        """Return a stand-in for another method of `Ports`, such as `fatal`."""
+        return getattr(self._other_ports, name)
+
+    @cached_property
+    def metrics(self) -> Metrics:
+        return Metrics()
 
     def set(self, **facts: Any) -> Stage:
-        vars(self.state).update(facts)
+        """Set fields of the state. `leader`, `term` and `committed` go through Raft."""
+        raft = self.raft.raft
+        leader, term = facts.pop("leader", raft.leader), facts.pop("term", raft.term)
+        if (leader, term) != (raft.leader, raft.term):
+            if leader == ME:
+                raft.become_follower(term - 1, 0)
+                raft.become_candidate()
+                raft.become_leader()
+            else:
+                raft.become_follower(term, leader)
+            self.state.follow(raft.soft_state())
+        raft.log.committed = facts.pop("committed", raft.log.committed)
+        for name, fact in facts.items():
+            setattr(self.state, name, fact)
         return self
 
     def tick(self, part: Any, *times_ns: int) -> None:
@@ -108,8 +99,26 @@ class Stage:
     def step(self, part: Any, now_ns: int | None = None) -> None:
         """Run the part's task, whether or not it has asked for that."""
         self.state.now_ns = self.state.now_ns if now_ns is None else now_ns
-        part.task.is_ready, part.task.due_ns = False, 1 << 61
+        part.task.is_ready, part.task.due_ns = False, NEVER
         part.task.run(self.state.now_ns)
+
+    def proposed(self) -> list[Waiter]:
+        """Return the proposals since the last call."""
+        return self.proposals.drop_all()
+
+    def confirm_reads(self) -> int:
+        """Give the waiting reads their read index, and return their number."""
+        if context := self.reads.begin_round(self.state.now_ns):
+            self.reads.confirmed(context, self.state.applied_index)
+        ready = self.reads.ready(self.state.applied_index)
+        for serve, *arguments in ready:
+            serve(*arguments)
+        return len(ready)
+
+    def time_out_reads(self) -> None:
+        self.reads.begin_round(self.state.now_ns)
+        for _, call, _, _ in self.reads.overdue(NEVER):
+            self.out.refuse(call, errors.TIMEOUT())
 
     def said(self) -> list[str]:
         """Return the messages that were logged since the last call."""
@@ -121,9 +130,6 @@ class Stage:
         failures, self.out.failures = self.out.failures, []
         return [(call, text) for call, _, text in failures]
 
-    def is_replica(self) -> bool:
-        return self.config.is_replica and self.members.is_learner
-
     def logger(self, level: str, message: str, /, **fields: Any) -> None:
         self._lines.append(message)
         self.fields = fields
@@ -133,10 +139,3 @@ class Stage:
 
     def unix_time_ns(self) -> int:
         return UNIX_NS + self.state.now_ns
-
-
-def taken(method: Mock) -> list[tuple[Any, ...]]:
-    """Return the positional arguments of the calls of a mock since the last look."""
-    calls = [call.args for call in method.call_args_list]
-    method.reset_mock()
-    return calls

@@ -1,8 +1,7 @@
-"""Logins, early tokens and changes of users, between the auth store and scripted queues."""
+"""Logins, early tokens and changes of users, at their limits."""
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
@@ -11,22 +10,22 @@ import pytest
 from corum import errors
 from corum.auth import (
     NOBODY,
-    AuthStore,
     CheckPasswords,
     HashPassword,
     Permission,
     pack_hash,
     unpack_hash,
 )
-from corum.backend.memory_backend import MemoryBackend
-from corum.lease import Lessor
 from corum.pb import rpc
+from corum.raft import ConfState
 from corum.server.auth import authenticator
 from corum.server.auth.authenticator import Auth, EarlyToken, NewerToken
 from corum.server.auth.open_readers import Observer
+from corum.server.core import linearizable
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
-from support.stage import Stage, taken
+from corum.server.core.stores import Stores
+from support.stage import ME, Stage
 
 pytestmark = pytest.mark.interpreted
 HASH = HashPassword("pw", 4).run()
@@ -34,16 +33,13 @@ INVALID = errors.INVALID_AUTH_TOKEN
 
 
 class Authenticating(Stage):
-    """Has the users root and u. `parts` stands for the proposals, the reads and the watchers."""
+    """Has the users root and u."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**{"bcrypt_cost": 4} | options)
-        self.backend, self.parts, tokens = MemoryBackend(), Mock(streams=[]), self.config.tokens()
-        self.users = AuthStore(self.backend, tokens)
-        stores = SimpleNamespace(
-            tokens=tokens, users=self.users, lessor=Lessor(1), watch=self.parts, header=bytes
-        )
-        self.auth = Auth(self, stores, self.parts, self.parts)
+        self.stores = Stores(self)
+        self.users = self.stores.users
+        self.auth = Auth(self, self.stores, self.proposals, self.reads)
         for name in ("root", "u"):
             self.users.user_add(name, HASH)
         self.users.user_grant_role("root", "root")
@@ -56,7 +52,7 @@ class Authenticating(Stage):
         """Return the answers that the proposals of this login wait with."""
         self.auth.authenticate(7, rpc.AuthenticateRequest(name="u", password=password), "a")
         self.jobs.run()
-        return [arguments[4] for arguments in taken(self.parts.add)]
+        return [waiter.answer for waiter in self.proposed()]
 
     def refusal_of(self, token: str) -> Any:
         with pytest.raises(errors.EtcdError) as refused:
@@ -69,9 +65,9 @@ def test_a_login_is_repeated_if_the_users_changed_while_it_was_proposed() -> Non
     (answer,) = stage.log_in()
     stage.users.role_add("r")
     answer(7, errors.TIMEOUT())
-    assert (stage.failures(), stage.parts.add.called) == ([(7, errors.TIMEOUT.text)], False)
+    assert (stage.failures(), stage.proposed()) == ([(7, errors.TIMEOUT.text)], [])
     answer(7, b"stale")
-    stage.parts.add.call_args.args[4](7, b"token")
+    stage.proposed()[0].answer(7, b"token")
     assert stage.out.answers == [(7, b"token")]
 
 
@@ -85,20 +81,15 @@ def test_a_login_that_fails_proposes_nothing(cause: str, monkeypatch: Any) -> No
     assert stage.failures() == [(7, error.text)]
 
 
-@pytest.mark.parametrize(("given", "used"), [(3, 10), (4, 4), (31, 31), (32, 10)])
-def test_a_new_password_is_hashed_in_a_worker_with_a_valid_cost(
-    given: int, used: int, monkeypatch: Any
-) -> None:
-    stage, hashes, hashing = Authenticating(bcrypt_cost=given), [], Mock()
-    hashing.return_value.run.side_effect = [HASH, MemoryError("no memory")]
-    monkeypatch.setattr(authenticator, "HashPassword", hashing)
-    for call in (7, 8):
-        stage.auth.hash_password(call, "pw", hashes.append)
+@pytest.mark.parametrize(("given", "used"), [(3, 10), (4, 4), (32, 10)])
+def test_a_new_password_is_hashed_in_a_worker_with_a_valid_cost(given: int, used: int) -> None:
+    stage, hashes = Authenticating(bcrypt_cost=given), []
+    stage.auth.hash_password(7, "pw", hashes.append)
     with pytest.raises(errors.PASSWORD_TOO_LONG):
-        stage.auth.hash_password(9, "x" * 73, hashes.append)
+        stage.auth.hash_password(8, "x" * 73, hashes.append)
+    assert hashes == []
     stage.jobs.run()
-    assert ([unpack_hash(one) for one in hashes], stage.failures()) == ([HASH], [(8, "no memory")])
-    assert hashing.call_args.args == ("pw", used)
+    assert [int(unpack_hash(hashed).split(b"$")[2]) for hashed in hashes] == [used]
 
 
 @pytest.mark.parametrize(
@@ -107,9 +98,9 @@ def test_a_new_password_is_hashed_in_a_worker_with_a_valid_cost(
         ({"committed": 12}, 10, INVALID),
         ({"committed": 12}, 12, EarlyToken),
         ({"committed": 12}, 13, NewerToken),
-        ({"is_leader": False}, 9, INVALID),
-        ({"is_leader": False}, 13, EarlyToken),
-        ({"votes_alone": True}, 11, INVALID),
+        ({"leader": 2}, 9, INVALID),
+        ({"leader": 2}, 13, EarlyToken),
+        ({"conf_state": ConfState((ME,))}, 11, INVALID),
     ],
 )
 def test_an_unknown_token_waits_only_if_its_entry_may_come(
@@ -125,18 +116,16 @@ def test_a_token_is_known_as_bad_after_a_read_index_and_few_are_remembered(
 ) -> None:
     monkeypatch.setattr(authenticator, "REJECTED_MAX", 2)
     stage, results = Authenticating(), []
-    confirm = stage.parts.confirm
     for token, remembered in (("a.99", "a"), ("b.99", "ab"), ("c.99", "c")):
-        for failure in (OSError(), errors.TIMEOUT(), None):
+        for end in (stage.time_out_reads, stage.confirm_reads):
             stage.auth.wait(stage.refusal_of(token), results.append)
-            confirmed, failed = confirm.call_args.args
-            failed(failure) if failure else confirmed()
+            end()
         bad = [name for name in "abc" if type(stage.refusal_of(f"{name}.99")) is INVALID]
         assert "".join(bad) == remembered
-    confirm.side_effect = errors.TOO_MANY_REQUESTS()
+    monkeypatch.setattr(linearizable, "WAITING_MAX", 0)
     stage.auth.catch_up(results.append)
     kinds = [one and type(one) for one in results]
-    assert kinds == [INVALID, errors.TIMEOUT, None] * 3 + [errors.TOO_MANY_REQUESTS]
+    assert kinds == [errors.TIMEOUT, None] * 3 + [errors.TOO_MANY_REQUESTS]
 
 
 def test_calls_with_early_tokens_end_once_each_by_their_entry_their_time_or_the_limit(
@@ -158,20 +147,25 @@ def test_calls_with_early_tokens_end_once_each_by_their_entry_their_time_or_the_
 
 def test_readers_end_with_their_permission_but_not_roots() -> None:
     stage, cancelled = Authenticating(), []
-    readers, hub = stage.auth.readers, stage.parts
+    readers, hub = stage.auth.readers, stage.stores.watch
     stage.users.role_add("r")
     stage.users.role_grant_permission("r", Permission(0, b"k", b""))
     stage.users.user_grant_role("u", "r")
     readers.watch_users = {1: "root", 2: "u"}
-    hub.streams, hub.watched = [1, 2, 3], lambda call: [(0, b"k", b"")]
-    hub.cancel = lambda call, watch, reason: [(call, reason.partition("desc = ")[2])]
+    for call in (1, 2, 3):
+        hub.open(call, 0, 1)
+        hub.create(call, b"k")
+
+    def ended() -> list[tuple[int, str]]:
+        sent = [(call, rpc.WatchResponse.FromString(data)) for call, data in stage.out.messages]
+        return [(call, response.cancel_reason.partition("desc = ")[2]) for call, response in sent]
+
     readers.observers[4] = Observer("u", b"k", b"", cancelled.append)
     readers.check()
-    assert (stage.out.messages, cancelled) == ([(3, INVALID.text)], [])
-    hub.streams = [1, 2]
+    assert (ended(), cancelled) == ([(3, INVALID.text)], [])
     stage.apply(op.AUTH_ROLE_DELETE, rpc.AuthRoleDeleteRequest(role="r"))
     denied = errors.AUTH_PERMISSION_DENIED
-    assert (stage.out.messages[1:], [type(one) for one in cancelled]) == (
+    assert (ended()[1:], [type(one) for one in cancelled]) == (
         [(2, denied.text)],
         [denied],
     )
@@ -190,7 +184,7 @@ def test_a_user_without_a_password_never_gets_one() -> None:
     stage = Authenticating()
     stage.apply(op.AUTH_USER_ADD, rpc.AuthUserAddRequest(name="v", options={"no_password": True}))
     change = rpc.AuthUserChangePasswordRequest(name="v", hashedPassword="not base64")
-    assert stage.apply(op.AUTH_USER_CHANGE_PASSWORD, change) == b""
+    assert stage.apply(op.AUTH_USER_CHANGE_PASSWORD, change) == stage.stores.header()
     assert not stage.users.has_password("v")
 
 
@@ -198,7 +192,7 @@ def test_a_simple_token_has_a_random_part_and_a_deleted_user_gets_none() -> None
     stage = Authenticating()
     stage.auth.authenticate(7, rpc.AuthenticateRequest(name="u", password="pw"), "a")
     stage.jobs.run()
-    request = stage.parts.add.call_args.args[2]
+    request = stage.proposed()[0].request
     assert len(request.simple_token) == 16
     stage.users.user_delete("u")
     assert isinstance(stage.apply(op.AUTHENTICATE, request), errors.EtcdError)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from corum import errors
-from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission
+from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission, SimpleTokens
 from corum.backend.memory_backend import MemoryBackend
 from corum.common.values import LeaseId
 from corum.lease import Lessor
@@ -31,8 +30,7 @@ class Users:
     """An authorizer with real users; meta holds the caller's name, None for nobody."""
 
     def __init__(self) -> None:
-        tokens = SimpleNamespace(forget_user=lambda user: None, forget_all=lambda: None)
-        self.store = AuthStore(MemoryBackend(), tokens)
+        self.store = AuthStore(MemoryBackend(), SimpleTokens())
         self.lessor = Lessor(1)
         self.refused: list[tuple[Any, str]] = []
         self.authorizer = Authorizer(self.store, self.lessor, self.who, self.refuse)

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import errors
+from corum.auth import CheckPasswords
 from corum.auth.password_cache import PasswordCache
 from corum.server.auth import logins
 from corum.server.auth.logins import DELAY_NS, FORGET_NS, LINES_MAX, LINES_NS, LoginAttempt, Logins
 from support.stage import SECOND, Stage
+from support.stand_ins import stand_in
 
 pytestmark = pytest.mark.interpreted
 MORE, INVALID = "more failed logins than are logged", "invalid authentication was requested"
@@ -27,7 +28,7 @@ class Guessing(Stage):
         self.answered: list[str] = []
 
     def ask(self, user: str, password: str = "wrong", address: str = "a", **options: Any) -> None:
-        check = Mock(password=password, password_hashes=())
+        check = stand_in(CheckPasswords, password=password, password_hashes=())
         check.run = lambda: frozenset([b"hash"] * (password == "right"))
         who = LoginAttempt(user, address)
         self.part.check(who, check, lambda _: self.answered.append(user), **options)

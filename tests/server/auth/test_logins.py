@@ -10,7 +10,6 @@ from queue import SimpleQueue
 from threading import Barrier
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -21,7 +20,9 @@ from corum.common import system
 from corum.daemon.jobs import Jobs
 from corum.server.auth import logins
 from corum.server.auth.logins import LoginAttempt
+from corum.server.core.ports import Ports
 from support.lone_node import HandClock, Lone
+from support.stand_ins import stand_in
 from support.talk import Talk
 
 ROOT, USER = LoginAttempt("root", "10.0.0.1"), LoginAttempt("u", "10.0.0.1")
@@ -189,9 +190,9 @@ def test_passwords_are_checked_on_all_cores(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(system, "usable_cpus", lambda: 6)
     posted, together = SimpleQueue(), Barrier(6, timeout=10)
     with closing(Jobs(SimpleNamespace(post=posted.put), "test")) as jobs:
-        checks = logins.Logins(HandClock(), jobs, Mock(), PasswordCache(b"key", 0))
+        checks = logins.Logins(HandClock(), jobs, stand_in(Ports).logger, PasswordCache(b"key", 0))
         for number in range(6):
-            checks.start(LoginAttempt(f"user{number}", "10.0.0.1"), together.wait, Mock())
+            checks.start(LoginAttempt(f"user{number}", "10.0.0.1"), together.wait, print)
         assert {posted.get()[1] for _ in range(6)} == set(range(6))
 
 

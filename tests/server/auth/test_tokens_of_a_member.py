@@ -3,76 +3,49 @@ arrives before its entry is applied."""
 
 from __future__ import annotations
 
-import random
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from corum import errors
-from corum.auth import NOBODY, AuthStore, Identity, JwtTokens, SimpleTokens
-from corum.backend.memory_backend import MemoryBackend
+from corum._transport import Peer
+from corum.auth import NOBODY, Identity, JwtTokens, SimpleTokens
 from corum.common.values import NS_PER_S
-from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import EARLY_MAX, Auth, EarlyToken
 from corum.server.core import operations as op
-from corum.server.core.outbox import Outbox
-from corum.server.core.ports import NodeConfig
-from corum.server.core.proposals import Proposals
-from corum.server.core.request_ids import RequestIds
-from corum.server.core.state import NodeState
-from support.lone_node import HandJobs
+from corum.server.core.stores import Stores
+from support.lone_node import UNIX_NS
+from support.stage import Stage
+from support.stand_ins import stand_in
 
+pytestmark = pytest.mark.interpreted
 SECRET = b"a secret of more than thirty-two bytes"
 
 
-class Member:
+class Member(Stage):
     """The parts of a node that authentication needs, with the user `u` and authentication on."""
 
     def __init__(self, *go_versions: str, **config: Any) -> None:
-        settings = NodeConfig(**config)
-        self.now_ns = 0
-        self.applied_index = self.committed = 10
-        self.is_leader = self.stopping = False
-        self.published = self.votes_alone = True
-        self.secrets, self.jobs = random.Random(1), HandJobs()
-        tokens, backend = settings.tokens(), MemoryBackend()
-        store = AuthStore(backend, tokens)
-        ids, out, state = RequestIds(1, 0), Outbox(), cast("NodeState", self)
-        self.rounds: list[Any] = []
-        reads: Any = SimpleNamespace(confirm=lambda then, failed: self.rounds.append(then))
-        proposals = Proposals(self, ids, settings.request_bytes_max, settings.timeout_ns)
-        self.peers = SimpleNamespace(go_versions=lambda: go_versions)
-        members = SimpleNamespace(cluster=1)
-        context: Any = SimpleNamespace(
-            config=settings, ports=self, members=members, backend=backend, state=state, out=out
-        )
-        watch = SimpleNamespace(streams=())
-        stores: Any = SimpleNamespace(
-            tokens=tokens, users=store, lessor=Lessor(1), watch=watch, header=bytes
-        )
-        self.auth = Auth(context, stores, proposals, reads)
+        super().__init__(1, **config)
+        self.set(leader=0)
+        self.peers.go_versions = lambda: go_versions
+        stores = Stores(self)
+        self.auth = Auth(self, stores, self.proposals, self.reads)
         for name in ("root", "u"):
-            store.user_add(name, b"hash")
-            store.user_grant_role(name, "root")
+            stores.users.user_add(name, b"hash")
+            stores.users.user_grant_role(name, "root")
         self.apply(op.AUTH_ENABLE)
 
     def apply(self, operation: int, request: Any = None, index: int = 11) -> bytes:
         self.auth.refusal(Entry(1, index, EntryType.NORMAL, b""), op.AUTHENTICATE, request)
         return self.auth.operations[operation](request)
 
-    def logger(self, level: str, message: str, **fields: Any) -> None:
-        """A line for operators."""
-
-    def unix_time_ns(self) -> int:
-        return 1_000 * NS_PER_S + self.now_ns
-
     def token(self) -> str:
         request = raft_internal.InternalAuthenticateRequest(name="u", simple_token="abc")
         answer = self.apply(op.AUTHENTICATE, request)
-        self.applied_index = self.committed = 11
+        self.set(applied_index=11, committed=11)
         return rpc.AuthenticateResponse.FromString(answer).token
 
     def who(
@@ -82,7 +55,7 @@ class Member:
 
 
 def certified(name: str | None) -> Any:
-    return SimpleNamespace(common_name=name)
+    return stand_in(Peer, common_name=name)
 
 
 def test_a_token_is_accepted_in_either_header() -> None:
@@ -110,11 +83,11 @@ def test_unused_tokens_expire_on_ticks() -> None:
     member = Member(tokens=lambda: SimpleTokens(5 * NS_PER_S))
     token = member.token()
     for second in (4, 8, 12):
-        member.now_ns = second * NS_PER_S
-        member.auth.tick(member.now_ns)
+        member.state.now_ns = second * NS_PER_S
+        member.auth.tick(member.state.now_ns)
         member.who(token)
-    member.now_ns = 18 * NS_PER_S
-    member.auth.tick(member.now_ns)
+    member.state.now_ns = 18 * NS_PER_S
+    member.auth.tick(member.state.now_ns)
     assert len(member.auth.tokens) == 0  # type: ignore[arg-type]
     with pytest.raises(errors.INVALID_AUTH_TOKEN):
         member.who(token)
@@ -141,7 +114,7 @@ def test_a_jwt_carries_the_auth_revision_of_its_issue() -> None:
     assert member.who(token) == Identity("u", before)
     with pytest.raises(errors.AUTH_OLD_REVISION):
         member.auth.authorizer.read((token, None, None, None, 1, None, None), b"k", b"")
-    member.now_ns = 301 * NS_PER_S
+    member.state.now_ns = 301 * NS_PER_S
     with pytest.raises(errors.INVALID_AUTH_TOKEN):
         member.who(token)
 
@@ -154,14 +127,16 @@ def test_a_jwt_with_a_future_revision_waits_for_catch_up() -> None:
     member = Member(tokens=lambda: JwtTokens("HS256", b"", SECRET, 300))
     revision = member.auth.store.revision
     assert isinstance(member.auth.tokens, JwtTokens)
-    early, strange = (member.auth.tokens.assign("u", revision + ahead, 1_000) for ahead in (1, 100))
+    early, strange = (
+        member.auth.tokens.assign("u", revision + ahead, UNIX_NS // NS_PER_S) for ahead in (1, 100)
+    )
     for token in (early, strange):
         with pytest.raises(EarlyToken) as newer:
             member.who(token)
         heard: list[Any] = []
         member.auth.wait(newer.value, heard.append)
         member.auth.store.role_add(token[-5:])
-        member.rounds.pop()()
+        assert member.confirm_reads() == 1
         assert heard == [None]
     assert member.who(early) == Identity("u", revision + 1)
     with pytest.raises(errors.INVALID_AUTH_TOKEN) as refused:
@@ -211,8 +186,7 @@ def test_waiting_for_a_token_times_out() -> None:
 def test_unknown_tokens_do_not_wait_at_a_sole_voter_or_in_a_full_queue() -> None:
     """A sole voter knows all tokens, and the queue of waiting calls is bounded."""
     leader = Member()
-    leader.is_leader = True
-    leader.committed = 12
+    leader.set(leader=1, committed=12)
     with pytest.raises(EarlyToken):
         leader.who("abc.12")
     with pytest.raises(errors.INVALID_AUTH_TOKEN) as found:
@@ -239,5 +213,5 @@ def test_a_token_with_the_previous_index_is_accepted_after_a_read_index() -> Non
         member.who(token)
     member.auth.wait(early.value, lambda error: None)
     member.token()
-    member.rounds.pop()()
+    assert member.confirm_reads() == 1
     assert member.who(token).user == "u"

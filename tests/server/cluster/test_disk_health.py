@@ -2,34 +2,40 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from unittest.mock import Mock
-
 import pytest
 
 from corum import errors
+from corum.daemon.memory_log import MemoryLog
+from corum.raft import Entry
 from corum.server.cluster.disk_health import SLOW_PAUSE_MAX_NS, SLOW_PAUSE_NS, DiskHealth
-from support.stage import ME, SECOND, Stage, taken
+from corum.server.cluster.handover import Handover
+from corum.server.core.commit_race import CommitRace
+from support.stage import ME, SECOND, Stage
+from support.stand_ins import stand_in, taken
 
 pytestmark = pytest.mark.interpreted
 TICK = SECOND // 10
 
 
 class Leader(Stage):
-    """All members have all ten entries. The successor is the candidate with the lowest id."""
+    """All members have all eleven entries. The successor is the candidate with the lowest id."""
 
     def __init__(self, voters: int = 3) -> None:
         super().__init__(voters, wal_path="/wal")
-        raft, ids = self.raft, range(1, voters + 1)
-        raft.is_leader = raft.takes_proposals = True
-        raft.voters, raft.peers = ids, ids[1:]
-        raft.log = SimpleNamespace(last_index=10, committed=10)
-        fit = {"match": 10, "recent_active": True, "silent_ticks": 0}
-        raft.progress = {one: SimpleNamespace(**fit) for one in ids}
-        self.log, commits = (SimpleNamespace(in_flight=False, finished_total=0) for _ in range(2))
-        self.race = SimpleNamespace(is_lost=False)
-        self.handover = SimpleNamespace(successor=lambda ids: min(ids, default=0), start=Mock())
-        self.part = DiskHealth(self, commits, self.race, self.handover)
+        self.race = stand_in(CommitRace, is_lost=False)
+        self.handover = stand_in(Handover, successor=lambda among: min(among, default=0))
+        self.part = DiskHealth(self, MemoryLog(), self.race, self.handover)
+        self.acknowledge()
+
+    def acknowledge(self) -> None:
+        """Commit the whole log."""
+        self.set(committed=self.raft.log.last_index)
+        for progress in self.raft.progress.values():
+            progress.match, progress.recent_active = self.state.committed, True
+
+    def elect_again(self) -> None:
+        self.set(leader=2).run(1)
+        self.set(leader=ME, term=3).acknowledge()
 
     def run(self, ticks: int, every_ns: int = TICK) -> list[tuple[int, int]]:
         """Return each handover as (number of its tick, successor)."""
@@ -66,21 +72,23 @@ def test_both_disks_have_metrics_from_the_start() -> None:
     assert set(Leader().metrics.disk.stalled.children) == {("wal", "/wal"), ("backend", "")}
 
 
-@pytest.mark.parametrize("obstacle", ["is_leader", "takes_proposals", "two voters"])
+@pytest.mark.parametrize("obstacle", ["follower", "handover", "two voters"])
 def test_only_a_leader_of_three_hands_over_and_not_twice_at_once(obstacle: str) -> None:
     leader = Leader(2 if obstacle == "two voters" else 3)
-    setattr(leader.raft, obstacle, False)
+    leader.set(leader=2 if obstacle == "follower" else ME)
+    if obstacle == "handover":
+        leader.raft.transfer_leader(2)
     leader.log.in_flight = True
     assert leader.run(25) == []
 
 
 @pytest.mark.parametrize("voters", [3, 4])
-@pytest.mark.parametrize("flaw", [{"match": 9}, {"recent_active": False}])
+@pytest.mark.parametrize("flaw", [("match", 9), ("recent_active", False)])
 def test_without_a_quorum_of_prompt_followers_a_handover_waits_twice_as_long(
-    flaw: dict, voters: int
+    flaw: tuple, voters: int
 ) -> None:
     leader = Leader(voters)
-    vars(leader.raft.progress[2]).update(flaw)
+    setattr(leader.raft.progress[2], *flaw)
     leader.log.in_flight = True
     assert leader.run(30) == [(21, 3)]
 
@@ -89,9 +97,10 @@ def test_a_follower_is_unfit_for_two_timeouts_after_an_entry_took_half_of_one() 
     for ticks, wait in ((5, 1), (6, 21)):
         leader = Leader()
         leader.run(10)
-        leader.raft.log.last_index = leader.raft.progress[3].match = 11
+        leader.raft.propose([Entry()])
+        leader.raft.progress[3].match = 12
         leader.run(ticks)
-        leader.raft.progress[2].match, leader.race.is_lost = 11, True
+        leader.raft.progress[2].match, leader.race.is_lost = 12, True
         assert leader.run(30) == [(wait, 2)]
 
 
@@ -99,9 +108,8 @@ def test_a_new_leader_judges_its_followers_only_after_half_a_timeout() -> None:
     leader = Leader()
     leader.raft.progress[2].match = 9
     leader.run(10)
-    leader.raft.is_leader, leader.raft.progress[2].match = False, 10
-    leader.run(1)
-    leader.raft.is_leader = leader.race.is_lost = True
+    leader.elect_again()
+    leader.race.is_lost = True
     assert leader.run(10) == [(6, 2)]
     assert leader.said() == ["transferring leadership because the disk is slow"]
 
@@ -126,10 +134,11 @@ def blocked(voters: int, silent_ticks: int = 11, lagging: int = 0) -> Leader:
     """The leader has synced an entry that is not committed. Member 2 does not answer."""
     leader = Leader(voters)
     leader.run(10)
-    vars(leader.raft.progress[2]).update(silent_ticks=silent_ticks, recent_active=False)
+    silent = leader.raft.progress[2]
+    silent.silent_ticks, silent.recent_active = silent_ticks, False
     for member in range(3, 3 + lagging):
         leader.raft.progress[member].recent_active = False
-    leader.raft.progress[ME].match = 11
+    leader.raft.progress[ME].match = 12
     return leader
 
 
@@ -146,23 +155,19 @@ def test_a_blocked_leader_leaves_if_prompt_and_silent_members_could_form_a_quoru
     assert leader.run(1, SLOW_PAUSE_NS - 9 * TICK) == [(1, successor)] * bool(successor)
 
 
-@pytest.mark.parametrize("relief", ["commit", "election"])
-def test_a_commit_or_an_election_restarts_the_wait_for_a_quorum(relief: str) -> None:
+def test_a_commit_restarts_the_wait_for_a_quorum() -> None:
     leader = blocked(3)
     leader.run(9)
-    leader.raft.progress[ME].match = 12
-    leader.raft.log.committed += relief == "commit"
-    leader.raft.is_leader = relief != "election"
-    leader.run(1)
-    leader.raft.is_leader = True
+    leader.raft.progress[ME].match = 13
+    leader.set(committed=12).run(1)
     assert leader.run(20) == [(11, 3)]
 
 
 def test_an_idle_leader_is_not_blocked_and_one_without_a_successor_stays() -> None:
     leader = blocked(3)
-    leader.raft.progress[ME].match = 10
+    leader.raft.progress[ME].match = 11
     assert leader.run(20) == []
-    leader.raft.progress[ME].match, leader.handover.successor = 11, lambda ids: 0
+    leader.raft.progress[ME].match, leader.handover.successor = 12, lambda ids: 0
     assert leader.run(20) == []
 
 

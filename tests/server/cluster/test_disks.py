@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
 from corum.backend import BackendFull
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.server.cluster.disk_health import TOLERANCE_MAX, StallTimer
+from corum.raft import APPEND_THREAD, Entry
+from corum.server.cluster.disk_health import TOLERANCE_MAX, StallTimer, Writer
 from corum.server.core.commit_race import WINDOW_SAMPLES, CommitRace
 from support.lone_node import Lone
+from support.stage import Stage
+from support.stand_ins import stand_in
 
 TICK_NS = 100 * NS_PER_MS
 
@@ -63,7 +65,7 @@ def ticks_until(timer: StallTimer, fact: str) -> int:
 @pytest.mark.parametrize(("usual", "tolerated"), [(0, 10), (8, 16), (100, 10 * TOLERANCE_MAX)])
 def test_a_write_hangs_after_the_limit_and_twice_the_usual_time(usual: int, tolerated: int) -> None:
     """All in ticks. A write is timed from the first tick that sees it."""
-    writer = SimpleNamespace(in_flight=True, finished_total=0)
+    writer = stand_in(Writer, in_flight=True, finished_total=0)
     timer = StallTimer("wal", "", writer, 10 * TICK_NS)
     for _ in range(usual):
         timer.tick(TICK_NS)
@@ -95,22 +97,28 @@ def test_a_stall_is_logged_and_measured_but_a_paused_process_is_not_one() -> Non
     assert stalls == ["disk write is stalled", "stalled disk write ended"]
 
 
-class Race:
+class Race(Stage):
     """A leader whose followers commit each entry after 5 ms."""
 
     def __init__(self) -> None:
-        self.log = SimpleNamespace(last_index=0, committed=0, unstable=SimpleNamespace(offset=1))
-        self.term, self.now_ns = 1, 0
-        self.race = CommitRace(self)
+        super().__init__()
+        self.race, self.now_ns = CommitRace(self.raft), 0
+
+    def sync(self) -> None:
+        (write,) = [one for one in self.raft.ready().messages if one.to == APPEND_THREAD]
+        self.storage.append(list(write.entries))
+        for response in write.responses:
+            self.raft.step(response)
 
     def entries(self, *syncs_ms: int, every_ms: int = 300) -> bool:
         for sync_ms in syncs_ms:
-            self.log.last_index += 1
+            self.raft.propose([Entry()])
+            log = self.raft.log
             self.race.proposed(self.now_ns)
-            self.log.committed += 1
+            self.set(committed=log.last_index)
             for after_ms in (5, 6):
                 self.race.observe(self.now_ns + after_ms * NS_PER_MS, NS_PER_S)
-            self.log.unstable.offset += 1
+            self.sync()
             self.now_ns += every_ms * NS_PER_MS
             self.race.observe(self.now_ns, sync_ms * NS_PER_MS)
         return self.race.is_lost
@@ -123,7 +131,7 @@ def test_a_leader_is_slow_if_most_syncs_of_a_window_take_twice_the_followers_tim
     assert race.entries(fast)
     assert not race.entries(*[slow] * 5, *[fast] * 3)
     assert race.entries(*[slow] * 6, *[fast] * 2)
-    race.term = 2
+    race.set(term=3)
     assert not race.entries(*[slow] * 19, every_ms=100)
     assert race.entries(slow, every_ms=100)
 

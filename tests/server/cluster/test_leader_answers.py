@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any
-from unittest.mock import Mock
-
 import pytest
 
 from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
+from corum.raft import MessageType
 from corum.server.cluster.leader_queries import CONNECTIONS_USUAL, LeaderQueries
 from corum.server.core import operations as op
+from corum.server.policies import KV, MAINTENANCE
 from corum.server.timeouts import Timeouts
-from support.stage import ME, SECOND, Stage, taken
+from server.nodes import Nodes
+from support.stage import ME, SECOND, Stage
 
 pytestmark = pytest.mark.interpreted
 LOST, FAILOVER = errors.TIMEOUT_DUE_TO_CONNECTION_LOST, errors.TIMEOUT_DUE_TO_LEADER_FAIL
@@ -22,7 +21,7 @@ ASKED_NS = 10 * SECOND
 
 
 def follower() -> tuple[Stage, LeaderQueries]:
-    stage = Stage().set(is_leader=False, leader=2)
+    stage = Stage().set(leader=2)
     return stage, LeaderQueries(stage.state, stage, stage.config)
 
 
@@ -41,7 +40,7 @@ def test_the_answer_to_a_promotion_becomes_etcds_error(
     status: int, body: bytes, outcome: type
 ) -> None:
     (stage, queries), results = follower(), []
-    queries.promote(9, results.append, Mock(), None)
+    queries.promote(9, results.append, print, None)
     for response in ((500, b""), (status, body)):
         stage.tick(queries, 0)
         stage.set(term=stage.state.term + 1).tick(queries, 0)
@@ -56,7 +55,7 @@ def test_a_ttl_comes_without_the_leaders_header_and_is_minus_one_for_an_unknown_
     found = rpc.LeaseTimeToLiveResponse(header=rpc.ResponseHeader(member_id=2), ID=5, TTL=9)
     body = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=found).SerializeToString()
     for lease in (5, 6):
-        queries.time_to_live(rpc.LeaseTimeToLiveRequest(ID=lease), results.append, Mock())
+        queries.time_to_live(rpc.LeaseTimeToLiveRequest(ID=lease), results.append, print)
     stage.peers.answer((200, body), (404, b""))
     stage.tick(queries, 0)
     assert results == [rpc.LeaseTimeToLiveResponse(ID=at, TTL=ttl) for at, ttl in ((5, 9), (6, -1))]
@@ -66,7 +65,7 @@ def test_a_ttl_comes_without_the_leaders_header_and_is_minus_one_for_an_unknown_
 @pytest.mark.parametrize(("leader", "error"), [(2, errors.TIMEOUT), (0, errors.NO_LEADER)])
 def test_a_query_is_repeated_with_the_time_that_it_has_left(leader: int, error: type) -> None:
     (stage, queries), results = follower(), []
-    queries.promote(9, results.append, Mock(), None)
+    queries.promote(9, results.append, print, None)
     for now_ms, timeout_ms in ((0, 5_000), (3_000, 4_000), (6_999, 1)):
         stage.tick(queries, now_ms * NS_PER_MS)
         assert stage.peers.answer((0, b""))[0].timeout_ms == timeout_ms
@@ -76,13 +75,13 @@ def test_a_query_is_repeated_with_the_time_that_it_has_left(leader: int, error: 
 
 def timed_out(stage: Stage, operation: int = op.PUT, *, was_proposed: bool = True) -> type:
     """Return the class of the error for one of the member's own proposals."""
-    parts, answer = Mock(never_proposed=set() if was_proposed else {1}), Mock()
-    deadline_ns = ASKED_NS + stage.config.timeout_ns
-    waiter = SimpleNamespace(request_id=1, call=None, operation=operation, deadline_ns=deadline_ns)
-    waiter.answer, parts.overdue.return_value = answer, [waiter]
-    reads: Any = SimpleNamespace(overdue=lambda _: [], retry=lambda _: None)
-    stage.tick(Timeouts(stage, parts, reads), deadline_ns)
-    ((_, error),) = taken(answer)
+    results = []
+    stage.set(now_ns=ASKED_NS)
+    stage.proposals.add_own(operation, b"", None, lambda call, result: results.append(result))
+    if was_proposed:
+        stage.proposals.take()
+    stage.tick(Timeouts(stage, stage.proposals, stage.reads), ASKED_NS + stage.config.timeout_ns)
+    (error,) = results
     return type(error)
 
 
@@ -113,7 +112,7 @@ def test_a_timeout_blames_an_election_that_ended_soon_after_the_request(
 def test_a_timeout_blames_a_connection_that_did_not_last(
     voters: int, leader: int, since: dict[int, int], error: type
 ) -> None:
-    stage = Stage(voters).set(leader=leader, is_leader=leader == ME)
+    stage = Stage(voters).set(leader=leader)
     stage.peers.since = since
     assert timed_out(stage) is error
 
@@ -131,35 +130,42 @@ def test_a_timeout_blames_a_connection_that_did_not_last(
 def test_only_a_v3_request_that_was_never_proposed_ends_with_its_deadline(
     operation: int, leader: int, error: type
 ) -> None:
-    stage = Stage().set(leader=leader, is_leader=False)
+    stage = Stage().set(leader=leader)
     stage.peers.since[3] = 1
     assert timed_out(stage, operation, was_proposed=False) is error
 
 
-@pytest.mark.parametrize(("leader", "stale_ns"), [(2, 9 * SECOND), (0, None)])
-def test_reads_fail_when_late_or_older_than_an_election_and_are_otherwise_repeated(
-    leader: int, stale_ns: int | None
-) -> None:
-    stage, reads = Stage().set(leader=leader), Mock()
-    stage.raft = Mock()
-    reads.requeue.return_value, reads.overdue.return_value = [(0, 7, 0, 0)], [(0, 8, 0, 0)]
-    timeouts = Timeouts(stage, SimpleNamespace(overdue=lambda _: []), reads)
-    stage.tick(timeouts, ASKED_NS)
-    timeouts.leader_changed()
-    assert stage.failures() == [(8, errors.TIMEOUT.text), (7, errors.LEADER_CHANGED.text)]
-    assert (taken(reads.requeue), taken(stage.raft.read_index)) == (
-        [(stale_ns,)],
-        [(reads.retry(),)],
-    )
+def test_a_read_is_repeated_at_a_new_leader_unless_it_is_older_than_an_election() -> None:
+    nodes = Nodes()
+    nodes.loses = lambda message: message.type == MessageType.READ_INDEX and message.to == 1
+    old = nodes.ask(3, KV + "Range", key=b"k")
+    nodes.run(1_500)
+    recent = nodes.ask(3, KV + "Range", key=b"k")
+    nodes.cut_off(3)
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
+    nodes.cut_off(1)
+    nodes.run(300)
+    assert (old(), recent().count) == (errors.LEADER_CHANGED.text, 0)
+
+
+def test_a_read_is_repeated_until_its_time_is_up() -> None:
+    nodes = Nodes()
+    nodes.loses = lambda message: message.type == MessageType.READ_INDEX
+    late = nodes.ask(3, KV + "Range", key=b"k")
+    nodes.run(7_200)
+    recent = nodes.ask(3, KV + "Range", key=b"k")
+    nodes.cut_off()
+    nodes.run(700)
+    assert (late(), recent().count) == (errors.TIMEOUT.text, 0)
 
 
 def test_only_queries_about_leases_that_went_to_an_earlier_leader_are_sent_again() -> None:
     stage, queries = follower()
     request = rpc.LeaseTimeToLiveRequest(ID=5)
-    queries.time_to_live(request, Mock(), Mock())
-    queries.promote(9, Mock(), Mock(), None)
+    queries.time_to_live(request, print, print)
+    queries.promote(9, print, print, None)
     stage.set(term=3, leader=3)
-    queries.time_to_live(request, Mock(), Mock())
+    queries.time_to_live(request, print, print)
     stage.tick(queries, 0)
     assert [post.member for post in stage.peers.posts] == [2, 2, 3, 3]
 

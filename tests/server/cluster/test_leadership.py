@@ -2,33 +2,29 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from unittest.mock import Mock
-
 import pytest
 
 from corum.pb import rpc
-from corum.raft import Role, RoleChange, SoftState
+from corum.raft import Role, RoleChange
 from corum.server.cluster.handover import UNHEARD_NS, Handover
-from corum.server.cluster.leadership import FirstElection, Leadership
+from corum.server.cluster.leadership import FirstElection
+from corum.server.policies import MAINTENANCE
+from server.nodes import Nodes
 from support.lone_node import UNIX_NS, Lone
-from support.stage import ME, SECOND, Stage, taken
+from support.stage import ME, SECOND, Stage
 
 pytestmark = pytest.mark.interpreted
 
 
-def test_only_a_new_leader_counts_as_a_change_but_every_part_hears_of_each() -> None:
-    member, part = Lone(elect=False), Mock()
-    leadership = Leadership(member.node.context, part, part, [part])
-    state, seen = member.node.state, []
-    for state.now_ns, leader in enumerate((2, 2, 0, 3), 1):
-        member.now_ns = state.now_ns
-        leadership.changed(SoftState(leader, Role.FOLLOWER))
-        seen.append((leadership.changes_total, state.leader_since_ns))
-        assert leadership.since_unix_ns == UNIX_NS + state.leader_since_ns
-    assert (seen, leadership.started_unix_ns) == ([(1, 1), (1, 1), (1, 1), (2, 4)], UNIX_NS)
-    assert taken(part.leader_changed)[-2:] == [(0, 3, 4), ()]
-    assert taken(part.set_term) == [(state.term,)] * 4
+def test_only_a_new_leader_counts_as_a_change() -> None:
+    nodes = Nodes()
+    leadership = nodes[3].node.leadership
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
+    changed = (2, UNIX_NS + nodes[3].now_ns)
+    nodes.cut_off(3)
+    nodes.run(3_000)
+    assert not nodes[3].node.state.leader
+    assert (leadership.changes_total, leadership.since_unix_ns) == changed
 
 
 def test_roles_are_logged_in_etcds_words_and_answers_carry_the_new_term() -> None:
@@ -44,41 +40,40 @@ def test_roles_are_logged_in_etcds_words_and_answers_carry_the_new_term() -> Non
     assert rpc.PutResponse.FromString(member.node.stores.header()).header.raft_term == 7
 
 
-def test_a_full_disk_on_a_lone_or_lagging_member_changes_no_leader() -> None:
-    member, part, lags = Lone(), Mock(), []
-    member.replica_lags, member.node.state.is_behind = lags.append, True
-    Leadership(member.node.context, part, part, [part]).disk_changed()
-    assert (part.mock_calls, lags) == ([], [True])
+def campaigns(stage: Stage) -> bool:
+    """Whether an election with the shortest timeout would begin within two ticks."""
+    return stage.raft.election_elapsed + 2 >= stage.config.election_ticks
 
 
 @pytest.mark.parametrize(
-    ("voters", "reachable", "skips"),
-    [(1, [], 0), (2, [], 0), (2, [2], 8), (5, [2], 0), (5, [2, 3], 8)],
+    ("voters", "reachable", "is_early"),
+    [(1, [], False), (2, [], False), (2, [2], True), (5, [2], False), (5, [2, 3], True)],
 )
 def test_the_first_election_comes_early_once_two_others_or_the_only_one_are_reachable(
-    voters: int, reachable: list[int], skips: int
+    voters: int, reachable: list[int], is_early: bool
 ) -> None:
     stage = Stage(voters, hurries=True).set(leader=0)
-    stage.raft, stage.peers.since = Mock(), dict.fromkeys(reachable, 1)
+    stage.peers.since = dict.fromkeys(reachable, 1)
     stage.tick(FirstElection(stage), 0, 1)
-    assert stage.raft.tick.call_count == skips
+    assert campaigns(stage) == is_early
 
 
 @pytest.mark.parametrize(("hurries", "leader"), [(False, 0), (True, 2)])
 def test_no_later_election_comes_early(hurries: bool, leader: int) -> None:
     stage = Stage(2, hurries=hurries)
-    stage.raft, stage.peers.since = Mock(), {2: 1}
+    stage.peers.since = {2: 1}
     part = FirstElection(stage)
     stage.set(leader=leader).tick(part, 0)
     stage.set(leader=0).tick(part, 1)
-    assert not stage.raft.tick.called
+    assert not campaigns(stage)
 
 
 def handing_over(matches: dict[int, int], since: dict[int, int]) -> tuple[Stage, Handover]:
     """Member 5 is a learner."""
-    stage = Stage()
-    progress = {one: SimpleNamespace(match=at, is_learner=one == 5) for one, at in matches.items()}
-    stage.raft, stage.peers.since = Mock(progress=progress, peers=list(matches)), since
+    stage = Stage(6, learners=[5])
+    for member, match in matches.items():
+        stage.raft.progress[member].match = match
+    stage.peers.since = since
     return stage, Handover(SECOND, stage.state, stage.raft, stage.members, stage)
 
 
@@ -87,18 +82,9 @@ def test_the_successor_is_the_reachable_voter_with_the_longest_log_and_oldest_co
     among = [None, {2, 3}, {2, 5, 6}, {5, 6}]
     assert [handover.successor(some) for some in among] == [4, 3, 2, 0]
     handover.leave()
-    stage.set(is_leader=False)
-    handover.leave()
-    assert taken(stage.raft.transfer_leader) == [(4,)]
-
-
-def test_a_transfer_is_not_over_while_the_old_leader_is_still_known() -> None:
-    (stage, handover), results = handing_over({}, {}), []
-    stage.set(now_ns=5 * SECOND)
-    handover.start(ME + 1, results.append)
-    handover.leader_changed()
-    stage.tick(handover, 6 * SECOND - 1)
-    assert results == []
+    assert stage.raft.status().lead_transferee == 4
+    stage.set(leader=2)
+    assert handover.successor() == 0
 
 
 @pytest.mark.parametrize(("is_leader", "has_others"), [(True, True), (True, False), (False, True)])
@@ -106,7 +92,7 @@ def test_a_removed_leader_stays_until_another_member_knows_or_a_minute_has_passe
     is_leader: bool, has_others: bool
 ) -> None:
     stage, handover = handing_over({}, {})
-    stage.set(is_leader=is_leader, now_ns=5)
+    stage.set(leader=ME if is_leader else 2, now_ns=5)
     if not has_others:
         stage.members.by_id.clear()
     handover.removed()

@@ -1,86 +1,75 @@
-"""A read replica leaves the rotation while its probes are slow, and returns after a quick one."""
-
-from __future__ import annotations
-
-from unittest.mock import Mock
+"""A read replica sends its clients away while it lags or is cut off, and then serves again."""
 
 import pytest
 
 from corum import errors
-from corum.server.cluster.read_replica import CAUGHT_UP_NS, HOLD_NS, LAG_NS, PAUSE_NS, ReadReplica
-from support.stage import ME, SECOND, Stage, taken
+from corum.raft import MessageType
+from corum.server.cluster.read_replica import REPLICA_BEHIND
+from corum.server.policies import CLUSTER, KV
+from server.nodes import TICK_MS, Nodes
+from server.services.members import GRPC, NEEDS_LEADER
 
-pytestmark = pytest.mark.interpreted
-LIMIT_NS = LAG_NS + SECOND
-
-
-def replica() -> tuple[Stage, ReadReplica, Mock]:
-    stage, reads = Stage(learners=[ME], is_replica=True).set(leader=2, is_leader=False), Mock()
-    stage.raft = Mock(election_elapsed=0)
-    return stage, ReadReplica(stage, reads), reads
+REPLICA = 2
+LEFT, RETURNED = "this read replica lags or is cut off", "this read replica serves again"
 
 
-def lagging() -> tuple[Stage, ReadReplica, Mock]:
-    stage, part, reads = replica()
-    stage.tick(part, SECOND, SECOND + LIMIT_NS)
-    assert not stage.state.is_behind
-    stage.tick(part, SECOND + LIMIT_NS + 1, SECOND + LIMIT_NS + 2)
-    assert (stage.state.is_behind, taken(stage.replica_lags)) == (True, [(True,)])
-    assert stage.said() == ["this read replica lags or is cut off"]
-    return stage, part, reads
+@pytest.fixture
+def nodes() -> Nodes:
+    return Nodes(1, 1, is_replica=True)
 
 
-def test_one_probe_runs_at_a_time_with_pauses_and_only_after_the_start() -> None:
-    stage, part, reads = replica()
-    stage.set(published=False).tick(part, SECOND)
-    assert (reads.confirm.called, reads.is_paced) == (False, True)
-    reads.confirm.side_effect = [errors.TOO_MANY_REQUESTS(), None, None]
-    stage.set(published=True).tick(part, SECOND, SECOND + 1)
-    assert reads.confirm.call_args.kwargs == {"overtakes": True}
-    _, (confirmed, _) = taken(reads.confirm)
-    confirmed()
-    stage.tick(part, SECOND + PAUSE_NS)
-    assert not reads.confirm.called
-    stage.tick(part, SECOND + PAUSE_NS + 1)
-    assert reads.confirm.called
-    stage.tick(part, 3 * SECOND)
-    assert (reads.confirm.call_count, stage.told.mock_calls, stage.said()) == (1, [], [])
+def read(nodes: Nodes, meta: tuple = GRPC) -> object:
+    return nodes.ask(REPLICA, KV + "Range", meta, key=b"k")()
 
 
-@pytest.mark.parametrize("late_ns", [0, 1])
-def test_a_replica_returns_after_a_quick_probe_that_overtakes_nothing(late_ns: int) -> None:
-    stage, part, reads = lagging()
-    reads.confirm.call_args.args[1](errors.TIMEOUT())
-    stage.tick(part, 9 * SECOND)
-    assert reads.confirm.call_args.kwargs == {"overtakes": False}
-    stage.set(now_ns=9 * SECOND + CAUGHT_UP_NS + late_ns).told.reset_mock()
-    reads.confirm.call_args.args[0]()
-    assert stage.state.is_behind == late_ns
-    assert taken(stage.replica_lags) == taken(stage.hold_new_clients) == [(False,)] * (not late_ns)
-    assert stage.said() == ["this read replica serves again"] * (not late_ns)
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_a_replica_leaves_after_three_seconds_behind_and_returns(nodes, is_cut_off) -> None:
+    replica = nodes[REPLICA]
+    nodes.loses = lambda message: is_cut_off or message.type == MessageType.APP
+    nodes.put(1)
+    nodes.run(3_000)
+    assert not replica.sends_clients_away
+    nodes.run(1_000)
+    assert (replica.sends_clients_away, read(nodes)) == (True, REPLICA_BEHIND)
+    nodes.run(10_000)
+    nodes.cut_off()
+    nodes.run(2_000)
+    assert read(nodes).count == 1
+    assert (replica.sends_clients_away, replica.holds_new_clients) == (False, False)
+    assert [line for line in replica.lines if line in (LEFT, RETURNED)] == [LEFT, RETURNED]
 
 
-def test_a_lagging_replica_lets_new_clients_in_for_one_tick_at_a_time() -> None:
-    stage, part, _ = lagging()
-    release_ns = SECOND + LIMIT_NS + 1 + HOLD_NS
-    stage.tick(part, release_ns - 1)
-    assert taken(stage.hold_new_clients) == [(True,)]
-    stage.tick(part, release_ns, release_ns + 1)
-    assert taken(stage.hold_new_clients) == [(False,), (True,)]
-    stage.set(leader=0).tick(part, release_ns + 2)
-    assert taken(stage.replica_lags) == [(True,)], "renewals end too without a leader"
+def test_a_replica_that_stays_seconds_behind_does_not_flap(nodes: Nodes) -> None:
+    nodes[REPLICA].log.is_slow = True
+    for sync_ms in (4_000, 2_000, 2_000, 2_000):
+        nodes.put(1)
+        nodes.run(sync_ms)
+        nodes.sync(REPLICA)
+        assert nodes[REPLICA].sends_clients_away
 
 
-def test_a_promoted_replica_serves_and_probes_no_more() -> None:
-    stage, part, reads = lagging()
-    stage.members.promote(ME)
-    stage.tick(part, 9 * SECOND)
-    assert (stage.state.is_behind, reads.is_paced, reads.confirm.call_count) == (False, False, 1)
+def test_an_idle_replica_asks_the_leader_twice_a_second_and_a_voter_never(nodes: Nodes) -> None:
+    for probes in (10, 0):
+        nodes.delivered.clear()
+        nodes.run(5_000)
+        assert sum(message.type == MessageType.READ_INDEX for message in nodes.delivered) == probes
+        nodes.ask(1, CLUSTER + "MemberPromote", ID=REPLICA)
 
 
-@pytest.mark.parametrize(("leader", "ticks", "forgets"), [(2, 10, 0), (2, 11, 1), (0, 11, 0)])
-def test_a_silent_leader_is_forgotten(leader: int, ticks: int, forgets: int) -> None:
-    stage, part, _ = replica()
-    stage.raft.election_elapsed = ticks
-    stage.set(leader=leader).tick(part, 0)
-    assert stage.raft.forget_leader.call_count == forgets
+def test_a_lagging_replica_holds_new_clients_but_not_for_etcdctls_dial_timeout(nodes) -> None:
+    nodes.cut_off(REPLICA)
+    nodes.run(4_000)
+    for _ in range(3):
+        open_ticks = 0
+        for _ in range(1_900 // TICK_MS):
+            nodes.run(TICK_MS)
+            open_ticks += not nodes[REPLICA].holds_new_clients
+        assert 1 <= open_ticks <= 2
+
+
+def test_a_replica_forgets_a_leader_that_is_silent_for_an_election_timeout(nodes: Nodes) -> None:
+    nodes.cut_off(REPLICA)
+    nodes.run(900)
+    assert read(nodes, NEEDS_LEADER) is None
+    nodes.run(500)
+    assert read(nodes, NEEDS_LEADER) == errors.NO_LEADER.text

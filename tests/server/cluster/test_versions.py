@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from corum import errors
+from corum import errors, v2store
 from corum.backend import schema
-from corum.backend.memory_backend import MemoryBackend
 from corum.membership.bootstrap import FIRST_TERM
 from corum.pb import membershippb, rpc
 from corum.server.cluster.cluster_info import VERSION_PATH, ClusterInfo
 from corum.server.cluster.cluster_version import RETRY_NS, VERSIONS_WAIT_NS, Versions
+from corum.server.cluster.v2_members import V2Members
 from corum.server.core import operations as op
-from support.stage import ME, SECOND, Stage, taken
+from support.stage import ME, SECOND, Stage
 
 pytestmark = pytest.mark.interpreted
 PUBLISH, VERSION = op.CLUSTER_MEMBER_ATTR_SET, op.CLUSTER_VERSION_SET
@@ -23,25 +23,25 @@ PUBLISH, VERSION = op.CLUSTER_MEMBER_ATTR_SET, op.CLUSTER_VERSION_SET
 class Proposing(Stage):
     def __init__(self, voters: int = 3, **options: Any) -> None:
         super().__init__(voters, **options)
-        self.part = Versions(self, self)
+        self.part = Versions(self, self.proposals)
 
-    def proposed(self, now_ns: int) -> list[Any]:
+    def turn(self, now_ns: int) -> list[Any]:
         """Run a turn. Return the versions that it proposes, or else the operations."""
         self.step(self.part, now_ns)
-        self.last = taken(self.add_own)
-        return [one[2].ver if one[0] == VERSION else one[0] for one in self.last]
+        self.last = self.proposed()
+        return [one.request.ver if one.operation == VERSION else one.operation for one in self.last]
 
 
 def test_a_member_publishes_every_two_seconds_until_that_is_applied() -> None:
-    stage = Proposing().set(published=False, is_leader=False, leader=2)
-    assert [stage.proposed(at) for at in (0, RETRY_NS - 1, RETRY_NS)] == [[PUBLISH], [], [PUBLISH]]
-    answer = stage.last[0][3]
+    stage = Proposing().set(published=False, leader=2)
+    assert [stage.turn(at) for at in (0, RETRY_NS - 1, RETRY_NS)] == [[PUBLISH], [], [PUBLISH]]
+    answer = stage.last[0].answer
     answer(None, errors.TIMEOUT())
     stage.part.leader_changed()
-    assert (stage.part.task.due_ns, stage.proposed(RETRY_NS)) == (0, [PUBLISH])
+    assert stage.turn(RETRY_NS) == [PUBLISH]
     answer(None, b"")
     assert (stage.state.published, stage.published.call_count) == (True, 1)
-    assert (stage.proposed(9 * SECOND), stage.part.task.follows_entries) == ([], True)
+    assert stage.turn(9 * SECOND) == []
 
 
 @pytest.mark.parametrize(
@@ -54,8 +54,8 @@ def test_a_member_publishes_every_two_seconds_until_that_is_applied() -> None:
     ],
 )
 def test_publishing_needs_an_entry_of_a_leader(voters: int, facts: dict, publishes: bool) -> None:
-    stage = Proposing(voters).set(published=False, is_leader=False, **facts)
-    assert stage.proposed(0) == [PUBLISH] * publishes
+    stage = Proposing(voters).set(published=False, leader=2).set(**facts)
+    assert stage.turn(0) == [PUBLISH] * publishes
 
 
 @pytest.mark.parametrize("others", [None, ["3.7.0", "unknown"]])
@@ -65,10 +65,10 @@ def test_a_new_cluster_takes_the_oldest_version_after_waiting_for_its_members(
 ) -> None:
     stage = Proposing().set(leader_since_ns=SECOND)
     stage.peers.versions, stage.members.version = others, known
-    assert stage.proposed(SECOND + VERSIONS_WAIT_NS - 1) == []
+    assert stage.turn(SECOND + VERSIONS_WAIT_NS - 1) == []
     stage.part.members_known()
     assert (stage.part.task.due_ns == 0) == (not known)
-    assert stage.proposed(SECOND + VERSIONS_WAIT_NS) == ["3.0.0"] * (not known)
+    assert stage.turn(SECOND + VERSIONS_WAIT_NS) == ["3.0.0"] * (not known)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_the_leader_derives_the_version_from_all_members_and_the_downgrade(
     stage = Proposing()
     stage.members.version, stage.members.downgrade_target = known, target
     stage.peers.versions = others
-    assert [stage.proposed(at) for at in (0, RETRY_NS - 1, RETRY_NS)] == [proposed, [], proposed]
+    assert [stage.turn(at) for at in (0, RETRY_NS - 1, RETRY_NS)] == [proposed, [], proposed]
     ends = op.DOWNGRADE_INFO_SET in proposed
     assert stage.said() == ["the cluster has been downgraded"] * 2 * ends
 
@@ -108,7 +108,7 @@ def test_a_lone_leader_with_its_own_version_has_nothing_to_look_at(
     stage.members.version, stage.members.downgrade_target = known, target
     stage.peers.versions = None
     assert stage.part.due(0) == is_due
-    assert bool(stage.proposed(0)) == (is_due and voters == 1)
+    assert bool(stage.turn(0)) == (is_due and voters == 1)
 
 
 def test_a_downgrade_reports_an_unknown_action_and_a_lost_proposal() -> None:
@@ -117,14 +117,14 @@ def test_a_downgrade_reports_an_unknown_action_and_a_lost_proposal() -> None:
     stage.members.version = "3.7.0"
     for action in (7, rpc.DowngradeRequest.ENABLE):
         stage.part.downgrade(rpc.DowngradeRequest(action=action, version="3.6"), results.append)
-    stage.add_own.call_args.args[3](None, errors.TIMEOUT())
+    stage.proposed()[0].answer(None, errors.TIMEOUT())
     assert [type(one) for one in results] == [str, errors.UNKNOWN_METHOD, errors.TIMEOUT]
 
 
 def applying(**options: Any) -> tuple[Stage, ClusterInfo]:
     stage = Stage(**options)
-    stage.backend = MemoryBackend()
-    return stage, ClusterInfo(stage, stage.told)
+    stage.v2 = v2store.Store()
+    return stage, ClusterInfo(stage, V2Members(stage.v2, stage.members, int))
 
 
 def test_the_storage_version_exists_from_3_6_on_and_each_version_is_logged() -> None:
@@ -136,7 +136,7 @@ def test_the_storage_version_exists_from_3_6_on_and_each_version_is_logged() -> 
         assert info.operations[VERSION](membershippb.ClusterVersionSetRequest(ver=version)) == b""
         assert stage.backend.get(schema.META, schema.STORAGE_VERSION) == stored
         assert stage.backend.get(schema.CLUSTER, b"clusterVersion") == version.encode()
-        assert taken(stage.version_set) == [(version,)]
+        assert version.encode() in v2store.capture(stage.v2).encode()
     assert stage.said() == [
         "set initial cluster version",
         "updated cluster version",
@@ -154,7 +154,8 @@ def test_a_malformed_version_changes_nothing_in_any_form() -> None:
         )
         info.mirror(operation, request)
     info.apply_v2(VERSION_PATH, "3.6", repeats=False)
-    assert (stage.backend.pending_operations, stage.told.mock_calls) == (0, [])
+    assert stage.backend.pending_operations == 0
+    assert b"3.6" not in v2store.capture(stage.v2).encode()
 
 
 def test_etcd_3_5_sets_versions_and_names_through_the_v2_store() -> None:

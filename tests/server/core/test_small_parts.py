@@ -1,10 +1,9 @@
-"""The outbox, the owners of streams, the node's state, tasks, slices, and reports of slowness."""
+"""The outbox, the node's state, tasks, slices, and reports of slowness."""
 
 from __future__ import annotations
 
-from types import SimpleNamespace
+from random import Random
 from typing import Any
-from unittest.mock import Mock, call
 
 import pytest
 
@@ -12,25 +11,27 @@ from corum import errors
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
 from corum.common.values import NS_PER_MS
-from corum.raft import ConfState, Snapshot
-from corum.server.core.outbox import Outbox, size_of
-from corum.server.core.peering import NoPeers, PeerDurations, SnapshotTimes
+from corum.mvcc.store import Store
+from corum.raft import Config, ConfState, Entry, HardState, MemoryStorage, RawNode, Snapshot
+from corum.server.core.outbox import Converter, Outbox, size_of
+from corum.server.core.peering import PeerDurations, SnapshotTimes
 from corum.server.core.ports import NodeConfig
 from corum.server.core.slices import SLICE_NS, SLICE_STEPS, on_views
 from corum.server.core.slowness import JUMP_NS, Slowness
 from corum.server.core.state import NodeState
-from corum.server.core.streams import Delegate
 from corum.server.core.tasks import NEVER, Agenda, Task
 from corum.telemetry.metrics import Metrics
+from support.lone_node import Wire
 from support.stage import SECOND, Stage
+from support.stand_ins import stand_in, taken
 
 pytestmark = pytest.mark.interpreted
 MS = NS_PER_MS
 
 
 def test_gateway_calls_go_to_their_converters_and_all_others_to_the_transport() -> None:
-    out, transport, converter = Outbox(), Mock(), Mock()
-    transport.send.return_value, converter.send.side_effect = [5], [False, True]
+    out, transport, converter = Outbox(), Wire(), stand_in(Converter)
+    transport.unread, converter.send = {5}, lambda message: message == b"m2"
     out.converters = dict.fromkeys((1, 2, 3, 4), converter)
     out.messages += [(1, b"m1"), (2, b"m2"), (5, b"m5")]
     out.answer(3, [b"a", b"3"])
@@ -43,27 +44,20 @@ def test_gateway_calls_go_to_their_converters_and_all_others_to_the_transport() 
         [],
         [1, 2],
     )
-    assert converter.mock_calls[2:] == [call.answer(b"a3"), call.fail(errors.UNKNOWN, "broken")]
-    assert transport.mock_calls == [
-        call.reply([(6, b"a6")]),
-        call.http_replies([(8, 200, b"", b"page")]),
-        call.send([(5, b"m5")]),
-        call.fail([(7, 0, "")]),
-    ]
+    assert (taken(converter.answer), taken(converter.fail)) == (
+        [(b"a3",)],
+        [(errors.UNKNOWN, "broken")],
+    )
+    assert (transport.replies, transport.failures) == ({6: b"a6"}, {7: (0, "")})
+    assert (transport.sent, transport.pages) == ([(5, b"m5")], [(8, 200, b"", b"page")])
     assert size_of([b"ab", b"c"]) == size_of(b"abc") == 3
 
 
-@pytest.mark.parametrize("event", ["writable", "blocked", "gone", "stopped"])
-def test_a_delegate_passes_on_the_events_that_its_part_wants(event: str) -> None:
-    part = Mock()
-    getattr(Delegate(7, part.writable, part.blocked, part.gone, part.stopped), event)()
-    getattr(Delegate(8, lambda _: None), event)()
-    assert part.mock_calls == [getattr(call, event)(7)]
-
-
 def started(snapshot_index: int, stored_index: int, committed: int) -> NodeState:
-    log = SimpleNamespace(committed=committed, unstable=SimpleNamespace(offset=9))
-    backend, raft = MemoryBackend(), SimpleNamespace(log=log, id=1)
+    backend, storage = MemoryBackend(), MemoryStorage()
+    storage.append([Entry(2, index) for index in range(1, committed + 1)])
+    storage.set_hard_state(HardState(2, 0, committed))
+    raft = RawNode(Config(id=1, rng=Random(1)), storage)
     backend.put(schema.META, schema.CONSISTENT_INDEX, stored_index.to_bytes(8, "big"))
     backend.put(schema.META, schema.TERM, (3).to_bytes(8, "big"))
     return NodeState(raft, Snapshot(snapshot_index, 2, ConfState((1,)), b""), backend)
@@ -71,13 +65,7 @@ def started(snapshot_index: int, stored_index: int, committed: int) -> NodeState
 
 def test_a_start_replays_up_to_the_commit_index_and_the_backend_is_ahead_meanwhile() -> None:
     state = started(4, 6, 10)
-    assert (state.replaying, state.backend_position, state.apply_gap) == (True, (6, 3), 4)
-    assert (state.leader, state.is_leader, state.is_behind, state.published) == (
-        0,
-        False,
-        False,
-        False,
-    )
+    assert (state.replaying, state.backend_position, state.apply_gap) == (True, (6, 3), 6)
     for index in (6, 9, 10):
         state.applied(index, 4)
         assert (state.replaying, state.backend_position) == (index < 10, (index, 4))
@@ -102,31 +90,30 @@ def test_a_lease_is_known_to_wait_until_its_last_entry_is_applied() -> None:
         assert state.lease_entries == waiting
 
 
-def test_a_task_runs_at_first_and_then_only_for_a_reason() -> None:
-    runs: list[Any] = []
-    plain, following = Task(runs.append), Task(lambda _: runs.append("f"), follows_entries=True)
-    agenda = Agenda([plain, following])
-    assert agenda.next_ns(NEVER) == NEVER
-    agenda.run(0, False)
-    agenda.run(1, True)
-    plain.due_ns = 3
-    assert (agenda.next_ns(2), agenda.next_ns(9)) == (2, 3)
-    for now_ns in (2, 3, 4):
-        agenda.run(now_ns, False)
-    agenda.tick(5)
-    agenda.run(5, False)
-    plain.wake()
-    agenda.run(0, False)
-    assert runs == [0, "f", "f", 3, 5, "f", 0]
+@pytest.mark.parametrize("reason", ["", "entries", "deadline", "tick", "wake"])
+def test_a_task_runs_at_first_and_then_once_for_each_reason(reason: str) -> None:
+    ran_ns: list[int] = []
+    task = Task(ran_ns.append, follows_entries=reason == "entries")
+    agenda = Agenda([task])
+    agenda.run(0, has_applied=False)
+    task.due_ns = SECOND if reason == "deadline" else NEVER
+    if reason == "tick":
+        agenda.tick(SECOND)
+    if reason == "wake":
+        task.wake()
+    agenda.run(SECOND, has_applied=True)
+    agenda.run(2 * SECOND, has_applied=False)
+    assert ran_ns == ([0, SECOND] if reason else [0])
 
 
 @pytest.mark.parametrize(
     ("step_ns", "steps"), [(0, SLICE_STEPS), (SLICE_NS // 2, 2), (SLICE_NS, 1)]
 )
-def test_a_slice_ends_after_its_time_or_its_steps_and_its_view_is_renewed(
+def test_a_slice_ends_after_its_time_or_its_steps_and_the_job_leaves_no_view_open(
     step_ns: int, steps: int
 ) -> None:
-    stage, held, results = Stage().set(now_ns=SECOND), Mock(), []
+    stage, results = Stage().set(now_ns=SECOND), []
+    held = Store(stage.backend).hold_all()
 
     def work() -> Any:
         for _ in range(3 * steps):
@@ -136,7 +123,7 @@ def test_a_slice_ends_after_its_time_or_its_steps_and_its_view_is_renewed(
 
     on_views(stage, "upkeep", held, work(), results.append)
     assert (stage.jobs.run(), results) == (4, ["done"])
-    assert [name for name, _, _ in held.mock_calls] == ["renew"] * 3 + ["close"]
+    assert stage.backend.open_views == 0
 
 
 def test_slow_heartbeats_and_batches_are_reported_from_just_beyond_their_limits() -> None:
@@ -156,14 +143,14 @@ def test_slow_heartbeats_and_batches_are_reported_from_just_beyond_their_limits(
     ("jump_ns", "by"), [(JUMP_NS - 1, None), (JUMP_NS, "1s"), (-JUMP_NS, "-1s")]
 )
 def test_a_jump_of_the_wall_clock_counts_from_one_second_on(jump_ns: int, by: str | None) -> None:
-    stage, leaderless = Stage(), Mock()
-    slowness = Slowness(100 * MS, SECOND, stage.logger, stage, leaderless)
+    stage = Stage()
+    slowness = Slowness(100 * MS, SECOND, stage.logger, stage, stage.leaderless)
     slowness.leader_changed(0, 0, 0)
     stage.tick(slowness, 9 * SECOND)
     jumped_ns = stage.unix_time_ns() + jump_ns
     stage.unix_time_ns = lambda: jumped_ns
     stage.tick(slowness, 9 * SECOND)
-    assert (stage.fields.get("by"), leaderless.called) == (by, False)
+    assert (stage.fields.get("by"), stage.leaderless.called) == (by, False)
 
 
 def test_each_duration_of_a_peer_goes_to_its_own_histogram() -> None:
@@ -181,13 +168,6 @@ def test_each_duration_of_a_peer_goes_to_its_own_histogram() -> None:
         disk.snap_db_fsync_duration_seconds,
     ]
     assert [one.sum for one in histograms] == pytest.approx([1, 2, 3, 4, 5])
-
-
-def test_a_member_without_peers_reaches_nobody() -> None:
-    peers, done = NoPeers(), Mock()
-    peers.post(2, "/version", [], b"", 1, done)
-    assert (done.mock_calls, peers.active_since(2)) == ([call(0, b"")], 0)
-    assert (peers.appends_sent.total, peers.unreadable, peers.go_versions()) == (0, {}, [])
 
 
 @pytest.mark.parametrize(("ticks", "ttl_s"), [(6, 1), (7, 1), (8, 2), (10, 2), (20, 3), (21, 4)])

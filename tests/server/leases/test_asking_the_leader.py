@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,6 +14,7 @@ from corum.server.cluster.leader_queries import CONNECTIONS_USUAL, LeaderConnect
 from corum.server.core.ports import NodeConfig
 from corum.server.leases import renewals
 from corum.server.leases.renewals import BATCH_PATH, UNDECIDED, Renewals, packed, unpacked
+from support.stage import Stage
 
 pytestmark = pytest.mark.interpreted
 
@@ -24,26 +22,16 @@ CONFIG = NodeConfig()
 TIMEOUT_MS = CONFIG.timeout_ns // NS_PER_MS
 
 
-@dataclass
-class Post:
-    to: int
-    path: str
-    headers: list[tuple[str, str]]
-    body: bytes
-    timeout_ms: int
-    answer: Callable[[int, bytes], None]
-
-
-class Follower:
-    """Stands for the node's state and its network, and records what the callers get."""
+class Follower(Stage):
+    """Follows member 2, and records what the callers get."""
 
     def __init__(self) -> None:
-        self.now_ns, self.leader, self.term, self.is_leader = 0, 2, 1, False
-        self.posts: list[Post] = []
+        super().__init__()
+        self.set(leader=2)
+        self.posts = self.peers.posts
         self.results: list[Any] = []
-        self.peers = SimpleNamespace(post=lambda *words, verb="": self.posts.append(Post(*words)))
-        self.queries = LeaderQueries(self, self, CONFIG)
-        self.renewals = Renewals(self, self, CONFIG, lambda ids, done: done([99] * len(ids)))
+        self.queries = LeaderQueries(self.state, self, CONFIG)
+        self.renewals = Renewals(self.state, self, CONFIG, lambda ids, done: done([99] * len(ids)))
 
     def renewed(self, call: int, lease: int, ttl_s: int) -> None:
         self.results.append((call, lease, ttl_s))
@@ -51,10 +39,10 @@ class Follower:
     def failed(self, call: int, error: BaseException) -> None:
         self.results.append((call, type(error)))
 
-    def tick(self, after_ms: int = 100) -> None:
-        self.now_ns += after_ms * NS_PER_MS
-        self.queries.tick(self.now_ns)
-        self.renewals.tick(self.now_ns)
+    def wait(self, after_ms: int = 100) -> None:
+        self.state.now_ns += after_ms * NS_PER_MS
+        self.queries.tick(self.state.now_ns)
+        self.renewals.tick(self.state.now_ns)
         self.renewals.step()
 
     def renew(self, *leases: int, call: int = 1) -> None:
@@ -84,13 +72,13 @@ def test_renewals_gather_behind_a_batch_until_it_is_answered_or_slow() -> None:
     follower.renew(3)
     follower.renew(4, 3, call=2)
     assert follower.batches() == [[1, 2]]
-    follower.posts[0].answer(200, packed([60, 0]))
+    follower.posts[0].done(200, packed([60, 0]))
     follower.renew()
     follower.renew(5)
     assert follower.batches() == [[1, 2], [3, 4]]
-    follower.tick()
-    follower.posts[2].answer(200, packed([50]))
-    follower.posts[1].answer(200, packed([30, 40]))
+    follower.wait()
+    follower.posts[2].done(200, packed([50]))
+    follower.posts[1].done(200, packed([30, 40]))
     assert follower.results == [
         *((1, 1, 60), (1, 2, 0), (1, 5, 50)),
         *((1, 3, 30), (2, 3, 30), (2, 4, 40)),
@@ -118,38 +106,41 @@ def test_unanswered_renewals_are_repeated_at_the_next_tick_before_later_ones(
     follower = Follower()
     follower.renew(1, 2)
     follower.renew(3)
-    follower.posts[0].answer(status, packed(ttls))
-    follower.tick()
+    follower.posts[0].done(status, packed(ttls))
+    follower.wait()
     assert follower.batches()[1:] == [[*repeated, 3]]
 
 
 def test_renewals_go_to_a_new_leader_and_the_old_ones_answer_is_ignored() -> None:
     follower = Follower()
     follower.renew(1)
-    follower.leader, follower.term = 3, 2
+    follower.set(leader=3, term=3)
     follower.renew()
-    follower.posts[0].answer(404, b"")
+    follower.posts[0].done(404, b"")
     follower.renew()
-    assert [(post.to, post.path) for post in follower.posts] == [(2, BATCH_PATH), (3, BATCH_PATH)]
-    follower.leader, follower.term, follower.is_leader = 1, 3, True
+    assert [(post.member, post.path) for post in follower.posts] == [
+        (2, BATCH_PATH),
+        (3, BATCH_PATH),
+    ]
+    follower.set(leader=1, term=4)
     follower.renew()
-    follower.posts[1].answer(200, packed([60]))
+    follower.posts[1].done(200, packed([60]))
     assert (follower.results, len(follower.posts)) == ([(1, 1, 99)], 2)
 
 
 def test_a_leader_without_batches_gets_each_lease_alone_and_only_once_at_a_time() -> None:
     follower = Follower()
     follower.renew(1, 2, 3)
-    follower.posts.pop().answer(404, b"")
+    follower.posts.pop().done(404, b"")
     follower.renew()
     follower.renew(1, call=2)
     asked = [rpc.LeaseKeepAliveRequest.FromString(post.body).ID for post in follower.posts]
     assert asked == [1, 2, 3]
     renewed = rpc.LeaseKeepAliveResponse(TTL=60).SerializeToString()
     for post, status in zip(follower.posts, (200, 404, 500), strict=True):
-        post.answer(status, renewed)
+        post.done(status, renewed)
     assert follower.results == [(1, 1, 60), (1, 2, 0)]
-    follower.tick()
+    follower.wait()
     asked = [rpc.LeaseKeepAliveRequest.FromString(post.body).ID for post in follower.posts[3:]]
     assert asked == [1, 3]
 
@@ -157,18 +148,18 @@ def test_a_leader_without_batches_gets_each_lease_alone_and_only_once_at_a_time(
 @pytest.mark.parametrize(("leader", "error"), [(0, errors.NO_LEADER), (2, errors.TIMEOUT)])
 def test_overdue_renewals_fail_once_and_are_not_sent_later(leader: int, error: type) -> None:
     follower = Follower()
-    follower.leader = leader
+    follower.set(leader=leader)
     follower.renew(1, 2)
-    follower.tick(TIMEOUT_MS - 1_000)
+    follower.wait(TIMEOUT_MS - 1_000)
     follower.renew(2, call=2)
     assert not follower.results
-    follower.tick(1_000)
+    follower.wait(1_000)
     assert follower.results == [(1, error), (1, error)]
     assert follower.renewals.count == 1
-    follower.leader, follower.term = 3, 2
+    follower.set(leader=3, term=3)
     follower.renew()
     assert follower.batches()[-1] == [2]
-    follower.posts[-1].answer(200, packed([60]))
+    follower.posts[-1].done(200, packed([60]))
     assert follower.results[2:] == [(2, 2, 60)]
 
 
@@ -177,32 +168,32 @@ def test_overdue_renewals_fail_once_and_are_not_sent_later(leader: int, error: t
 
 def test_a_query_waits_for_a_leader_is_repeated_and_follows_a_new_one() -> None:
     follower = Follower()
-    follower.leader = 0
+    follower.set(leader=0)
     follower.ask_ttl()
-    follower.tick()
+    follower.wait()
     assert not follower.posts
-    follower.leader = 2
-    follower.tick()
-    follower.posts[0].answer(503, b"")
-    follower.tick()
-    follower.tick()
-    follower.leader, follower.term = 3, 2
-    follower.tick(TIMEOUT_MS - 1_400)
-    assert [(post.to, post.timeout_ms) for post in follower.posts] == [
+    follower.set(leader=2)
+    follower.wait()
+    follower.posts[0].done(503, b"")
+    follower.wait()
+    follower.wait()
+    follower.set(leader=3, term=3)
+    follower.wait(TIMEOUT_MS - 1_400)
+    assert [(post.member, post.timeout_ms) for post in follower.posts] == [
         *((2, leader_queries.POST_TIMEOUT_MS), (2, leader_queries.POST_TIMEOUT_MS), (3, 1_000)),
     ]
-    follower.posts[1].answer(404, b"")
+    follower.posts[1].done(404, b"")
     found = rpc.LeaseTimeToLiveResponse(header={"revision": 5}, ID=7, TTL=30)
     body = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=found).SerializeToString()
-    follower.posts[2].answer(200, body)
+    follower.posts[2].done(200, body)
     follower.ask_ttl()
-    follower.posts[3].answer(404, b"")
+    follower.posts[3].done(404, b"")
     assert follower.results == [rpc.LeaseTimeToLiveResponse(ID=7, TTL=ttl) for ttl in (30, -1)]
 
 
 @pytest.mark.parametrize(
     ("facts", "result"),
-    [({"leader": 0}, errors.NO_LEADER), ({}, errors.TIMEOUT), ({"is_leader": True}, str)],
+    [({"leader": 0}, errors.NO_LEADER), ({}, errors.TIMEOUT), ({"leader": 1}, str)],
 )
 def test_a_query_that_has_ended_frees_its_place(
     monkeypatch: Any, facts: dict[str, Any], result: type
@@ -213,11 +204,11 @@ def test_a_query_that_has_ended_frees_its_place(
         follower.ask_ttl()
         with pytest.raises(errors.TOO_MANY_REQUESTS):
             follower.ask_ttl()
-        follower.posts[-1].answer(status, b"")
-    vars(follower).update(facts)
-    follower.tick(TIMEOUT_MS)
+        follower.posts[-1].done(status, b"")
+    follower.set(**facts)
+    follower.wait(TIMEOUT_MS)
     assert type(follower.results[1]) is result
-    follower.is_leader = False
+    follower.set(leader=2)
     follower.ask_ttl()
     with pytest.raises(errors.TOO_MANY_REQUESTS):
         follower.ask_ttl()
@@ -228,7 +219,7 @@ def test_a_query_beyond_the_connections_leaves_when_another_is_answered() -> Non
     for _ in range(CONNECTIONS_USUAL + 2):
         follower.ask_ttl()
     assert len(follower.posts) == CONNECTIONS_USUAL
-    follower.posts[0].answer(404, b"")
+    follower.posts[0].done(404, b"")
     assert len(follower.posts) == CONNECTIONS_USUAL + 1
 
 
@@ -248,14 +239,14 @@ def test_a_promotion_carries_the_token_and_is_repeated_only_after_an_answer(
 ) -> None:
     follower = Follower()
     follower.promote("token")
-    follower.term = 2
-    follower.tick()
+    follower.set(term=3)
+    follower.wait()
     (post,) = follower.posts
     assert (post.path, post.headers[1:]) == ("/members/promote/5", [("Authorization", "token")])
-    post.answer(500, b"")
-    follower.tick()
-    follower.posts[1].answer(status, text.encode())
-    follower.tick()
+    post.done(500, b"")
+    follower.wait()
+    follower.posts[1].done(status, text.encode())
+    follower.wait()
     assert ([type(one) for one in follower.results], len(follower.posts)) == ([error], 2)
 
 
@@ -270,16 +261,16 @@ def test_slow_requests_get_more_connections_if_a_probe_is_quick(
     status: int, took_ms: int, descriptors: int, allowed: int
 ) -> None:
     follower = Follower()
-    connections = LeaderConnections(follower, follower, descriptors)
-    follower.now_ns, sent_ns = leader_queries.SLOW_NS, [0] * CONNECTIONS_USUAL
+    connections = LeaderConnections(follower.state, follower, descriptors)
+    follower.state.now_ns, sent_ns = leader_queries.SLOW_NS, [0] * CONNECTIONS_USUAL
     connections.tick(sent_ns, has_queue=False)
     connections.tick([1] * CONNECTIONS_USUAL, has_queue=True)
     assert not follower.posts
     for _ in range(2):
         connections.tick(sent_ns, has_queue=True)
     (probe,) = follower.posts
-    follower.now_ns += took_ms * NS_PER_MS
-    probe.answer(status, b"")
+    follower.state.now_ns += took_ms * NS_PER_MS
+    probe.done(status, b"")
     assert connections.allowed == allowed
     connections.tick([0] * 3, has_queue=False)
     assert connections.allowed == min(allowed, CONNECTIONS_USUAL + 6)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import errors
 from corum.backend.thresholds import Thresholds
+from corum.lease import Lease
+from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.pb.codec.requests import range_of
 from corum.server.core import operations as op
@@ -18,6 +19,7 @@ from corum.server.reads.fair_queue import Ticket
 from corum.server.reads.large_reads import LargeReads
 from support.lone_node import Lone
 from support.stage import Stage
+from support.stand_ins import stand_in
 
 pytestmark = pytest.mark.interpreted
 CALL = 100
@@ -92,7 +94,7 @@ def test_each_size_of_read_has_its_own_jobs_and_a_client_runs_one_of_each() -> N
         started = []
         for ticket in iter(queue.take, None):
             started.append(ticket.client)
-            queue.run(ticket, Mock(), iter(()), lambda _: None)
+            queue.run(ticket, Store(stage.backend).hold_all(), iter(()), lambda _: None)
         assert sorted(started) == sorted(clients)
         assert queue.held_bytes > 0
         stage.jobs.run()
@@ -102,7 +104,7 @@ def test_each_size_of_read_has_its_own_jobs_and_a_client_runs_one_of_each() -> N
 def test_leases_are_listed_by_expiry_across_the_pieces_of_the_sort(monkeypatch: Any) -> None:
     monkeypatch.setattr(large_answers, "SORTED_AT_ONCE", 2)
     deadlines = {1: 9, 2: 1, 3: None, 4: 5, 5: 1}
-    leases: Any = [Mock(id=lease, deadline_ns=at) for lease, at in deadlines.items()]
+    leases: Any = [stand_in(Lease, id=lease, deadline_ns=at) for lease, at in deadlines.items()]
     listed = rpc.LeaseLeasesResponse.FromString(large_answers.lease_list(leases, b"")).leases
     assert [lease.ID for lease in listed] == [3, 2, 5, 4, 1]
 

@@ -247,19 +247,16 @@ def test_a_member_of_a_cluster_catches_up_before_it_trusts_its_list(
 # ---- beside a long entry
 
 
-@pytest.mark.parametrize(
-    ("published", "awaits_compaction", "overtakes"),
-    [(True, False, True), (False, False, False), (True, True, False)],
-)
+@pytest.mark.parametrize("published", [True, False])
 def test_monitoring_and_renewals_overtake_the_entries_behind_a_long_one(
-    member: Member, published: bool, awaits_compaction: bool, overtakes: bool
+    member: Member, published: bool
 ) -> None:
     state, probes, renewals = member.node.state, [], []
     depose(member)
-    state.published, state.awaits_compaction = published, awaits_compaction
+    state.published = published
     member.services.monitoring.read(False, probes.append)
     member.node.leases.renew_all([1], renewals.append)
     reads, index = member.node.reads, state.applied_index + 1
     reads.confirmed(reads.begin_round(member.now_ns), index)
     reads.overtake(index)
-    assert (probes, renewals) == ([None] * overtakes, [[]])
+    assert (probes, renewals) == ([None] * published, [[]])

@@ -1,17 +1,21 @@
 """A member keeps an hour of samples for the console."""
 
-from types import SimpleNamespace
+import pytest
 
 from corum.common.values import NS_PER_S
+from corum.server.core.ports import Clock
 from corum.server.traffic.history import History
+from corum.server.traffic.meter import Meter
 from corum.telemetry.metrics import Metrics
 from corum.telemetry.prometheus import Histogram
+from support.stand_ins import stand_in
 
 
+@pytest.mark.interpreted
 def test_the_history_covers_the_last_hour_and_no_more() -> None:
     metrics, end_s = Metrics(), 2 * 3_600
-    meter = SimpleNamespace(sent_bytes=0, read_seconds=Histogram([1]), write_seconds=Histogram([1]))
-    clock = SimpleNamespace(clock_ns=lambda: (end_s + 1) * NS_PER_S)
+    meter = stand_in(Meter, sent_bytes=0, read_seconds=Histogram([1]), write_seconds=Histogram([1]))
+    clock = stand_in(Clock, clock_ns=lambda: (end_s + 1) * NS_PER_S)
     history = History(clock, metrics, meter, lambda: None)
     for second in range(end_s + 1):
         metrics.mvcc.put_total.value = second

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum.pb import rpc
+from corum.server.admission import Admission, Client
 from corum.server.core.callers import http_meta
+from corum.server.core.stores import Stores
 from corum.server.policies import KV, LOCK, WATCH
 from corum.server.traffic import meter
 from corum.server.traffic.history import STEP_NS, History
 from corum.server.traffic.meter import EXPENSIVE_BYTES, LARGE_BYTES, Meter, MethodCounts, Sampler
-from corum.server.traffic.request_log import BURST_LINES, LINE_NS, RequestLog
-from corum.server.traffic.window import OTHER, ROWS_MAX, SLOT_NS, SLOTS, Table, Window
-from support.stage import SECOND, Stage, taken
+from corum.server.traffic.request_log import BURST_LINES, LINE_NS
+from corum.server.traffic.window import ROWS_MAX, SLOT_NS, SLOTS, Table, Window
+from corum.telemetry.metrics import Grpc
+from support.stage import SECOND, Stage
+from support.stand_ins import stand_in
 
 pytestmark = pytest.mark.interpreted
 META = http_meta("", None)
@@ -28,14 +30,13 @@ class Metered(Stage):
 
     def __init__(self) -> None:
         super().__init__()
-        self.admission = Mock(
-            **{"client.side_effect": lambda meta: SimpleNamespace(user=meta[1] or "")}
-        )
-        self.hub, self.counts = Mock(watcher_count=0, **{"watched.return_value": []}), Mock()
+        self.admission = stand_in(Admission, client=lambda meta: Client(meta[1] or "", ""))
+        self.grpc = Grpc([(WATCH + "Watch", "bidi")], extensive=True)
+        self.hub, self.counts = Stores(self).watch, MethodCounts(self.grpc, 0)
         self.meter = Meter(self, self.admission, self.hub)
 
     def flush(self) -> None:
-        self.out.flush(SimpleNamespace(reply=len, send=lambda _: [], fail=len, http_replies=len))
+        self.out.flush(self.transport)
 
     def call(self, method: str, took_ns: int = 0, answer: bytes = b"", meta: Any = META) -> None:
         self.meter.request(1, method, MESSAGE, meta, self.counts)
@@ -75,9 +76,9 @@ def test_a_streamed_answer_counts_with_all_its_chunks_and_its_outcome() -> None:
             outcome,
             EXPENSIVE_BYTES,
         )
-        assert taken(stage.counts.call_ended) == [(code, 5)]
+        assert stage.grpc.handled[0][code] == 1
     assert stage.total("sent_bytes") == stage.meter.sent_bytes == 3 * EXPENSIVE_BYTES
-    assert stage.counts.message_sent.call_count == 6
+    assert stage.grpc.sent == [6]
 
 
 @pytest.mark.parametrize(("status", "outcome"), [(399, "ok"), (400, "failed")])
@@ -106,7 +107,7 @@ def test_reads_and_writes_have_their_own_latencies_and_waits_have_none() -> None
 def test_a_stream_counts_for_the_user_who_opened_it_and_ends_once() -> None:
     stage = Metered().set(now_ns=SECOND)
     stage.meter.open_stream(1, WATCH + "Watch", http_meta("u", None), stage.counts)
-    stage.admission.client.side_effect = None
+    stage.admission.client = lambda meta: Client("", "")  # the token has expired
     for call in (1, 2):
         stage.meter.stream_message(call, b"12345")
         stage.meter.v2_wait(call)
@@ -114,7 +115,7 @@ def test_a_stream_counts_for_the_user_who_opened_it_and_ends_once() -> None:
         stage.set(now_ns=3 * SECOND).meter.close(1)
     (row,) = stage.meter.report()["rows"]
     assert (row["user"], row["requests"], row["received_bytes"]) == ("u", 1, 5)
-    assert taken(stage.counts.call_ended) == [(1, 2 * SECOND)]
+    assert (sum(stage.grpc.handled[0]), stage.grpc.handling[0].sum) == (1, pytest.approx(2))
 
 
 @pytest.mark.parametrize("kind", ["grpc", "v2", "stream"])
@@ -132,17 +133,19 @@ def test_calls_beyond_the_limit_are_not_followed(kind: str, monkeypatch: Any) ->
     assert stage.meter.sent_bytes == 2
 
 
-def test_the_users_of_a_limited_number_of_tokens_are_remembered(monkeypatch: Any) -> None:
+def test_more_tokens_than_are_remembered_still_count_for_their_users(monkeypatch: Any) -> None:
     monkeypatch.setattr(meter, "TOKENS_MAX", 3)
     stage = Metered()
-    for token in ("a", "b", "", "a", "b", "c", "d", "a"):
+    for token in "abcd" * 2:
         stage.call(KV + "Put", meta=http_meta(token, None))
-    assert [meta[1] for (meta,) in taken(stage.admission.client)] == ["a", "b", None, *"cda"]
+    assert {row["user"]: row["requests"] for row in stage.meter.report()["rows"]} == dict.fromkeys(
+        "abcd", 2
+    )
 
 
 def test_a_callers_certificate_is_not_remembered_for_other_callers_without_a_token() -> None:
     stage = Metered()
-    stage.admission.client.side_effect = [SimpleNamespace(user=name) for name in "ab"]
+    stage.admission.client.side_effect = [Client(name, "") for name in "ab"]
     for _ in range(2):
         stage.call(KV + "Put")
     assert [row["user"] for row in stage.meter.report()["rows"]] == ["a", "b"]
@@ -174,36 +177,23 @@ def test_a_large_item_is_never_skipped_and_a_restart_skips_none() -> None:
 def test_many_watchers_are_sampled_evenly_across_streams(per_stream: int, monkeypatch: Any) -> None:
     monkeypatch.setattr(meter, "WATCHER_SAMPLES_MAX", 3 * per_stream)
     stage = Metered()
-    stage.hub.watcher_count = 6 * per_stream
-    stage.hub.watched = lambda call: [(0, b"%d-%d" % (call, n), b"") for n in range(per_stream)]
     for call in range(6):
+        stage.hub.open(call, 0, SECOND)
+        for number in range(per_stream):
+            stage.hub.create(call, b"%d-%d" % (call, number))
         stage.meter.open_stream(call, WATCH + "Watch", META, stage.counts)
     assert [row["watchers"] for row in stage.meter.report()["rows"]] == [3] * 2 * per_stream
 
 
-def test_a_methods_messages_codes_and_times_go_to_its_own_metrics() -> None:
-    grpc = SimpleNamespace(sent=[0, 0], handled=[[0, 0], [0, 0]], handling=[Mock(), Mock()])
-    counts = MethodCounts(grpc, 1)
-    counts.message_sent()
-    counts.call_ended(1, 5)
-    assert (grpc.sent, grpc.handled) == ([0, 1], [[0, 0], [0, 1]])
-    assert taken(grpc.handling[1].observe_ns) == [(5,)]
-
-
 def test_the_log_allows_a_burst_then_a_line_a_second_and_counts_the_rest() -> None:
-    stage, stats = Stage(), Mock(user="", key=b"", end=b"", took_ns=0)
-    log, suppressed = RequestLog(stage.logger, "slow"), []
-    for now_ns in [0] * (BURST_LINES + 2) + [
-        LINE_NS - 1,
-        LINE_NS,
-        LINE_NS,
-        3 * LINE_NS,
-        3 * LINE_NS,
-    ]:
-        if log.allows(now_ns):
-            log.write(stats)
-            suppressed.append(stage.fields["suppressed"])
-    assert suppressed == [0] * BURST_LINES + [3, 1, 0]
+    stage, expensive = Metered(), bytes(EXPENSIVE_BYTES)
+    for _ in range(BURST_LINES + 3):
+        stage.call(KV + "Range", answer=expensive)
+    assert len(stage.said()) == BURST_LINES
+    stage.set(now_ns=LINE_NS)
+    for _ in range(2):
+        stage.call(KV + "Range", answer=expensive)
+    assert (len(stage.said()), stage.fields["suppressed"]) == (1, 3)
 
 
 def test_a_table_gives_shorter_prefixes_as_it_fills() -> None:
@@ -211,8 +201,8 @@ def test_a_table_gives_shorter_prefixes_as_it_fills() -> None:
     for number in range(ROWS_MAX + 5):
         table.row(str(number), "", "Put", b"/a/b/c/d/e").requests += 1
     prefixes = [prefix for _, _, _, prefix in table.rows]
-    sizes = [prefixes.count(one) for one in (b"/a/b/c/", b"/a/b/", b"/a/", b"(other)")]
-    assert (sizes, table.rows[OTHER].requests) == ([205, 103, 102, 103], 5)
+    assert list(dict.fromkeys(prefixes)) == [b"/a/b/c/", b"/a/b/", b"/a/", b"(other)"]
+    assert sum(row.requests for row in table.rows.values()) == ROWS_MAX + 5
 
 
 @pytest.mark.parametrize(

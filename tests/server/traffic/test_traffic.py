@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from corum._transport import Peer
 from corum.api.grpc.dispatch import Calls
 from corum.common.values import MIB
 from corum.pb import rpc
@@ -21,8 +21,9 @@ from corum.server.traffic.meter import MethodCounts, Sampler
 from corum.server.traffic.request_log import BURST_LINES
 from corum.server.traffic.window import ROWS_MAX, Table, prefix_of
 from support.lone_node import Lone
+from support.stand_ins import stand_in
 
-META = http_meta("", Mock(address="127.0.0.7:4321"))
+META = http_meta("", stand_in(Peer, address="127.0.0.7:4321"))
 
 
 class Member(Lone):
@@ -90,7 +91,6 @@ def test_a_v2_request_counts_for_its_user_unless_the_login_failed(
     status: int, user: str, outcome: str
 ) -> None:
     member = Member()
-    member.transport.http_replies = Mock(return_value=None)
     member.meter.v2_request(1, "GET", "/a/k", 7, META, "u")
     member.turn(301, lambda: member.node.context.out.pages.append((1, status, b"", b"body")))
     row = member.rows()["v2 GET", "/a/"]

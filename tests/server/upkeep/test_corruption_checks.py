@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import json
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import errors
 from corum.mvcc.hashing import HashKv
-from corum.server.core.space import CORRUPT
+from corum.server.core import linearizable
+from corum.server.core.alarm_requests import AlarmRequests
+from corum.server.core.space import CORRUPT, Alarms
 from corum.server.upkeep.corruption import Corruption, PeerHash, answer, minority, parse, suspects
-from support.stage import ME, SECOND, Stage, taken
+from corum.server.upkeep.maintenance import Hashing
+from support.stage import ME, SECOND, Stage
+from support.stand_ins import stand_in, taken
 
 pytestmark = pytest.mark.interpreted
 MINE, DOWN = HashKv(77, 5, 10), (0, b"refused")
@@ -24,16 +27,20 @@ def hashed(number: int, compacted: int = 5) -> tuple[int, bytes]:
     return 200, answer(10, HashKv(number, compacted, 10))
 
 
-def checking(voters: int = 3, **periods: int) -> tuple[Stage, Corruption, Mock]:
-    """The mock stands for the reads, the hashing, the alarms and the requests for them."""
-    stage, parts = Stage(voters, **periods), Mock(compaction_hashes=[])
-    parts.get.return_value = []
-    parts.confirm.side_effect = lambda then, failed: then()
-    return stage, Corruption(stage, parts, parts, parts, parts), parts
+def checking(voters: int = 3, **periods: int) -> tuple[Stage, Corruption, Any]:
+    stage, hashing = Stage(voters, **periods), stand_in(Hashing, compaction_hashes=[])
+    stage.alarms = Alarms(stage.backend, stage.logger)
+    requests = AlarmRequests(stage.alarms, stage.proposals, ME)
+    return stage, Corruption(stage, stage.reads, hashing, stage.alarms, requests), hashing
 
 
-def finish_hash(parts: Mock, result: object = MINE) -> None:
-    ((revision, done),) = taken(parts.afresh)
+def raised_alarms(stage: Stage) -> list[tuple[int, int]]:
+    return [(waiter.request.alarm, waiter.request.memberID) for waiter in stage.proposed()]
+
+
+def finish_hash(stage: Stage, hashing: Any, result: object = MINE) -> None:
+    stage.confirm_reads()
+    ((revision, done),) = taken(hashing.afresh)
     assert revision == 0
     done(result)
 
@@ -51,46 +58,51 @@ def finish_hash(parts: Mock, result: object = MINE) -> None:
 def test_the_first_member_with_another_hash_gets_the_alarm(
     answers: list, checked: int, alarmed: list[int]
 ) -> None:
-    stage, part, parts = checking(1 + len(answers), corrupt_check_ns=SECOND)
+    stage, part, hashing = checking(1 + len(answers), corrupt_check_ns=SECOND)
     stage.tick(part, SECOND - 1, SECOND)
     stage.set(now_ns=3 * SECOND)
-    finish_hash(parts)
+    finish_hash(stage, hashing)
     for post in stage.peers.answer(*answers):
         assert (post.verb, json.loads(post.body)) == ("GET", {"revision": 10})
         assert post.timeout_ms == 7_000 + 4 * 2_000, "the others may hash more slowly"
-    finish_hash(parts)
-    assert taken(parts.raise_alarm) == [(CORRUPT, member) for member in alarmed]
+    finish_hash(stage, hashing)
+    assert raised_alarms(stage) == [(CORRUPT, member) for member in alarmed]
     said = stage.said()
     assert (said.pop(), stage.fields) == (CHECKED, {"number-of-peers-checked": checked})
     assert len(said) == sum(one != hashed(77) for one in answers)
 
 
 def test_checks_run_one_at_a_time_and_only_on_the_leader() -> None:
-    stage, part, parts = checking(1, corrupt_check_ns=2 * SECOND, compact_hash_check_ns=3 * SECOND)
-    stage.set(is_leader=False).tick(part, 2 * SECOND)
-    stage.set(is_leader=True).tick(part, 3 * SECOND - 1)
-    assert (stage.said(), parts.afresh.called) == ([], False)
+    stage, part, hashing = checking(
+        1, corrupt_check_ns=2 * SECOND, compact_hash_check_ns=3 * SECOND
+    )
+    stage.set(leader=2).tick(part, 2 * SECOND)
+    stage.set(leader=ME).tick(part, 3 * SECOND - 1)
+    assert (stage.said(), hashing.afresh.called) == ([], False)
     stage.tick(part, 4 * SECOND, 9 * SECOND)
     assert (stage.said(), stage.fields) == ([COMPARED], {"number-of-hashes-checked": 0})
-    stage.set(is_leader=False).tick(part, 10 * SECOND)
-    finish_hash(parts)
-    finish_hash(parts)
-    stage.set(is_leader=True).tick(part, 11 * SECOND)
-    assert (stage.said(), parts.afresh.called) == ([CHECKED], False)
+    stage.set(leader=2).tick(part, 10 * SECOND)
+    finish_hash(stage, hashing)
+    finish_hash(stage, hashing)
+    stage.set(leader=ME).tick(part, 11 * SECOND)
+    assert (stage.said(), hashing.afresh.called) == ([CHECKED], False)
 
 
-@pytest.mark.parametrize("busy", ["afresh", "confirm"])
-def test_a_check_that_is_refused_is_tried_again(busy: str) -> None:
-    stage, part, parts = checking(1, corrupt_check_ns=SECOND)
-    parts.afresh.side_effect = lambda revision, done: done(MINE)
-    getattr(parts, busy).side_effect = errors.TOO_MANY_REQUESTS()
+@pytest.mark.parametrize("busy", ["hashes", "reads"])
+def test_a_check_that_is_refused_is_tried_again(busy: str, monkeypatch: Any) -> None:
+    stage, part, hashing = checking(1, corrupt_check_ns=SECOND)
+    hashing.afresh.side_effect = lambda revision, done: done(MINE)
+    if busy == "hashes":
+        hashing.afresh.side_effect = errors.TOO_MANY_REQUESTS()
+    else:
+        monkeypatch.setattr(linearizable, "WAITING_MAX", 0)
     stage.tick(part, SECOND, 2 * SECOND)
     assert stage.said() == [FAILED] * 2
 
 
 def test_older_compactions_are_compared_while_a_member_lags_and_none_twice() -> None:
-    stage, part, parts = checking(compact_hash_check_ns=SECOND)
-    parts.compaction_hashes += [HashKv(55, -1, 3), HashKv(66, 3, 5), MINE]
+    stage, part, hashing = checking(compact_hash_check_ns=SECOND)
+    hashing.compaction_hashes += [HashKv(55, -1, 3), HashKv(66, 3, 5), MINE]
 
     def revision_asked(*answers: tuple[int, bytes]) -> int:
         post, _ = stage.peers.answer(*answers)
@@ -107,12 +119,12 @@ def test_older_compactions_are_compared_while_a_member_lags_and_none_twice() -> 
     assert revision_asked(hashed(77), DOWN) == 10
     assert stage.said() == ["failed hash kv request", "Skipped peer's hash", COMPARED]
     assert stage.fields == {"number-of-hashes-checked": 1}
-    assert (stage.peers.posts, parts.raise_alarm.called) == ([], False)
+    assert (stage.peers.posts, raised_alarms(stage)) == ([], [])
 
 
 def test_a_lone_member_compares_its_compactions_once_it_has_company() -> None:
-    stage, part, parts = checking(1, compact_hash_check_ns=SECOND)
-    parts.compaction_hashes.append(MINE)
+    stage, part, hashing = checking(1, compact_hash_check_ns=SECOND)
+    hashing.compaction_hashes.append(MINE)
     stage.tick(part, SECOND)
     stage.members.by_id.update(Stage(2).members.by_id)
     stage.tick(part, 2 * SECOND)
@@ -125,12 +137,12 @@ def test_a_lone_member_compares_its_compactions_once_it_has_company() -> None:
 )
 def test_an_active_alarm_is_not_raised_again(third: int, active: list, raised: list[int]) -> None:
     """An alarm for the unknown member is, because the id 0 matches every active one."""
-    stage, part, parts = checking(compact_hash_check_ns=SECOND)
-    parts.compaction_hashes.append(MINE)
-    parts.get.return_value = active
+    stage, part, hashing = checking(compact_hash_check_ns=SECOND)
+    hashing.compaction_hashes.append(MINE)
+    stage.alarms.restore(active)
     stage.tick(part, SECOND)
     stage.peers.answer(hashed(78), hashed(third))
-    assert taken(parts.raise_alarm) == [(CORRUPT, member) for member in raised]
+    assert raised_alarms(stage) == [(CORRUPT, member) for member in raised]
 
 
 @pytest.mark.parametrize(

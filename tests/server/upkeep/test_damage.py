@@ -3,30 +3,28 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
-from unittest.mock import Mock
+from typing import Any
 
 import pytest
 
 from corum import errors
 from corum.backend import BackendCorrupt
-from corum.pb import rpc
+from corum.server.cluster.handover import Handover
 from corum.server.upkeep import damage
 from corum.server.upkeep.damage import HANDOVER_PAUSE_NS, Damage
-from corum.server.upkeep.log_renewal import PROPOSE_PAUSE_NS, LogRenewal
-from corum.wal import WalCorrupt
-from support.stage import SECOND, Stage, taken
+from support.stage import SECOND, Stage
+from support.stand_ins import stand_in, taken
 
 pytestmark = pytest.mark.interpreted
 INTACT, DAMAGED, ABSENT = (200, b'"intact"'), (200, b'"damaged"'), (200, b'"absent"')
 ERROR = BackendCorrupt(Path("db"), "a page is damaged")
 
 
-def damaged(voters: int = 3, successor: int = 0) -> tuple[Stage, Damage, Mock]:
-    stage, handover = Stage(voters), Mock()
+def damaged(voters: int = 3, successor: int = 0) -> tuple[Stage, Damage, Any]:
+    stage, handover = Stage(voters), stand_in(Handover)
     handover.successor.return_value = successor
     stage.backend.damage = ERROR
-    stage.rng = SimpleNamespace(randrange=max)
+    stage.rng.randrange = max
     return stage, Damage(stage, handover), handover
 
 
@@ -48,10 +46,10 @@ def damaged(voters: int = 3, successor: int = 0) -> tuple[Stage, Damage, Mock]:
 def test_a_member_leaves_if_a_quorum_with_intact_data_stays(answers: list, leaves: bool) -> None:
     stage, part, _ = damaged(1 + len(answers))
     stage.tick(part, 0, 10 * SECOND)
-    assert (part.health(0), part.stays) == ("absent", False), "nobody may count on it meanwhile"
+    assert part.health(0) == "absent", "nobody may count on it meanwhile"
     stage.peers.answer(*answers)
     assert taken(stage.fatal) == [(damage.LEAVES, ERROR)] * leaves
-    assert (part.health(0), part.stays) == (("absent", False) if leaves else ("damaged", True))
+    assert part.health(0) == ("absent" if leaves else "damaged")
 
 
 def test_the_others_are_asked_again_for_the_index_of_the_previous_round() -> None:
@@ -85,12 +83,12 @@ def test_damage_and_its_end_are_each_reported_once(in_log: bool) -> None:
     stage.backend.damage, part.in_log = (None, error) if in_log else (error, None)
     gauge = stage.metrics.repairs.damaged
     stage.tick(part, 0, 1)
-    assert (stage.said(), gauge.value, part.stays) == ([damage.GOES_ON], 1, True)
+    assert (stage.said(), gauge.value) == ([damage.GOES_ON], 1)
     assert stage.fields["remedy"] == (damage.IN_LOG if in_log else damage.IN_DATABASE)
     assert (taken(stage.note_damage), stage.peers.posts) == ([(error,)], [])
     stage.backend.damage = part.in_log = None
     stage.tick(part, 2, 3)
-    assert (stage.said(), gauge.value, part.stays) == (["the damage is gone"], 0, False)
+    assert (stage.said(), gauge.value) == (["the damage is gone"], 0)
 
 
 @pytest.mark.parametrize(
@@ -105,8 +103,8 @@ def test_damage_and_its_end_are_each_reported_once(in_log: bool) -> None:
 )
 def test_only_a_member_that_can_acknowledge_entries_offers_help(facts: dict, health: str) -> None:
     stage = Stage().set(**facts)
-    part = Damage(stage, Mock())
-    assert (part.health(10), part.stays) == (health, False)
+    part = Damage(stage, stand_in(Handover))
+    assert part.health(10) == health
 
 
 @pytest.mark.parametrize(("voters", "code"), [(1, errors.DATA_LOSS), (2, errors.UNAVAILABLE)])
@@ -114,42 +112,6 @@ def test_clients_are_told_to_try_elsewhere_only_if_there_is_another_member(
     voters: int, code: int
 ) -> None:
     stage = Stage(voters)
-    stage.tick(Damage(stage, Mock()), 0)
+    stage.tick(Damage(stage, stand_in(Handover)), 0)
     stage.out.error(7, ERROR)
     assert stage.out.failures == [(7, code, errors.DAMAGED_TEXT)]
-
-
-def renewal(*first_indexes: int) -> tuple[Stage, LogRenewal, Mock]:
-    """The mock stands for the damage, the snapshots and the proposals."""
-    error = WalCorrupt.__new__(WalCorrupt)
-    error.path = Path("damaged.wal")
-    stage = Stage(leave_segment=Mock(side_effect=first_indexes))
-    parts = Mock(in_log=error, stays=True, newest_index=15)
-    return stage, LogRenewal(stage, parts, parts, parts), parts
-
-
-@pytest.mark.parametrize(("first", "wanted"), [(12, 16), (20, 20)])
-def test_a_damaged_segment_is_needless_after_a_new_snapshot_beyond_it(
-    first: int, wanted: int
-) -> None:
-    stage, part, parts = renewal(0, first)
-    stage.tick(part, 0, 0)
-    assert taken(parts.request) == [(wanted,)]
-    stage.tick(part, 0, PROPOSE_PAUSE_NS - 1)
-    assert [request for _, _, request in taken(parts.add_own)] == [rpc.AlarmRequest()]
-    stage.tick(part, PROPOSE_PAUSE_NS)
-    stage.set(applied_index=wanted).tick(part, 2 * PROPOSE_PAUSE_NS)
-    assert (len(taken(parts.add_own)), parts.in_log is None) == (1, False)
-    parts.newest_index = wanted
-    stage.tick(part, 3 * PROPOSE_PAUSE_NS)
-    assert parts.in_log is None
-
-
-@pytest.mark.parametrize("change", [{"stays": False}, {"in_log": OSError()}])
-def test_the_log_is_renewed_only_while_the_member_stays_with_a_bad_record(change: dict) -> None:
-    stage, part, parts = renewal(20, 30)
-    before = {name: getattr(parts, name) for name in change}
-    for facts in (before, change, before):
-        parts.configure_mock(**facts)
-        stage.tick(part, 0)
-    assert (taken(parts.request), taken(parts.add_own)) == ([(20,), (30,)], [])

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import errors
 from corum.backend import BackendCorrupt
+from corum.backend.backend import View
 from corum.backend.chunks import Listed
+from corum.mvcc.held_view import HeldView
+from corum.mvcc.store import Store
+from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.maintenance import Downloads, Hashing
 from corum.server.upkeep.snapshot_stream import BLOB_BYTES, PIECES, STALLED
-from support.stage import SECOND, Stage, taken
+from support.stage import SECOND, Stage
+from support.stand_ins import stand_in
 
 pytestmark = pytest.mark.interpreted
 
@@ -25,9 +29,10 @@ class Downloading(Stage):
         super().__init__()
         rows = [(b"k", bytes(2 * PIECES * BLOB_BYTES))]
         chunk = Listed(rows, len(rows), 1 << 30)
-        self.held = Mock(**{"etcd_buckets.return_value": {"key": lambda: iter([chunk])}})
+        self.held = stand_in(HeldView, view=stand_in(View))
+        self.held.etcd_buckets.return_value = {"key": lambda: iter([chunk])}
         self.set(now_ns=SECOND)
-        Downloads(self, Mock(hold_all=lambda: self.held)).send_to_client(7, "3.7.0")
+        Downloads(self, stand_in(Store, hold_all=lambda: self.held)).send_to_client(7, "3.7.0")
         self.stream = self.streams.of(7)
 
     def has_ended(self) -> bool:
@@ -84,8 +89,9 @@ def test_a_failed_download_never_tells_its_client_to_repeat_it(error: Exception,
 
 def test_only_hashes_that_succeed_are_timed_and_each_frees_its_place(monkeypatch: Any) -> None:
     monkeypatch.setattr("corum.server.upkeep.maintenance.HASHES_MAX", 1)
-    stage, store, done = Stage().set(now_ns=SECOND), Mock(), Mock()
-    hashing = Hashing(stage, store, Mock())
+    stage, results = Stage().set(now_ns=SECOND), []
+    done = results.append
+    hashing = Hashing(stage, Store(stage.backend), stand_in(CompactionHashes))
     for result in (77, OSError("I/O"), 78):
         hashing.whole(done)
         for refused in (hashing.whole, lambda done: hashing.afresh(0, done)):
@@ -93,5 +99,5 @@ def test_only_hashes_that_succeed_are_timed_and_each_frees_its_place(monkeypatch
                 refused(done)
         stage.state.now_ns += SECOND
         stage.jobs.queue.popleft()[1](result)
-        assert taken(done) == [(result,)]
+        assert results.pop() == result
     assert stage.metrics.mvcc.hash_duration_seconds.sum == pytest.approx(2)

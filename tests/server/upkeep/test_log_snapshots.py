@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -12,9 +10,15 @@ from corum import v2store
 from corum.backend.thresholds import Thresholds
 from corum.raft import ConfState, Entry, MemoryStorage, Message, MessageType, RaftError, Snapshot
 from corum.raft.progress import ProgressState
+from corum.server.core.ports import SnapshotStore
+from corum.server.drive import Driver
+from corum.server.policies import MAINTENANCE
 from corum.server.upkeep.log_snapshots import RETRY_NS, Snapshotting
-from corum.server.upkeep.snapshot_install import Installation
-from support.stage import SECOND, Stage, taken
+from corum.server.writes.backend_commits import Commits
+from corum.server.writes.skipped_entries import SkippedEntries
+from server.nodes import Nodes
+from support.stage import SECOND, Stage
+from support.stand_ins import stand_in, taken
 
 pytestmark = pytest.mark.interpreted
 VOTERS = ConfState((1, 2, 3))
@@ -24,16 +28,16 @@ class Snapshots(Stage):
     """A leader with 100 entries, whose terms equal their indexes. It keeps 20 for followers."""
 
     def __init__(self, **options: Any) -> None:
-        super().__init__(**{"snapshot_catchup_entries": 20} | options)
+        super().__init__(**{"snapshot_catchup_entries": 20, "snapshot_count": 9} | options)
         self.storage = MemoryStorage()
         self.storage.append([Entry(index, index, data=bytes(1_000)) for index in range(1, 101)])
-        self.follower = SimpleNamespace(state=ProgressState.REPLICATE, match=0)
-        self.raft.status = lambda: SimpleNamespace(progress={2: self.follower})
-        self.backend.size, self.log.ready = 0, True
-        self.parts = Mock(storage=self.storage, newest_index=0)
-        self.parts.when_durable.side_effect = lambda then: then()
+        self.follower, self.snapshots = self.raft.progress[2], stand_in(SnapshotStore)
+        self.follower.become_replicate()
+        self.skipped = stand_in(SkippedEntries, newest_index=0)
+        commits = stand_in(Commits, when_durable=lambda then: then())
+        driver = stand_in(Driver, storage=self.storage)
         self.snapshots.record.side_effect = lambda snapshot, done: done()
-        self.part = Snapshotting(self, v2store.Store(), self.parts, self.parts, self.parts)
+        self.part = Snapshotting(self, v2store.Store(), commits, self.skipped, driver)
         self.set(conf_state=VOTERS)
 
     def apply(self, index: int) -> int:
@@ -44,13 +48,11 @@ class Snapshots(Stage):
             if self.part.task.is_ready:
                 self.step(self.part)
         assert not self.part.task.is_ready
-        return self.part.newest_index
+        return self.storage.snapshot().index
 
     def snapshot(self, index: int) -> int:
         """Take a snapshot, and return the first index that is left in memory."""
-        self.part.request(index)
-        assert self.part.task.is_ready
-        assert (self.apply(index - 1) < index - 1, self.apply(index)) == (True, index)
+        assert self.apply(index) == index
         return self.storage.first_index()
 
     def archived(self) -> list[int]:
@@ -62,11 +64,11 @@ class Snapshots(Stage):
         return found
 
 
-def test_a_snapshot_is_logged_step_by_step_and_follows_the_commit_index() -> None:
+def test_a_snapshot_is_logged_step_by_step() -> None:
     stage = Snapshots(snapshot_count=30)
     assert [stage.apply(index) for index in (30, 31, 61, 62)] == [0, 31, 31, 62]
     assert stage.said() == ["triggering snapshot", "saved snapshot", "compacted Raft logs"] * 2
-    assert (stage.fields, stage.parts.flush_state.call_count) == ({"compact-index": 42}, 2)
+    assert stage.fields == {"compact-index": 42}
 
 
 @pytest.mark.parametrize(
@@ -109,10 +111,10 @@ def test_a_member_that_got_its_snapshot_before_a_compaction_is_remembered() -> N
 
 @pytest.mark.parametrize("skipped", [11, 40])
 def test_a_skipped_entry_is_dropped_at_once_and_never_archived(skipped: int) -> None:
-    stage = Snapshots()
+    stage = Snapshots(snapshot_count=25)
     stage.follower.state = ProgressState.SNAPSHOT
     stage.snapshot(30)
-    stage.parts.newest_index = skipped
+    stage.skipped.newest_index = skipped
     assert stage.apply(max(30, skipped)) == max(30, skipped)
     assert (stage.storage.first_index(), stage.archived()) == (skipped + 1, [])
     assert stage.apply(50) < 50
@@ -120,7 +122,7 @@ def test_a_skipped_entry_is_dropped_at_once_and_never_archived(skipped: int) -> 
 
 
 def test_large_entries_cause_a_snapshot_only_after_one_more_is_applied() -> None:
-    stage = Snapshots(thresholds=Thresholds(log_bytes_max=200_000))
+    stage = Snapshots(thresholds=Thresholds(log_bytes_max=200_000), snapshot_count=100)
     assert stage.apply(10) == 0
     stage.storage.append([Entry(101, 101, data=bytes(200_000))])
     assert (stage.apply(0), stage.said(), stage.apply(10), stage.apply(20)) == (0, [], 10, 10)
@@ -162,40 +164,44 @@ def test_a_snapshot_from_the_leader_makes_an_unfinished_one_needless(moment: str
     assert stage.apply(20) == 20
 
 
-def installing() -> tuple[Stage, Installation, Mock]:
-    """The mock stands for Raft and all parts."""
-    stage, parts = Stage(), Mock(resting=True, paused=False, **{"defragmentation.active": False})
-    stage.raft = stage.state = parts
-    parts.has_unsaved_snapshot = True
-    return stage, Installation(stage, *[parts] * 6), parts
+def offer(nodes: Nodes, index: int, term: int = 2) -> list[Any]:
+    """Send member 2 a snapshot, and return the list that gets the outcome."""
+    message = Message(
+        MessageType.SNAP, to=2, sender=1, term=term, snapshot=Snapshot(index, 2, VOTERS, b"")
+    )
+    results: list[Any] = []
+    nodes[2].turn(0, lambda: nodes[2].node.installation.offer(message, results.append))
+    return results
 
 
-@pytest.mark.parametrize("busy", ["resting", "defragmentation.active"])
-def test_raft_gets_a_snapshot_only_while_the_backend_rests_and_may_refuse_it(busy: str) -> None:
-    (_, part, parts), results, refusal = installing(), [], RaftError("an earlier term")
-    parts.configure_mock(**{busy: busy != "resting"})
-    part.offer(Message(MessageType.SNAP), results.append)
-    assert (results, part.task.is_ready) == ([], True)
-    parts.configure_mock(**{busy: busy == "resting", "step.side_effect": refusal})
-    parts.has_unsaved_snapshot = False
-    part.task.run(0)
-    part.task.run(0)
-    assert (results, parts.paused, part.task.is_ready) == ([refusal], False, False)
+@pytest.mark.parametrize("job", ["commit", "defragmentation"])
+def test_a_snapshot_is_installed_only_while_nothing_writes_the_database(job: str) -> None:
+    nodes = Nodes()
+    member = nodes[2]
+    member.jobs.run = lambda: 0
+    nodes.put(1) if job == "commit" else nodes.ask(2, MAINTENANCE + "Defragment")
+    nodes.run(300)
+    results = offer(nodes, 50)
+    assert (results, "applied snapshot" in member.lines) == ([], False)
+    del member.jobs.run
+    member.turn(100)
+    assert (results, member.node.state.applied_index) == ([None], 50)
 
 
-def test_an_installation_reaches_every_part_and_holds_the_next_one_back() -> None:
-    (stage, part, parts), results, snapshot = installing(), [], Snapshot(9, 2, VOTERS, b"v2")
-    for _ in range(2):
-        part.offer(Message(MessageType.SNAP), results.append)
-    part.keep(snapshot)
-    assert (results, parts.paused, stage.snapshots.save_and_record.called) == ([None], True, True)
-    parts.reset_mock()
-    part.install(snapshot)
-    assert {name for name, _, _ in parts.mock_calls} == {
-        *("reload", "restore", "restored", "recover", "leader_changed"),
-        *("compactions.restarted", "watch.restored", "listeners.restored"),
-    }
-    assert (stage.install.called, stage.members_changed.called, parts.paused) == (True, True, False)
-    assert stage.said() == ["applying snapshot", "applied snapshot"]
-    part.task.run(0)
-    assert results == [None, None]
+def test_commits_go_on_after_a_snapshot_that_raft_refuses() -> None:
+    nodes = Nodes()
+    assert isinstance(offer(nodes, 50, term=0)[0], RaftError)
+    nodes.put(1)
+    nodes.run(300)
+    assert nodes[2].disk_index() == nodes[1].node.state.applied_index
+
+
+def test_a_snapshot_is_installed_once_it_is_durable_and_holds_the_next_one_back() -> None:
+    nodes = Nodes()
+    nodes.cut_off(2)
+    nodes[2].log.is_slow = True
+    assert (offer(nodes, 50), offer(nodes, 60)) == ([None], [])
+    for index in (50, 60):
+        assert nodes[2].node.state.applied_index < index
+        nodes.sync(2)
+        assert nodes[2].node.state.applied_index == index

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from corum.backend import BackendCorrupt
 from corum.backend.backend import SCRUB_START
+from corum.backend.memory_backend import MemoryBackend
+from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.scrub import FIRST_NS, SAVE_NS, STEP_BYTES, Scrub
 from support.lone_node import UNIX_NS
 from support.stage import SECOND, Stage
+from support.stand_ins import stand_in
 
 pytestmark = pytest.mark.interpreted
 HOUR = 3_600 * SECOND
@@ -28,8 +30,8 @@ class Scrubbing(Stage):
             scrub_ns=interval_ns, save_scrub_place=self.saved.append, check_log=self._segments
         )
         self.set(now_ns=5)
-        self.backend.size, self.backend.scrub = size, self._scrub
-        self.damage = SimpleNamespace(in_log=None)
+        self.backend = stand_in(MemoryBackend, size=size, scrub=self._scrub, damage=None)
+        self.damage = stand_in(Damage, in_log=None)
         self.part = Scrub(self, self.damage)
 
     def _scrub(self, place: Any, size_bytes: int) -> Any:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import errors, v2store
 from corum.raft import MemoryStorage
+from corum.server.cluster.management import ClusterManagement
 from corum.server.v2.guard import HOLD_NS, Guard
 from corum.server.v2.store import SYNC_NS, V2
 from corum.v2store import Request
 from support.lone_node import UNIX_NS
-from support.stage import SECOND, Stage, taken
+from support.stage import ME, SECOND, Stage
 
 pytestmark = pytest.mark.interpreted
 REQUEST = Request("PUT", "/1/k", "v")
@@ -21,7 +21,7 @@ REQUEST = Request("PUT", "/1/k", "v")
 
 def guarded(voters: int = 2, **options: Any) -> tuple[Stage, Guard]:
     stage = Stage(voters, **options)
-    guard = Guard(stage, MemoryStorage(), v2store.Store(), stage.queue)
+    guard = Guard(stage, MemoryStorage(), v2store.Store(), print)
     guard.members_changed()
     return stage, guard
 
@@ -75,19 +75,20 @@ def test_a_held_request_is_refused_when_its_own_wait_or_the_members_is_over() ->
         guard.keeps(REQUEST, 9, print)
 
 
-def v2_of(stage: Stage) -> tuple[V2, Mock]:
-    parts = Mock(queued=[], **{"ids.next.return_value": (1, bytes(8))})
-    return V2(stage, v2store.Store(), MemoryStorage(), parts, parts), parts
+def v2_of(stage: Stage) -> V2:
+    store = v2store.Store()
+    info = ClusterManagement(stage, store, stage.proposals, stage.reads).info
+    return V2(stage, store, MemoryStorage(), stage.proposals, info)
 
 
 def test_the_leader_expires_keys_twice_a_second_while_any_has_a_ttl() -> None:
     stage = Stage()
-    v2, parts = v2_of(stage)
+    v2 = v2_of(stage)
     stage.tick(v2, 0)
     v2.apply(Request("PUT", "/1/k", "v", expiration_ns=UNIX_NS + 9 * SECOND))
-    stage.set(is_leader=False).tick(v2, 0)
-    stage.set(is_leader=True).tick(v2, 0, SYNC_NS - 1, SYNC_NS)
-    syncs = [arguments[3] for arguments in taken(parts.wait)]
+    stage.set(leader=2).tick(v2, 0)
+    stage.set(leader=ME).tick(v2, 0, SYNC_NS - 1, SYNC_NS)
+    syncs = [waiter.request for waiter in stage.proposed()]
     assert [(one.method, one.time_ns - UNIX_NS) for one in syncs] == [
         ("SYNC", 0),
         ("SYNC", SYNC_NS),
@@ -96,7 +97,7 @@ def test_the_leader_expires_keys_twice_a_second_while_any_has_a_ttl() -> None:
 
 
 def test_only_writes_of_users_and_a_snapshot_make_the_permissions_stale() -> None:
-    v2, _ = v2_of(Stage())
+    v2 = v2_of(Stage())
     assert v2.permissions_changed
     v2.permissions_changed = False
     for path, is_stale in (("/1/k", False), ("/0/x", False), ("/2/users/u", True), ("/0/x", True)):
@@ -107,13 +108,11 @@ def test_only_writes_of_users_and_a_snapshot_make_the_permissions_stale() -> Non
     assert v2.permissions_changed
 
 
-def test_only_successful_writes_about_the_cluster_reach_the_member_list() -> None:
-    v2, parts = v2_of(Stage())
-    version = Request("PUT", "/0/version", "3.5.0")
-    assert "unknown method" in v2.apply(Request("PATCH", "/0/version")).text
-    for request in (Request("DELETE", "/0/absent"), Request("PUT", "/2/u"), version):
-        v2.apply(request)
-    v2.replay(2, version)
-    v2.replay(1300, None)
-    assert [call.kwargs["repeats"] for call in parts.apply_v2.mock_calls] == [False, True]
-    assert taken(parts.mirror) == [(1300, None)]
+def test_only_new_and_successful_writes_change_the_clusters_version() -> None:
+    stage = Stage()
+    v2 = v2_of(stage)
+    v2.apply(Request("PUT", "/0/version", "3.5.0"))
+    assert "unknown method" in v2.apply(Request("PATCH", "/0/version", "3.4.0")).text
+    v2.apply(Request("PUT", "/0/version", "3.4.0", prev_value="another"))
+    v2.replay(2, Request("PUT", "/0/version", "3.4.0"))
+    assert stage.members.version == "3.5.0"

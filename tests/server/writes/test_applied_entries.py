@@ -218,12 +218,10 @@ def test_a_write_whose_answer_is_damaged_takes_effect_and_is_not_to_be_repeated(
     assert store.revision == 3
 
 
-def test_keys_of_transactions_count_towards_the_slice_and_a_compaction_ends_it() -> None:
+def test_keys_of_transactions_count_towards_the_slice() -> None:
     member = Lone(thresholds=Thresholds(apply_slice_keys=6))
     committed, state = member.node.committed_entries, member.node.state
     puts = {"success": [{"request_put": {"key": key}} for key in (b"a", b"b")]}
     entries = [entry_of(index, txn=puts) for index in (50, 51, 52)]
-    committed.add([*entries, entry_of(53, compaction={"revision": 2}), put_at(54)])
-    assert (state.applied_index, committed.resume(), state.applied_index) == (51, False, 53)
-    state.awaits_compaction = True
-    assert (committed.resume(), state.applied_index) == (False, 53)
+    committed.add(entries)
+    assert (state.applied_index, committed.resume(), state.applied_index) == (51, True, 52)

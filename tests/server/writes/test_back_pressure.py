@@ -10,6 +10,7 @@ from corum.server.core import operations as op
 from corum.server.core.auto_compaction import ByRevision
 from corum.server.core.proposals import PENDING_MAX, Waiter
 from corum.server.writes.backend_commits import BACKLOG_BYTES
+from server.nodes import Nodes
 from support.lone_node import Lone, as_applied
 
 LIMIT = 5
@@ -111,3 +112,38 @@ def test_the_loop_sleeps_while_a_compaction_waits_for_a_slow_commit() -> None:
     assert node.stores.kv.compaction is not None
     assert 0 < node.context.backend.pending_operations <= LIMIT + 1
     assert node.loop.wait_ms(member.now_ns) > 0
+
+
+def test_a_follower_drops_entries_only_once_its_backend_is_stalled() -> None:
+    nodes = Nodes(batch_operations_max=2)
+    nodes[2].jobs.run = lambda: 0
+    for _ in range(20):
+        nodes.put(1)
+    nodes.put(1, b"slow")
+    nodes.run(3_000)
+    nodes.put(1, b"stalled")
+    assert nodes.value(2) == b"slow"
+    del nodes[2].jobs.run
+    nodes.run(500)
+    assert nodes.value(2) == b"stalled"
+
+
+def test_a_write_is_not_lost_on_a_broken_connection_to_the_leader() -> None:
+    nodes = Nodes()
+    nodes.cut_off(2)
+    nodes[2].peers.since[1] = 0
+    answer = nodes.put(2)
+    nodes.cut_off()
+    nodes[2].peers.since[1] = nodes[2].now_ns
+    nodes.run(200)
+    assert answer().header.revision == 2
+
+
+def test_a_write_is_not_lost_at_a_leader_that_was_replaced_while_it_stood_still() -> None:
+    nodes = Nodes()
+    paused = nodes.pop(1)
+    nodes.run(3_000)
+    nodes[1], paused.now_ns = paused, nodes[2].now_ns
+    answer = nodes.put(1)
+    nodes.run(1_000)
+    assert answer().header.revision == 2

@@ -1,7 +1,7 @@
 """When pending writes become a transaction, and what happens when the disk refuses one."""
 
 from collections.abc import Callable
-from types import SimpleNamespace
+from dataclasses import replace
 
 import pytest
 
@@ -13,7 +13,6 @@ from corum.pb import rpc
 from corum.server.core.operations import PUT
 from corum.server.core.ports import NodeConfig
 from corum.server.writes.backend_commits import IDLE_NS, RETRY_NS, Commits
-from corum.telemetry.metrics import Metrics
 from support.lone_node import HandJobs, Lone
 
 INTERVAL_NS = 100
@@ -29,9 +28,8 @@ class Bench:
         self.jobs = HandJobs()
         self.failed: list[BaseException] = []
         config = NodeConfig(batch_interval_ns=INTERVAL_NS, batch_operations_max=OPERATIONS_MAX)
-        ports = SimpleNamespace(jobs=self.jobs, metrics=Metrics())
-        state = Lone().node.state
-        context = SimpleNamespace(config=config, state=state, backend=self.backend, ports=ports)
+        context = replace(Lone().node.context, config=config, backend=self.backend)
+        context.ports.jobs = self.jobs
         self.commits = Commits(context, int, lambda error: error and self.failed.append(error))
         self.commits.run(0, 0, 0)  # the first interval begins
 
