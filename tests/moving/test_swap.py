@@ -121,7 +121,7 @@ def test_a_cluster_with_users_is_cleared_only_when_all_of_it_was_checked(
             root.compact(root.status().header.revision)
         assert "cannot check" in facts(ask(settings), "critical")
         report = ask(settings, login)
-        assert report["can_swap"], report
+        assert report["can_swap"], facts(report, "critical")
         assert "role app start at the same key" in facts(report, "warning")
         assert production.PASSWORD not in str(report)
         leader = cluster.leader()
@@ -150,6 +150,9 @@ def test_the_printed_way_back_keeps_the_writes_made_on_corum(
         member.stop()
         member.program, member.environment = our_program, {"ETCD_EMULATE_VERSION": version}
         member.start()
+        wait_for(version)
+
+    def wait_for(version: str) -> None:
         until(lambda: f'cluster":"{version}' in member.http("GET", "/version")[1].decode())
 
     with servers.running(go_program, tmp_path / "member") as member:
@@ -162,6 +165,7 @@ def test_the_printed_way_back_keeps_the_writes_made_on_corum(
             with corum.Client(member.endpoint) as client:
                 enable = partial(client.downgrade, "enable", version)
                 until(enable, tolerating=(ClientError,))
+            wait_for(version)
             restart_as(version)
         member.stop()
         printed("\n".join(["set -e", *report["way_back"]]), tmp_path)
