@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos import steady_state
 from chaos.comparison import compare
 from chaos.run import run_seed
 from chaos.setups import ALL_GO, GO, TESTED, draw_setup
@@ -78,6 +79,7 @@ def parse() -> argparse.Namespace:
     add("--compare", type=shapes, nargs="?", const=every, metavar="SHAPES", help=compares)
     add("--skip", type=shapes, default=[], metavar="SHAPES", help="leave these loads out")
     add("--attempts", type=int, default=3, help="how often corum must do worse in a comparison")
+    add("--seconds", type=int, default=steady_state.SECONDS, help="the length of steady_state")
     options = parser.parse_args()
     if options.mix not in (None, TESTED, GO, ALL_GO, *dict(options.release)):
         parser.error(f"--mix {options.mix} needs --release {options.mix}=FOLDER")
@@ -121,20 +123,21 @@ def passes(seed: int, options: argparse.Namespace, end_s: float) -> bool:
 
 
 def is_no_worse(seed: int, options: argparse.Namespace, end_s: float) -> bool:
-    builds, has_passed = {TESTED: options.bin, GO: options.go_bin}, True
+    builds, has_passed = {TESTED: options.bin, GO: options.go_bin, **dict(options.release)}, True
     for shape in draw_shapes(seed, [name for name in options.compare if name not in options.skip]):
         if shape in options.skip:
             continue
         if time.monotonic() >= end_s:
             break
         folder = Path(tempfile.mkdtemp(prefix=f"{shape}-{seed}-", dir=options.logs)).absolute()
-        findings = compare(seed, shape, builds, folder, options.attempts)
+        findings = compare(seed, shape, builds, folder, options.attempts, options.seconds)
         for finding in findings:
             print(f"  FOUND {finding}")
         if findings:
             has_passed = False
             again = [sys.executable, "-m", "chaos", f"--seeds={seed}", f"--compare={shape}"]
             again += [f"--bin={options.bin}", f"--go-bin={options.go_bin}"]
+            again += [f"--release={name}={path}" for name, path in options.release]
             print(f"  logs: {folder}\n  repeat: PYTHONPATH=tests {shlex.join(again)}")
         elif not options.keep:
             shutil.rmtree(folder)

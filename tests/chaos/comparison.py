@@ -20,6 +20,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from threading import Barrier, BrokenBarrierError
 
+from chaos import steady_state
 from chaos.cluster import Cluster
 from chaos.faults import HANG_MS, shut_down
 from chaos.judge import Finding, Judge
@@ -43,6 +44,7 @@ MARGINS = {
     "ms of slowest member's put": (3, 1_000),
     "ms of late lease": (1.5, 5_000),  # the lease clock may be 3 s behind (decision 15)
     "ms of snapshot": (2, 2_000),
+    **steady_state.MARGINS,
 }
 """The same for measures. They are wide enough for a busy machine: benchmarks judge speed."""
 
@@ -115,18 +117,20 @@ class Side(Cluster):
         return most
 
 
-def _drive(side: Side, shape: str, clients: subprocess.Popen[str]) -> Losses:
+def _drive(side: Side, shape: str, seconds: int, clients: subprocess.Popen[str]) -> Losses:
     """Do the faults that the clients ask for, until they report their losses."""
     endpoints = [member.client_url for member in side.serving]
     pids = [member.pid for member in side.serving]
     task = {"shape": shape, "seed": side.seed, "endpoints": endpoints, "pids": pids}
-    print(
-        json.dumps(task | {"login": side.credentials.login("root")}), file=clients.stdin, flush=True
-    )
+    task |= {"seconds": seconds, "login": side.credentials.login("root")}
+    print(json.dumps(task), file=clients.stdin, flush=True)
+    upkeep = steady_state.Upkeep(side.serving)
+    timeout_s = SHAPE_TIMEOUT_S + (seconds if shape == steady_state.SHAPE else 0)
     idle, peak = Losses({MEMORY: side.resources()[MEMORY]}), Losses()
-    end_s = time.monotonic() + SHAPE_TIMEOUT_S
+    end_s = time.monotonic() + timeout_s
     while time.monotonic() < end_s:
         peak |= side.resources()
+        upkeep.sample()
         if not select.select([clients.stdout], [], [], 0.05)[0]:
             continue
         side.poll()
@@ -137,14 +141,23 @@ def _drive(side: Side, shape: str, clients: subprocess.Popen[str]) -> Losses:
         if "losses" in message:
             assert message["calls"], "the shape made no calls"
             times = {f"ms of {name}": ms for name, ms in message["times"].items()}
-            return Losses(message["losses"] | times) + (peak - idle)
-        side.inject(message["fault"], side.serving[message["member"]], message["amount"])
+            return Losses(message["losses"] | times) + (peak - idle) + upkeep.measures
+        if message["fault"] in steady_state.REPORTS:
+            upkeep.report(message["fault"], message["amount"])
+        else:
+            side.inject(message["fault"], side.serving[message["member"]], message["amount"])
         print(file=clients.stdin, flush=True)
-    raise Finding(f"progress: the shape did not end within {SHAPE_TIMEOUT_S} s")
+    raise Finding(f"progress: the shape did not end within {timeout_s} s")
 
 
 def measure(
-    seed: int, shape: str, build: str, builds: Mapping[str, Path], folder: Path, ready: Barrier
+    seed: int,
+    shape: str,
+    build: str,
+    builds: Mapping[str, Path],
+    folder: Path,
+    ready: Barrier,
+    seconds: int,
 ) -> Losses:
     """Run a shape on a new cluster, once all at `ready` have started. Logs stay in `folder`."""
     setup = draw_cluster(seed, shape, build)
@@ -164,7 +177,7 @@ def measure(
                 side.start()
                 with suppress(BrokenBarrierError):  # the other cluster does not start
                     ready.wait()
-                losses = _drive(side, shape, clients)
+                losses = _drive(side, shape, seconds, clients)
             except Finding as finding:
                 losses = Losses({f"broken runs: {finding}": 1})
             finally:
@@ -195,7 +208,12 @@ def worse(theirs: Sequence[Losses], ours: Sequence[Losses]) -> list[str]:
 
 
 def compare(
-    seed: int, shape: str, builds: Mapping[str, Path], folder: Path, attempts: int
+    seed: int,
+    shape: str,
+    builds: Mapping[str, Path],
+    folder: Path,
+    attempts: int,
+    seconds: int = steady_state.SECONDS,
 ) -> list[str]:
     """Return what corum does worse. The shape is repeated as long as that is the case.
 
@@ -203,19 +221,27 @@ def compare(
     """
     security = draw_cluster(seed, shape, TESTED)
     print(f"seed {seed}, {shape}: TLS {security.has_tls}, login {security.login}", flush=True)
-    results: dict[str, list[Losses]] = {GO: [], TESTED: []}
+    results: dict[str, list[Losses]] = {GO: [], TESTED: [], steady_state.YARDSTICK: []}
 
     def run(build: str, attempt: int, ready: Barrier) -> None:
         start_s = time.monotonic()
         try:
-            losses = measure(seed, shape, build, builds, folder / f"{build}-{attempt}", ready)
+            losses = measure(
+                seed, shape, build, builds, folder / f"{build}-{attempt}", ready, seconds
+            )
         finally:
             ready.abort()
         results[build].append(losses)
         shown = "; ".join(f"{count} {name}" for name, count in sorted(losses.items()))
         print(f"  {build:5} {time.monotonic() - start_s:3.0f} s: {shown}", flush=True)
 
+    def findings() -> list[str]:
+        larger = steady_state.larger(results[steady_state.YARDSTICK], results[TESTED])
+        return worse(results[GO], results[TESTED]) + larger
+
     for attempt in range(attempts):
+        if shape == steady_state.SHAPE and steady_state.YARDSTICK in builds:
+            run(steady_state.YARDSTICK, attempt, Barrier(1))
         if is_pair(shape):
             both = Barrier(2)
             with ThreadPoolExecutor(1) as pool:
@@ -225,8 +251,8 @@ def compare(
         else:
             run(GO, attempt, Barrier(1))
             run(TESTED, attempt, Barrier(1))
-        if not worse(results[GO], results[TESTED]):
+        if not findings():
             break
     if all(_totals(losses)["broken runs"] for losses in results[GO]):
         return ["nothing was compared, because the shape did not run on Go's etcd"]
-    return worse(results[GO], results[TESTED])
+    return findings()

@@ -48,6 +48,7 @@ SHAPES = {
     "maintenance": Needs(),
     "busy_snapshot": Needs(),
     "slow_streams": Needs(),
+    "steady_state": Needs(),
 }
 CLIENTS = ("lock_rpcs", "gateway", "mass_expiry", "renewal_streams")
 CONDITIONS = (

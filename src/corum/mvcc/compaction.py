@@ -122,7 +122,7 @@ class _DeadKeys:
         if not self._left:
             self._collect(dead, rows_max)
         if not self._left:
-            return Deletions(0, 0)
+            return Deletions(0 if self.done else rows_max, 0)
         limit = max(1, min(rows_max, bytes_max // self._bytes_per_key))
         keys = list(islice(self._sorted, limit))
         self._left -= len(keys)
@@ -178,6 +178,12 @@ class Compaction:
 
     def find(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:
         """Read the next slice. After an error, `rewind`."""
+        while True:
+            found = self._next(bucket, rows_max, bytes_max)
+            if found.effort or found.is_last:  # else a phase has just ended
+                return found
+
+    def _next(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:
         if not self._sweep.done:
             return self._revisions(bucket, rows_max, bytes_max)
         if not self._dead_keys.done:
@@ -210,7 +216,7 @@ class Compaction:
         if rows:
             self._history_from = rows[-1][0] + b"\0"
         rewritten = min(len(rows) * _INDEX_ROW_BYTES, len(gone) * _PAGE_BYTES)
-        effort = len(rows) // HISTORY_DISCOUNT
+        effort = -(-len(rows) // HISTORY_DISCOUNT)
         return Deletions(effort, rewritten, history=gone, is_last=len(rows) < limit)
 
     def delete(self, found: Deletions) -> None:

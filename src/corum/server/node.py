@@ -136,7 +136,9 @@ class Node:
         context, stores, cluster = self.context, self.stores, self.cluster
         self.disk = DiskSpace(context, self.leadership, self.alarm_requests)
         self.commits = commits = Commits(context, self.space.free_bytes, self.disk.commit_ended)
-        self.maintenance = Maintenance(context, stores, self.space, commits, self.proposals)
+        self.maintenance = Maintenance(
+            context, stores, self.space, commits, self.proposals, self.applier
+        )
         self.installation = Installation(
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions
         )

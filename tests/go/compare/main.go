@@ -19,6 +19,7 @@ import (
 type task struct {
 	Shape     string
 	Seed      uint64
+	Seconds   int // of the steady state
 	Endpoints []string
 	Pids      []int // of the members' first processes
 	Login     struct{ User, Password, CACert, Cert, Key string }

@@ -39,6 +39,7 @@ var shapes = map[string]func(*run){
 	"maintenance":     maintenance,
 	"busy_snapshot":   busySnapshot,
 	"slow_streams":    slowStreams,
+	"steady_state":    steadyState,
 }
 
 // leases holds thousands of leases. Some of the clients renew theirs through a follower.

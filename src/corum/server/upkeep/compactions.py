@@ -18,13 +18,19 @@ from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 from corum.server.upkeep.compaction_hashes import CompactionHashes
+from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import BACKLOG_BATCHES, Commits
 
 ROWS_DEFAULT: Final = 1_000
 HOLDS_WAIT_NS: Final = 60 * NS_PER_S
 """How long a compaction waits for long reads, unless a caller waits or space is short."""
-HURRY_FACTOR: Final = 8
-"""Slices are this much larger while a newer compaction waits: more than a turn can write."""
+ROWS_PER_WRITE: Final = 16
+"""A slice grows by this many rows for each key that was written since the last one began.
+
+A write leaves about three rows to visit, so a compaction is faster however long the turns are.
+"""
+BATCHES_MAX: Final = 32
+"""The largest slice, as a multiple of `--compaction-batch-limit`."""
 ROOM_PARTS: Final = 4
 """One commit may rewrite this fraction of the quota's rest, or of the file's free pages.
 
@@ -49,6 +55,7 @@ class Compactions:
         space: Space,
         commits: Commits,
         proposals: Proposals,
+        applier: Applier,
     ) -> None:
         config = context.config
         self._state = context.state
@@ -75,7 +82,11 @@ class Compactions:
         """(revision, call, answer) of each caller that waits for a compaction to reach the disk."""
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
-        self._is_pausing = False
+        self._applier = applier
+        self._matched_keys = self._written_keys()
+        """The count of written keys when the last slice began."""
+        self._batches = 1
+        """The size of that slice."""
         self._seen: Compaction | None = None
         self._began_ns = 0
         self._received = stores.kv.compacted
@@ -94,7 +105,9 @@ class Compactions:
             self._received = self._store.compacted
         self._leads = self._state.is_leader and not self._state.is_catching_up
         compaction = self._store.compaction
-        if compaction is not None:
+        if compaction is None:
+            self._matched_keys = self._written_keys()
+        else:
             if compaction is not self._seen:
                 self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
             self._start_slice(compaction, now_ns)
@@ -123,9 +136,9 @@ class Compactions:
 
     def _start_slice(self, compaction: Compaction, now_ns: int) -> None:
         """Start the next slice if it is due."""
-        if now_ns < self.next_ns and not (self._is_pausing and self._is_outrun(compaction)):
+        if now_ns < self.next_ns:
             return
-        self.next_ns, self._is_pausing = now_ns + self._tick_ns, False
+        self.next_ns = now_ns + self._tick_ns
         if self._is_busy:
             return
         if self._backend.damage is not None:
@@ -135,8 +148,11 @@ class Compactions:
         else:
             self._find(compaction, now_ns)
 
+    def _written_keys(self) -> int:
+        return self._applier.written_total + self._store.revision  # the first lacks plain puts
+
     def _is_outrun(self, compaction: Compaction) -> bool:
-        """Whether a newer compaction waits. This one then goes as fast as writes may."""
+        """Whether a newer compaction waits. This one then takes no pauses."""
         return compaction.revision < self._store.compacted
 
     def _must_wait(self, compaction: Compaction, now_ns: int) -> bool:
@@ -177,14 +193,18 @@ class Compactions:
             view = backend.view()
         except errors.EtcdError:  # no view is free
             return
-        rows_max = self._rows
+        before, self._matched_keys = self._matched_keys, self._written_keys()
+        extra_rows = ROWS_PER_WRITE * (self._matched_keys - before)
+        # Writes come in bursts, so the size falls gradually.
+        self._batches = min(max(1 + extra_rows // self._rows, self._batches // 2), BATCHES_MAX)
         if self._is_outrun(compaction):
-            rows_max, self._allowed_bytes = rows_max * HURRY_FACTOR, REWRITE_BYTES_MAX
+            self._allowed_bytes = REWRITE_BYTES_MAX
         elif not self._allowed_bytes:
             room_bytes = max(self._space.free_bytes(), backend.size_reusable)
             parts = backend.size // GROWTH_PARTS, room_bytes // ROOM_PARTS
             self._allowed_bytes = min(max(REWRITE_BYTES_MIN, *parts), REWRITE_BYTES_MAX)
-        bytes_max = min(self._allowed_bytes // 2, SLICE_BYTES)
+        rows_max = self._batches * self._rows
+        bytes_max = min(self._allowed_bytes // 2, self._batches * SLICE_BYTES)
 
         def find() -> Deletions:
             with closing(view):
@@ -207,14 +227,14 @@ class Compactions:
             self._suspend(compaction, damage)
             return
         self._delete(compaction, found)
-        pause_ms = self._pause_ns * found.effort // self._rows // NS_PER_MS
-        self.next_ns, self._is_pausing = began_ns + pause_ms * NS_PER_MS, True
+        if not self._is_outrun(compaction):
+            pause_ms = self._pause_ns * found.effort // (self._batches * self._rows) // NS_PER_MS
+            self.next_ns = began_ns + pause_ms * NS_PER_MS
         self._rewritten_bytes += found.rewritten_bytes
         if compaction.done:
             self._ended(compaction)
         if (
-            compaction.done
-            or 2 * self._rewritten_bytes > self._allowed_bytes  # the next slice may not fit
+            2 * self._rewritten_bytes > self._allowed_bytes  # the next slice may not fit
             or self._backend.own_pending > self._index_rows_max
         ):
             self._is_busy, self._allowed_bytes, self._rewritten_bytes = True, 0, 0

@@ -18,6 +18,7 @@ from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.defragmentation import Defragmentation
 from corum.server.upkeep.snapshot_stream import SnapshotStream
+from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.prometheus import Histogram
 
@@ -114,8 +115,9 @@ class Maintenance:
         space: Space,
         commits: Commits,
         proposals: Proposals,
+        applier: Applier,
     ) -> None:
-        self.compactions = Compactions(context, stores, space, commits, proposals)
+        self.compactions = Compactions(context, stores, space, commits, proposals, applier)
         self.defragmentation = Defragmentation(context, stores.kv, commits, self.compactions)
         self.hashing = Hashing(context, stores.kv, self.compactions.hashes)
         self.downloads = Downloads(context, stores.kv)

@@ -1,0 +1,59 @@
+"""Measures whether the members' upkeep keeps up with tests/go/compare/steady_state.go."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from chaos.members import Member
+
+SHAPE, SECONDS = "steady_state", 300
+YARDSTICK = "de1b92e"
+"""Release 0.4.0. If the run has it, no file may be larger than its files."""
+FILE, GROWTH = "MiB of file", "% of growth in the second half"
+WRITTEN, UNFINISHED = "bytes written per key", "% of compactions unfinished"
+MARGINS = {FILE: (1.5, 0), GROWTH: (1, 50), WRITTEN: (3, 0), UNFINISHED: (1, 20)}
+REPORTS = ("half_time", "compactions", "keys")
+
+
+class Upkeep:
+    """Each measure is that of the worst member."""
+
+    def __init__(self, members: Sequence[Member]) -> None:
+        self._members = members
+        self._peak_bytes = self._half_time_bytes = 0
+        self.measures = Counter[str]()
+
+    def sample(self) -> None:
+        for member in self._members:
+            with suppress(FileNotFoundError):  # it is being replaced
+                size = (member.data_dir / "member/snap/db").stat().st_size
+                self._peak_bytes = max(self._peak_bytes, size)
+
+    def report(self, what: str, count: int) -> None:
+        """Take one of the clients' `REPORTS`."""
+        if what == "half_time":
+            self._half_time_bytes = self._peak_bytes
+        elif what == "compactions":
+            ended = min(one.log().count("finished scheduled compaction") for one in self._members)
+            self.measures[UNFINISHED] = 100 * (count - 1 - ended) // max(count, 1)  # one may run
+        else:
+            self.measures[WRITTEN] = max(map(_written_bytes, self._members)) // count
+            self.measures[FILE] = self._peak_bytes >> 20
+            self.measures[GROWTH] = 100 * self._peak_bytes // self._half_time_bytes - 100
+
+
+def larger(yardstick: Sequence[Counter[str]], ours: Sequence[Counter[str]]) -> list[str]:
+    """Describe a file that was larger in every attempt than that of `YARDSTICK` in any."""
+    least = min(one[FILE] for one in ours)
+    most = max((one[FILE] for one in yardstick), default=least)
+    return [f"{FILE}: at least {least}, with 0.4.0 at most {most}"] if least > most else []
+
+
+def _written_bytes(member: Member) -> int:
+    return int(
+        re.findall(r"(?m)^write_bytes: (\d+)", Path(f"/proc/{member.pid}/io").read_text())[0]
+    )
