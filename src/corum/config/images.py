@@ -93,7 +93,10 @@ def find_data(config: Config, environ: Mapping[str, str]) -> tuple[str, list[Not
         # The members of one cluster may share a volume.
         others = (Path(text) for path in named for text in glob(f"{path.parent}/*.etcd"))
         found += [path for path in others if path.stem not in config.members and _has_data(path)]
-    if found:
+    is_joining = (
+        is_chosen and config.initial_cluster_state == "existing" and len(config.members) > 1
+    )
+    if found and not is_joining:  # a member that joins gets its cluster's data
         raise ConfigError(
             f"{wanted} is empty, but there is data in {' and '.join(map(str, found))}: choose with "
             "--data-dir or ETCD_DATA_DIR, or for an empty member move that data away"

@@ -131,6 +131,7 @@ def node_config_of(config: Config) -> NodeConfig:
         password_cache_ns=config.password_cache_ttl,
         bcrypt_cost=config.bcrypt_cost,
         client_cert_auth=config.client_cert_auth,
+        refuses_unknown_users=config.refuse_unknown_users,
         skip_entries=config.unsafe_skip_entry,
     )
 

@@ -231,6 +231,7 @@ def start_settings(home: Home, roster: Roster) -> dict[str, str]:
     """
     place = own_machine(home, roster).place
     found = {"ETCD_GATEWAY_CERT_AUTH": "true"} | home.settings()
+    found.setdefault("ETCD_REFUSE_UNKNOWN_USERS", "true")  # a supplied CA has signed for others
     found["ETCD_INITIAL_CLUSTER"] = initial_cluster(roster, place)
     found["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     is_unchanged = found.get("ETCD_LISTEN_CLIENT_URLS") == place.client_url

@@ -30,8 +30,10 @@ from corum.wal import DataDir
 class ThisMachine:
     """A `steps.Host`."""
 
-    def __init__(self, home: Home) -> None:
+    def __init__(self, home: Home, source: str = "") -> None:
+        """`source` is where a subclass takes the first data from. It may lie in the home."""
         self._home = home
+        self.source = source
         self.service = Service(home)
 
     def now_s(self) -> float:
@@ -43,7 +45,7 @@ class ThisMachine:
         for pattern in ("member", "*/member", "*/data/member"):
             for folder in (found.parent for found in home.path.glob(pattern)):
                 is_own = folder.parent == home.path and folder.name.split(".")[0] == layout.DATA
-                is_own |= folder == self._data().path
+                is_own |= folder == self._data().path or str(folder.resolve()) == self.source
                 if not is_own and LocalData(DataDir(folder), logs.get()).newest_revision() > 1:
                     raise Refused(f"{folder} holds a member's keys: move it aside, or give --home")
         _require_free(place, (0,))  # a wrong address must not cost the package's member its life
@@ -54,19 +56,14 @@ class ThisMachine:
 
     def create_data(self, first: FirstList, user: str) -> None:
         data = DataDir(self._home.path / layout.DATA)
-        with _quiet(), self._home.as_owner():
+        with quiet(), self._home.as_owner():
             with suppress(FileNotFoundError):
                 shutil.rmtree(data.path)
             data.create()
             users = data.path / "users" / data.backend.name
             make_directories(users.parent)
             with closing(LmdbBackend(users)) as backend:
-                store = AuthStore(backend, _NoTokens())
-                store.role_add(ROOT)
-                for name in (ROOT, user):
-                    store.user_add(name, b"", no_password=True)
-                    store.user_grant_role(name, ROOT)
-                store.enable()
+                require_logins(users_of(backend), user)
                 commit(backend, 1, 1)
             write_member(data, first, users)
             shutil.rmtree(users.parent)
@@ -98,8 +95,23 @@ class ThisMachine:
         self.service.start()
 
 
+def users_of(backend: LmdbBackend) -> AuthStore:
+    return AuthStore(backend, _NoTokens())
+
+
+def require_logins(store: AuthStore, founder: str) -> None:
+    """Turn authentication on, with the role root for root and the founder's machine."""
+    if ROOT not in store.role_list():
+        store.role_add(ROOT)
+    for name in (ROOT, founder):
+        if not store.has_user(name):
+            store.user_add(name, b"", no_password=True)
+        store.user_grant_role(name, ROOT)
+    store.enable()
+
+
 @contextmanager
-def _quiet() -> Generator[None]:
+def quiet() -> Generator[None]:
     logs.configure(level="warn")
     try:
         yield

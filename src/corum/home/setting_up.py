@@ -56,7 +56,7 @@ def create(
         for side, authority in supplied.items():
             require_usable(authority, {*place.hosts, *(names if side == "clients" else ())})
         backup = None if store is None else stores.checked_backup(home, store)
-        steps.init(home, machine, place, supplied, backup, names)
+        steps.init(home, machine, place, supplied, backup, names, machine.source)
 
 
 def join(home: Home, invitation: steps.Invitation, report: Report) -> None:

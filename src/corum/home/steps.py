@@ -108,12 +108,14 @@ def init(
     supplied: Mapping[Side, Authority],
     backup: Backup | None = None,
     names: Sequence[str] = (),
+    source: str = "",
 ) -> None:
-    """Found a cluster in an unused home. Raises Refused, OSError."""
+    """Found a cluster in an unused home. `source` names its first data. Raises Refused, OSError."""
     require_unused(home)
+    unfinished = f"corum init has not finished here\n{source}".encode(errors="replace")
     if not home.has(layout.SETTINGS):
         host.claim(place)
-        home.write(layout.FOUNDING, b"corum init has not finished here\n")
+        home.write(layout.FOUNDING, unfinished)
         machine = new_machine(place, contents.make_keys(home), has_voted=True)
         roster, secrets = Roster(token_hex(8), {}, [machine], names=list(names)), Secrets()
         for side in SIDES:
@@ -126,8 +128,8 @@ def init(
         host.create_data(first, machine.user)
         complete(home, roster.sign_next(secrets), host.now_s())
     roster = contents.own_roster(home)
-    wanted = place, backup.store if backup else "", list(names)
-    if (roster.machines[0].place, roster.store, roster.names) != wanted:
+    wanted = place, backup.store if backup else "", list(names), unfinished
+    if (roster.machines[0].place, roster.store, roster.names, home.read(layout.FOUNDING)) != wanted:
         raise Refused(f"`corum init` began in {home.path} with other options: repeat those")
     host.start_service()
     home.remove(layout.FOUNDING)

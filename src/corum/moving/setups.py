@@ -15,7 +15,8 @@ from typing import Final, Literal
 import msgspec
 import yaml
 
-from corum.home.layout import Home, Refused
+from corum.home import env_files
+from corum.home.layout import Refused
 
 MANIFEST: Final = Path("/etc/kubernetes/manifests/etcd.yaml")
 DEBIAN_SETTINGS: Final = Path("/etc/default/etcd")
@@ -94,14 +95,14 @@ def _of_file(path: Path) -> Setup:
         raise Refused(f"{path} is a unit or a compose file: give the member's process id instead")
     if path != DEBIAN_SETTINGS and not re.search(r"^\s*(export +)?\w+=", text, re.MULTILINE):
         return Setup("service", str(path), [f"--config-file={path}"], working_directory=os.getcwd())
-    variables = Home(path.parent).variables(path.name)
+    try:
+        variables = env_files.parse(text)
+        flags = shlex.split(variables.get("DAEMON_ARGS", ""))
+    except ValueError as error:
+        raise Refused(f"{path}:{error}. Or give the member's process id") from None
     if path == DEBIAN_SETTINGS:  # its unit sets these
         variables.setdefault("ETCD_NAME", socket.gethostname())
         variables.setdefault("ETCD_DATA_DIR", "/var/lib/etcd/default")
-    try:
-        flags = shlex.split(variables.get("DAEMON_ARGS", ""))
-    except ValueError as error:
-        raise Refused(f"{path}: DAEMON_ARGS: {error}") from None
     return Setup("service", str(path), flags, variables, working_directory=os.getcwd())
 
 

@@ -20,6 +20,8 @@ from corum.moving import cluster_checks, machine_checks
 from corum.moving.setups import Setup
 
 IMAGE: Final = "corum:drop-in"
+_BARS: Final = ("split", "alarm", "damage", "disk", "lag")
+"""The topics of doctor's usual critical findings that forbid stopping a member."""
 _WORST_FIRST: Final = ("critical", "warning", "note")
 
 
@@ -67,7 +69,11 @@ def examine(
         *cluster_checks.check_versions(cluster),
         *cluster_checks.check_hashes(cluster, options),
         *cluster_checks.check_users(cluster, options, config),
-        *(finding for finding in usual if finding.severity == "critical"),
+        *(
+            finding
+            for finding in usual
+            if finding.severity == "critical" and finding.topic in _BARS
+        ),
     ]
     findings.sort(key=lambda finding: _WORST_FIRST.index(finding.severity))
     shown = {"settings": setup.origin, "data": config.data_dir, **dict(details(cluster))}

@@ -119,7 +119,13 @@ class Auth:
         self._network = context.ports
         self._cluster = context.members.cluster
         self._open = OpenAuthorizer()
-        self._closed = Authorizer(stores.users, stores.lessor, self.identify, context.out.refuse)
+        self._closed = Authorizer(
+            stores.users,
+            stores.lessor,
+            self.identify,
+            context.out.refuse,
+            refuses_unknown_users=context.config.refuses_unknown_users,
+        )
         self.authorizer: Authorizer | OpenAuthorizer = self._open
         """Decides what a caller may do. Replaced when authentication is turned on or off."""
         cost = context.config.bcrypt_cost

@@ -92,12 +92,15 @@ class Authorizer:
         lessor: Lessor,
         who: Callable[[Meta], Identity],
         refuse: Callable[[Call, errors.EtcdError], None],
+        *,
+        refuses_unknown_users: bool = False,
     ) -> None:
         """`who(meta)` identifies the caller; `refuse(call, error)` ends a forbidden read."""
         self._store = store
         self._lessor = lessor
         self._who = who
         self._refuse = refuse
+        self._refuses_unknown_users = refuses_unknown_users
         self._owners: dict[LeaseId, str] = {}
         """The user who granted each lease, if this member saw the grant.
 
@@ -205,6 +208,8 @@ class Authorizer:
         who = self._who(meta)
         if who.revision == 0:
             raise errors.USER_EMPTY()
+        if self._refuses_unknown_users and not self._store.has_user(who.user):
+            raise errors.AUTH_PERMISSION_DENIED()
         return who
 
     # ---- permissions of an identity

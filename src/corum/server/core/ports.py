@@ -104,6 +104,7 @@ class NodeConfig:
     bcrypt_cost: int = COST_DEFAULT
     password_cache_ns: int = 60_000 * NS_PER_MS
     """How long a successful password check is remembered; 0: not at all."""
+    refuses_unknown_users: bool = False
     client_cert_auth: bool = False
     """Whether a call without a token runs as the user named by its client certificate's CN."""
 
