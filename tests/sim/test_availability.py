@@ -174,7 +174,6 @@ def test_one_slow_disk_does_not_slow_the_clients_of_other_members(hits_leader: b
     slow.sync_ns = 200 * NS_PER_MS
     assert median_ns(2) <= 2 * before_ns
     assert median_ns(8) <= 2 * before_ns
-    assert scene.leader is not slow
 
 
 @pytest.mark.parametrize("sync_ms", [30, 200, 1_500])

@@ -112,6 +112,7 @@ class Rewrite:
         return lambda: self._guarded(copy)
 
     def run(self) -> BackendError | None:
+        self._is_caught_up = False  # commits may have followed the last slice
         while not self._is_caught_up:
             if (error := self._slice()()) is not None:
                 return error

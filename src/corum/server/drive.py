@@ -33,7 +33,6 @@ from corum.raft import (
     SoftState,
     merged,
 )
-from corum.server.core.commit_race import CommitRace
 from corum.server.core.context import NodeContext
 from corum.server.core.proposals import Forwarded, Proposals
 from corum.server.core.tasks import NEVER
@@ -143,11 +142,8 @@ class Driver:
         """The members as of the last `pump`."""
         self._was_alone = not raft.peers
         """Whether the member was the only one in its cluster at the last write."""
-        self._sync_ns = 0
-        """Duration of the last write."""
         self._has_synced = False
         """Whether a log write has finished since the last batch was proposed."""
-        self.race = CommitRace(raft)
 
     @property
     def backlogged(self) -> bool:
@@ -171,7 +167,7 @@ class Driver:
             return
         if not self._in_flight or self._in_flight[0][0] != token:
             return  # Raft does not wait for this write: a snapshot record or a commit index
-        self._sync_ns, self._has_synced = took_ns, True
+        self._has_synced = True
         self._done(self._in_flight.popleft()[1])
         while self._in_flight and self._in_flight[0][0] == EMPTY_WRITE:
             self._done(self._in_flight.popleft()[1])
@@ -187,7 +183,6 @@ class Driver:
     def pump(self, proposals: Proposals) -> None:
         """Propose the queued entries if it is time for a batch, and handle Raft's output."""
         raft = self.raft
-        self.race.observe(self._state.now_ns, self._sync_ns)
         if (proposals.queued or proposals.forwarded) and raft.takes_proposals:
             if not self._in_flight and self._log.ready:
                 self._propose(proposals, with_own=True)
@@ -236,8 +231,6 @@ class Driver:
             forwarded = [waits for waits in forwarded if not _changes_members(waits)]
         if own or forwarded:
             self._submit(proposals, own, forwarded)
-            if self.raft.is_leader and self.raft.peers:
-                self.race.proposed(self._state.now_ns)
 
     @property
     def _leader_is_new(self) -> bool:

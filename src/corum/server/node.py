@@ -170,7 +170,7 @@ class Node:
                 self.maintenance.compactions.task,  # after the watchers have read the history
             ]
         )
-        health = DiskHealth(context, self.commits, self.driver.race, cluster.handover)
+        health = DiskHealth(context, self.commits, cluster.handover)
         parts = self._ticking_parts(health, after_raft)
         self.ticks = Ticks(context.config.tick_ns, self.state, self.raft, self.slowness, parts)
         pressure = BackPressure(

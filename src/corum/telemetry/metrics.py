@@ -194,7 +194,7 @@ class Disk:
         self.stalled = r.gauges("corum_disk_stalled", "1 if a write is stalled.", "disk", "path")
         self.leader_transfers_total = r.counters(
             "corum_disk_leader_transfers_total",
-            "Handovers of leadership begun because of a stalled or slow disk.",
+            "Handovers of leadership begun because of a stalled disk.",
             "disk",
             "reason",
         )

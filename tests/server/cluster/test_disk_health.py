@@ -7,9 +7,8 @@ import pytest
 from corum import errors
 from corum.daemon.memory_log import MemoryLog
 from corum.raft import Entry
-from corum.server.cluster.disk_health import SLOW_PAUSE_MAX_NS, SLOW_PAUSE_NS, DiskHealth
+from corum.server.cluster.disk_health import BLOCKED_PAUSE_MAX_NS, BLOCKED_PAUSE_NS, DiskHealth
 from corum.server.cluster.handover import Handover
-from corum.server.core.commit_race import CommitRace
 from support.stage import ME, SECOND, Stage
 from support.stand_ins import stand_in, taken
 
@@ -22,9 +21,8 @@ class Leader(Stage):
 
     def __init__(self, voters: int = 3) -> None:
         super().__init__(voters, wal_path="/wal")
-        self.race = stand_in(CommitRace, is_lost=False)
         self.handover = stand_in(Handover, successor=lambda among: min(among, default=0))
-        self.part = DiskHealth(self, MemoryLog(), self.race, self.handover)
+        self.part = DiskHealth(self, MemoryLog(), self.handover)
         self.acknowledge()
 
     def acknowledge(self) -> None:
@@ -32,10 +30,6 @@ class Leader(Stage):
         self.set(committed=self.raft.log.last_index)
         for progress in self.raft.progress.values():
             progress.match, progress.recent_active = self.state.committed, True
-
-    def elect_again(self) -> None:
-        self.set(leader=2).run(1)
-        self.set(leader=ME, term=3).acknowledge()
 
     def run(self, ticks: int, every_ns: int = TICK) -> list[tuple[int, int]]:
         """Return each handover as (number of its tick, successor)."""
@@ -94,40 +88,28 @@ def test_without_a_quorum_of_prompt_followers_a_handover_waits_twice_as_long(
 
 
 def test_a_follower_is_unfit_for_two_timeouts_after_an_entry_took_half_of_one() -> None:
-    for ticks, wait in ((5, 1), (6, 21)):
+    for ticks, handover in ((5, (11, 2)), (6, (21, 2))):
         leader = Leader()
         leader.run(10)
         leader.raft.propose([Entry()])
         leader.raft.progress[3].match = 12
         leader.run(ticks)
-        leader.raft.progress[2].match, leader.race.is_lost = 12, True
-        assert leader.run(30) == [(wait, 2)]
+        leader.raft.progress[2].match, leader.log.in_flight = 12, True
+        assert leader.run(30)[0] == handover
 
 
-def test_a_new_leader_judges_its_followers_only_after_half_a_timeout() -> None:
-    leader = Leader()
-    leader.raft.progress[2].match = 9
-    leader.run(10)
-    leader.elect_again()
-    leader.race.is_lost = True
-    assert leader.run(10) == [(6, 2)]
-    assert leader.said() == ["transferring leadership because the disk is slow"]
-
-
-def test_the_pause_after_a_slow_disk_doubles_up_to_an_hour_and_is_forgotten_after_one() -> None:
-    leader = Leader()
-    leader.run(10)
-    leader.race.is_lost = True
-    assert leader.run(1)
+def test_the_pause_after_a_blocked_quorum_doubles_up_to_an_hour_and_is_then_forgotten() -> None:
+    leader = blocked(3)
+    assert leader.run(11)
 
     def pauses(pause_ns: int) -> bool:
         return not leader.run(1, pause_ns - 1) and bool(leader.run(1, 1))
 
-    assert all(pauses(min(SLOW_PAUSE_NS << times, SLOW_PAUSE_MAX_NS)) for times in range(9))
-    assert leader.run(1, 2 * SLOW_PAUSE_MAX_NS)
-    assert pauses(SLOW_PAUSE_MAX_NS)
-    assert leader.run(1, 2 * SLOW_PAUSE_MAX_NS + 1)
-    assert pauses(SLOW_PAUSE_NS)
+    assert all(pauses(min(BLOCKED_PAUSE_NS << times, BLOCKED_PAUSE_MAX_NS)) for times in range(9))
+    assert leader.run(1, 2 * BLOCKED_PAUSE_MAX_NS)
+    assert pauses(BLOCKED_PAUSE_MAX_NS)
+    assert leader.run(1, 2 * BLOCKED_PAUSE_MAX_NS + 1)
+    assert pauses(BLOCKED_PAUSE_NS)
 
 
 def blocked(voters: int, silent_ticks: int = 11, lagging: int = 0) -> Leader:
@@ -152,7 +134,7 @@ def test_a_blocked_leader_leaves_if_prompt_and_silent_members_could_form_a_quoru
     leader = blocked(voters, silent_ticks, lagging)
     assert leader.run(20) == [(11, successor)] * bool(successor)
     assert len(leader.said()) == bool(successor)
-    assert leader.run(1, SLOW_PAUSE_NS - 9 * TICK) == [(1, successor)] * bool(successor)
+    assert leader.run(1, BLOCKED_PAUSE_NS - 9 * TICK) == [(1, successor)] * bool(successor)
 
 
 def test_a_commit_restarts_the_wait_for_a_quorum() -> None:

@@ -7,12 +7,9 @@ from dataclasses import replace
 import pytest
 
 from corum.backend import BackendFull
-from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.raft import APPEND_THREAD, Entry
+from corum.common.values import NS_PER_MS
 from corum.server.cluster.disk_health import TOLERANCE_MAX, StallTimer, Writer
-from corum.server.core.commit_race import WINDOW_SAMPLES, CommitRace
 from support.lone_node import Lone
-from support.stage import Stage
 from support.stand_ins import stand_in
 
 TICK_NS = 100 * NS_PER_MS
@@ -95,45 +92,6 @@ def test_a_stall_is_logged_and_measured_but_a_paused_process_is_not_one() -> Non
     assert (stalled.value, pending.value) == (0, 0)
     stalls = [line for line in member.lines if "stalled" in line]
     assert stalls == ["disk write is stalled", "stalled disk write ended"]
-
-
-class Race(Stage):
-    """A leader whose followers commit each entry after 5 ms."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.race, self.now_ns = CommitRace(self.raft), 0
-
-    def sync(self) -> None:
-        (write,) = [one for one in self.raft.ready().messages if one.to == APPEND_THREAD]
-        self.storage.append(list(write.entries))
-        for response in write.responses:
-            self.raft.step(response)
-
-    def entries(self, *syncs_ms: int, every_ms: int = 300) -> bool:
-        for sync_ms in syncs_ms:
-            self.raft.propose([Entry()])
-            log = self.raft.log
-            self.race.proposed(self.now_ns)
-            self.set(committed=log.last_index)
-            for after_ms in (5, 6):
-                self.race.observe(self.now_ns + after_ms * NS_PER_MS, NS_PER_S)
-            self.sync()
-            self.now_ns += every_ms * NS_PER_MS
-            self.race.observe(self.now_ns, sync_ms * NS_PER_MS)
-        return self.race.is_lost
-
-
-@pytest.mark.interpreted
-def test_a_leader_is_slow_if_most_syncs_of_a_window_take_twice_the_followers_time() -> None:
-    race, slow, fast = Race(), 21, 20
-    assert not race.entries(*[slow] * (WINDOW_SAMPLES - 1))
-    assert race.entries(fast)
-    assert not race.entries(*[slow] * 5, *[fast] * 3)
-    assert race.entries(*[slow] * 6, *[fast] * 2)
-    race.set(term=3)
-    assert not race.entries(*[slow] * 19, every_ms=100)
-    assert race.entries(slow, every_ms=100)
 
 
 def test_a_commit_that_fails_for_another_reason_stops_the_member() -> None:

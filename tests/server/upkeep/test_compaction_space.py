@@ -1,4 +1,4 @@
-"""A compaction frees pages as it goes, and waits for readers only for a while."""
+"""At the quota, a compaction frees pages as it goes."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -8,8 +8,6 @@ from random import Random
 import pytest
 
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.common.values import NS_PER_MS
-from corum.server.upkeep.compactions import HOLDS_WAIT_NS
 from support.lone_node import Lone
 
 
@@ -32,9 +30,9 @@ def finish(member: Lone) -> None:
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Lone]:
-    """A file of 50 MB without free pages. More than half of its revisions are superseded."""
+    """A file of 50 MB over its quota, without free pages. Half of its revisions are superseded."""
     with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
-        member, rng = Lone(backend=backend), Random(1)
+        member, rng = Lone(backend=backend, quota_bytes=1), Random(1)
         for _ in range(20):
             write(member, rng, 1_000)
         backend.flush_own()
@@ -42,7 +40,7 @@ def member(tmp_path: Path) -> Iterator[Lone]:
         yield member
 
 
-def test_a_compaction_grows_the_file_by_less_than_two_percent(member: Lone) -> None:
+def test_at_the_quota_a_compaction_grows_the_file_by_less_than_two_percent(member: Lone) -> None:
     backend, store = member.backend, member.node.stores.kv
     before = backend.size
     assert backend.size_reusable < before // 100
@@ -62,20 +60,3 @@ def test_a_compaction_waits_for_a_view_that_makes_the_file_grow(member: Lone) ->
         assert store.compaction is not None
     finish(member)
     assert backend.size < before * 1.02
-
-
-@pytest.mark.parametrize("is_released", [True, False])
-def test_a_compaction_waits_a_while_for_a_long_read(is_released: bool) -> None:
-    member = Lone()
-    store = member.node.stores.kv
-    for _ in range(2):
-        write(member, Random(1), 1)
-    store.holds.add(2)
-    store.compact(3)
-    member.turn(100)
-    member.turn(HOLDS_WAIT_NS // NS_PER_MS - 1_000)
-    assert store.retained < 2
-    if is_released:
-        store.holds.remove(2)
-    member.turn(100 if is_released else 1_000)
-    assert (store.retained, store.compaction) == (3, None)

@@ -1,139 +1,138 @@
-"""The order of a defragmentation's steps, beside compactions, commits, damage and a full disk."""
+"""A defragmentation runs in slices, and the member goes on committing between them."""
 
 from __future__ import annotations
 
+import gc
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
-from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
-from corum.backend import BackendCorrupt, BackendFull
-from corum.server.upkeep.defragmentation import DEFRAGMENT_POLL_NS, Defragmentation
-from support.stage import SECOND, Stage, taken
-
-pytestmark = pytest.mark.interpreted
-
-
-class Defragmenting(Stage):
-    def __init__(self) -> None:
-        super().__init__(copy_around_damage=print)
-        self.job = Mock(is_old_file_read=False)
-        self.job.next_slice.side_effect = [int, None]
-        self.job.free.side_effect = [False, True]
-        self.backend = Mock(damage=None, **{"defragment.return_value": self.job})
-        self.store = Mock(compaction=None, compacted=9)
-        self.commits = Mock(finished_total=3, in_flight=False, is_full=False, paused=False)
-        self.part = Defragmentation(self, self.store, self.commits)
-        self.results: list[Any] = []
-
-    def begin(self) -> None:
-        """Ask for a defragmentation, and let the commit before it end."""
-        self.part.start(self.results.append)
-        self.step(self.part)
-        self.step(self.part)
-        self.commit()
-
-    def commit(self) -> None:
-        ((committed,),) = taken(self.commits.when_durable)
-        committed()
+from corum.backend import BackendFull, schema
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.thresholds import Thresholds
+from corum.common import system
+from corum.mvcc.store import Store
+from corum.raft import Message, MessageType, Snapshot
+from server.upkeep.turns import one_turn
+from support.lone_node import Lone
+from support.open_files import is_replaced_file_open
 
 
-def test_commits_pause_only_for_the_last_slice_and_the_old_file_is_freed_in_parts() -> None:
-    stage = Defragmenting().set(now_ns=SECOND)
-    stage.begin()
-    assert stage.backend.flush_own.called
-    assert stage.backend.defragment.call_args.args == (None,)
-    stage.jobs.run()
-    stage.commits.in_flight = True
-    stage.step(stage.part, 2 * SECOND)
-    assert (stage.part.task.is_ready, stage.part.task.due_ns) == (
-        True,
-        2 * SECOND + DEFRAGMENT_POLL_NS,
-    )
-    assert (stage.commits.paused, stage.jobs.run()) == (False, 0)
-    stage.commits.in_flight = False
-    stage.step(stage.part, 3 * SECOND)
-    assert (stage.commits.paused, stage.jobs.run(), stage.commits.paused) == (True, 3, False)
-    assert (stage.results, taken(stage.backend.defragmented)) == ([None], [(stage.job,)])
-    assert stage.job.free.call_args.kwargs == {"in_part": True}
-    assert stage.metrics.disk.backend_defrag_duration_seconds.sum == pytest.approx(2)
-    stage.step(stage.part)
-    assert (stage.part.task.is_ready, stage.commits.when_durable.called) == (False, False)
+@pytest.fixture
+def member(tmp_path: Path) -> Iterator[Lone]:
+    thresholds = Thresholds(rewrite_bytes=10_000)
+    with closing(LmdbBackend(tmp_path / "db", thresholds=thresholds, durable=False)) as backend:
+        member = Lone(backend=backend)
+        for number in range(2_000):
+            put(member.node.stores.kv, b"old %d" % number)
+        member.turn(100)
+        yield member
 
 
-def test_a_file_that_is_still_read_is_freed_later_and_once() -> None:
-    stage = Defragmenting()
-    stage.job.next_slice.side_effect = [None]
-    stage.job.is_old_file_read = True
-    stage.begin()
-    stage.jobs.run()
-    stage.step(stage.part)
-    assert (stage.results, stage.jobs.run()) == ([None], 0)
-    stage.job.is_old_file_read = False
-    stage.step(stage.part)
-    stage.step(stage.part)
-    assert stage.jobs.run() == 2
+def put(store: Store, key: bytes) -> None:
+    write = store.begin()
+    write.put(key, bytes(100))
+    write.end()
 
 
-def test_a_failed_slice_ends_the_run_with_its_error() -> None:
-    stage, error = Defragmenting(), OSError("write error")
-    stage.job.next_slice.side_effect = [Mock(side_effect=error)]
-    stage.begin()
-    stage.jobs.run()
-    assert (stage.results, stage.part.active) == ([error], False)
+def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
+    store, backend, commits = member.node.stores.kv, member.backend, member.node.commits
+    answers: list[BaseException | None] = []
+    old_file, before = backend.path.stat().st_ino, commits.finished_total
+    member.node.maintenance.defragmentation.start(answers.append)
+    turns = 0
+    while not answers:
+        turns += 1
+        put(store, b"old %d" % turns)
+        one_turn(member)
+    assert answers == [None]
+    assert backend.path.stat().st_ino != old_file
+    assert commits.finished_total - before >= turns - 2 > 10
+    member.turn(100)
+    assert backend.bucket(schema.KEY).entries() == 2_000 + turns
+    assert not commits.paused
 
 
-def test_a_backend_that_is_not_ready_is_asked_again() -> None:
-    stage = Defragmenting()
-    stage.backend.defragment.side_effect = [None, stage.job]
-    stage.begin()
-    stage.step(stage.part)
-    stage.commit()
-    assert stage.jobs.run() == 1
+@pytest.mark.skipif(not system.is_linux, reason="reads /proc")
+def test_a_worker_frees_the_old_file_also_if_a_view_outlasts_the_copy(member: Lone) -> None:
+    answers: list[BaseException | None] = []
+    view = member.backend.view()
+    member.node.maintenance.defragmentation.start(answers.append)
+    while not answers:
+        one_turn(member)
+    member.turn(100)
+    assert len(view.bucket(schema.KEY).range()) == 2_000
+    view.close()
+    gc.collect()
+    assert is_replaced_file_open(member.backend.path)
+    member.turn(100)
+    assert not is_replaced_file_open(member.backend.path)
 
 
-def test_only_a_commit_that_began_after_the_request_shows_that_the_disk_is_full() -> None:
-    stage = Defragmenting()
-    stage.commits.in_flight = stage.commits.is_full = True
-    stage.part.start(stage.results.append)
-    assert stage.part.task.due_ns == 0
-    for stage.commits.finished_total in (3, 4, 5):
-        assert stage.results == []
-        stage.step(stage.part)
-    assert [type(one) for one in stage.results] == [BackendFull]
-    stage.commit()
-    assert not stage.backend.defragment.called
-    stage.begin()
-    stage.commits.finished_total = 9
-    stage.step(stage.part)
-    assert len(stage.results) == 1, "a copy that has begun goes on"
+def test_only_earlier_compactions_delay_a_defragmentation(member: Lone) -> None:
+    store, answers = member.node.stores.kv, []
+    for number in range(2_000):
+        put(store, b"old %d" % number)
+    member.turn(100)
+    before = member.backend.size
+    store.compact(store.revision)
+    member.node.maintenance.defragmentation.start(answers.append)
+    for _ in range(100):
+        put(store, b"new")
+        store.compact(store.revision)
+        one_turn(member)
+        assert store.compaction is not None
+        if answers:
+            break
+    assert answers == [None]
+    assert member.backend.size < before
 
 
-def test_a_running_compaction_ends_first_unless_damage_has_suspended_it() -> None:
-    stage = Defragmenting()
-    stage.store.compaction = "running"
-    stage.part.start(stage.results.append)
-    stage.step(stage.part)
-    assert not stage.commits.when_durable.called
-    stage.backend.damage = BackendCorrupt(Path("db"), "a page is damaged")
-    stage.begin()
-    assert (stage.backend.defragment.call_args.args, stage.store.reads.retained) == ((print,), 9)
+def test_a_defragmentation_that_waits_does_not_delay_the_leaders_snapshot(member: Lone) -> None:
+    node, answers = member.node, []
+    node.stores.kv.holds.add(2)
+    node.stores.kv.compact(3)
+    node.maintenance.defragmentation.start(print)
+    member.turn(100)
+    offer = Message(MessageType.SNAP, to=node.raft.id, sender=2, term=5, snapshot=Snapshot(1, 1))
+    node.installation.offer(offer, answers.append)
+    assert (answers, node.maintenance.defragmentation.active) == ([None], True)
 
 
-def test_the_space_of_a_suspended_compaction_is_reclaimed_once() -> None:
-    stage, damage = Defragmenting(), BackendCorrupt(Path("db"), "a page is damaged")
-    stage.job.next_slice.side_effect = lambda: None
-    stage.job.free.side_effect = None
-    for stage.store.compaction, stage.backend.damage in [(None, damage), ("running", None)]:
-        stage.part.reclaim(stage.results.append)
-    assert not stage.part.active
-    stage.backend.damage = damage
-    for stage.store.compacted in (1, 2):
-        stage.part.reclaim(stage.results.append)
-    stage.step(stage.part)
-    stage.commit()
-    stage.jobs.run()
-    for stage.store.compacted, is_new in ((1, False), (2, True)):
-        stage.part.reclaim(stage.results.append)
-        assert (stage.part.active, stage.results) == (is_new, [None])
+def test_the_copy_is_given_up_if_a_commit_needs_its_space(
+    member: Lone, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers: list[BaseException | None] = []
+    member.node.maintenance.defragmentation.start(answers.append)
+    for _ in range(3):
+        one_turn(member)
+    monkeypatch.setattr("corum.backend.lmdb_backend._Batch.write", lambda _: BackendFull("full"))
+    put(member.node.stores.kv, b"new")
+    while not answers:
+        one_turn(member)
+    assert isinstance(answers[0], BackendFull)
+    assert sorted(one.name for one in member.backend.path.parent.iterdir()) == ["db", "db-lock"]
+
+
+@pytest.mark.parametrize("stays_full", [True, False])
+def test_a_request_fails_instead_of_waiting_if_the_next_commit_finds_no_space(
+    member: Lone, monkeypatch: pytest.MonkeyPatch, stays_full: bool
+) -> None:
+    answers: list[BaseException | None] = []
+    monkeypatch.setattr("corum.backend.lmdb_backend._Batch.write", lambda _: BackendFull("full"))
+    put(member.node.stores.kv, b"new")
+    while not member.node.commits.is_full:
+        one_turn(member)
+    if not stays_full:
+        monkeypatch.undo()
+    member.node.maintenance.defragmentation.start(answers.append)
+    for _ in range(30):
+        member.turn(100)
+    assert [type(one) for one in answers] == [BackendFull if stays_full else type(None)]
+    monkeypatch.undo()
+    file = member.backend.path.stat().st_ino
+    for _ in range(30):
+        member.turn(100)
+    assert member.backend.path.stat().st_ino == file

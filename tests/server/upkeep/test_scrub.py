@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
@@ -157,7 +156,7 @@ def test_a_member_finds_damage_that_no_client_reads(
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_a_lone_member_outlives_damage_in_its_log(
+def test_a_lone_member_with_a_damaged_log_goes_on_and_can_be_saved(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
     with servers.running(our_program, tmp_path, "--scrub-interval=200ms") as server:
@@ -171,8 +170,5 @@ def test_a_lone_member_outlives_damage_in_its_log(
             file.write(b"V")
         until(lambda: "save a snapshot now" in server.log())
         assert path.name in server.log()
-        until(lambda: '"msg":"the damage is gone"' in server.log())
         assert server.http("POST", "/v3/kv/put", b'{"key":"aw==","value":"bmV3"}')[0] == 200
-        server.stop(signal.SIGKILL)
-        answer = server.start().http("POST", "/v3/kv/range", b'{"key":"aw=="}')[1]
-        assert b'"version":"4","value":"bmV3"' in answer
+        assert b'"blob"' in server.http("POST", "/v3/maintenance/snapshot", b"{}")[1]

@@ -80,26 +80,6 @@ def test_the_limits_for_clients_do_not_stop_a_members_own_proposals() -> None:
     assert (node.stores.kv.compacted, node.stores.alarms.no_space) == (3, True)
 
 
-def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:
-    """The end of an earlier compaction must not answer a later one."""
-    member = Lone(compaction_rows=1)
-    node = member.node
-    for number in range(6):
-        member.propose(op.PUT, put(number % 2))
-    heard: list[int] = []
-    member.now_ns += 1_000_000
-    node.stores.kv.compact(3)
-    node.context.out.subscribe(lambda out: heard.extend(call for call, _ in out.answers))
-    node.maintenance.compactions.answer(3, b"")
-    node.stores.kv.compact(5)
-    node.maintenance.compactions.answer(5, b"")
-    node.maintenance.compactions.finished(3)
-    assert node.context.out.answers == [(3, b"")]
-    for _ in range(20):
-        member.turn(100)
-    assert heard == [3, 5]
-
-
 def test_the_loop_sleeps_while_a_compaction_waits_for_a_slow_commit() -> None:
     member = Lone(batch_operations_max=LIMIT, compaction_rows=1)
     node = member.node

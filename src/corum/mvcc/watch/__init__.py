@@ -13,8 +13,8 @@ reads slowly costs no memory here. A watcher catches up in one of three ways, in
   from the oldest revision in it, so one client far in the past delays all others.
 - **In a sweep** (`sweeps`), for a crowd that resumes after a restart or a failover. A turn takes a
   limited number of watchers and indexes them anew, although most have no event in it. A sweep
-  indexes its watchers once and reads the history once: for 20,000 watchers that is 213 steps
-  instead of 1,410. It is only a shortcut, and hands every watcher with a difficulty to the turns.
+  indexes its watchers once and reads the history once: for 2,000 clients that is 43 steps
+  instead of 989. It is only a shortcut, and hands every watcher with a difficulty to the turns.
 - **In parts** (`long_revision`), for one revision with more changes than a step may read, such as
   the deletion of a million keys. A revision must arrive in one response, so the other two ways
   cannot stop inside it, and reading it at once would hold the loop for seconds.

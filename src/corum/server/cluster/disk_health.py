@@ -1,4 +1,4 @@
-"""Reports stalled disk writes, and moves leadership away from a stalled or slow log.
+"""Reports stalled disk writes, and moves leadership away from a stalled log.
 
 Heartbeats do not wait for the disk, so followers cannot notice that the leader's disk hangs. The
 leader detects this itself, using only Raft's acknowledgements, so it also works with Go etcd
@@ -13,7 +13,6 @@ from typing import Final, Protocol
 
 from corum.common.values import NS_PER_S
 from corum.server.cluster.handover import Handover
-from corum.server.core.commit_race import CommitRace
 from corum.server.core.context import NodeContext
 
 RECENT_WRITES: Final = 8
@@ -29,9 +28,9 @@ STEPS_MIN: Final = 3
 process is not blamed on the disk."""
 VOTERS_MIN: Final = 3
 """With fewer voters a handover does not help, because every commit needs this member's disk."""
-SLOW_PAUSE_NS: Final = 30 * NS_PER_S
-SLOW_PAUSE_MAX_NS: Final = 3_600 * NS_PER_S
-"""The maximum pause between two handovers for a slow disk. The pause doubles each time."""
+BLOCKED_PAUSE_NS: Final = 30 * NS_PER_S
+BLOCKED_PAUSE_MAX_NS: Final = 3_600 * NS_PER_S
+"""The maximum pause between two handovers for a blocked quorum. The pause doubles each time."""
 
 
 class Writer(Protocol):
@@ -81,12 +80,9 @@ class StallTimer:
 class DiskHealth:
     """Checks the log and the backend once per tick."""
 
-    def __init__(
-        self, context: NodeContext, commits: Writer, race: CommitRace, handover: Handover
-    ) -> None:
+    def __init__(self, context: NodeContext, commits: Writer, handover: Handover) -> None:
         self._config = config = context.config
         self._raft = context.raft
-        self._race = race
         self._handover = handover
         self._metrics = context.ports.metrics.disk
         self._logger = context.ports.logger
@@ -104,8 +100,8 @@ class DiskHealth:
         """How long this leader's synced entries have been waiting for a quorum."""
         self._committed = 0
         self._next_ns = 0
-        self._next_slow_ns = 0
-        self._slow_pause_ns = SLOW_PAUSE_NS
+        self._next_blocked_ns = 0
+        self._blocked_pause_ns = BLOCKED_PAUSE_NS
         for timer in (self.wal, self.backend):
             self._export(timer)
 
@@ -132,12 +128,10 @@ class DiskHealth:
         if self.wal.hangs:
             # Retrying cannot pass leadership back and forth, because a member whose log hangs
             # cannot be re-elected.
-            if not self._hand_over("stalled", now_ns):
+            if not self._hand_over(now_ns):
                 self._tried.clear()
         elif self._blocked_ns > config.election_ns:
             self._leave_blocked_quorum(now_ns)
-        elif self._race.is_lost and now_ns >= self._next_slow_ns:
-            self._leave_slow_disk(now_ns)
 
     def _observe(self, timer: StallTimer, step_ns: int) -> None:
         before_ns, was_stalled = timer.pending_ns, timer.is_stalled
@@ -175,10 +169,6 @@ class DiskHealth:
             elif raft.progress[member].match < oldest_index:
                 self._unfit_until_ns[member] = now_ns + PROMPT_TIMEOUTS * self._config.election_ns
 
-    def _leave_slow_disk(self, now_ns: int) -> None:
-        if self._hand_over("slow", now_ns):
-            self._pause(now_ns)
-
     def _leave_blocked_quorum(self, now_ns: int) -> None:
         """Hand over if entries wait for a quorum that another leader might reach.
 
@@ -187,7 +177,7 @@ class DiskHealth:
         raft, limit = self._raft, self._config.election_ticks
         voters, fit = raft.voters, self._fit(now_ns)
         silent = sum(raft.progress[member].silent_ticks > limit for member in voters)
-        if now_ns < self._next_slow_ns or not silent or 2 * (len(fit) + silent) <= len(voters):
+        if now_ns < self._next_blocked_ns or not silent or 2 * (len(fit) + silent) <= len(voters):
             return
         successor = self._handover.successor(fit)
         if successor:
@@ -197,10 +187,10 @@ class DiskHealth:
             self._pause(now_ns)
 
     def _pause(self, now_ns: int) -> None:
-        if now_ns > self._next_slow_ns + SLOW_PAUSE_MAX_NS:
-            self._slow_pause_ns = SLOW_PAUSE_NS
-        self._next_slow_ns = now_ns + self._slow_pause_ns
-        self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_MAX_NS)
+        if now_ns > self._next_blocked_ns + BLOCKED_PAUSE_MAX_NS:
+            self._blocked_pause_ns = BLOCKED_PAUSE_NS
+        self._next_blocked_ns = now_ns + self._blocked_pause_ns
+        self._blocked_pause_ns = min(2 * self._blocked_pause_ns, BLOCKED_PAUSE_MAX_NS)
 
     def _fit(self, now_ns: int) -> set[int]:
         """Return the other voters that acknowledge entries promptly."""
@@ -213,7 +203,7 @@ class DiskHealth:
             and now_ns > self._unfit_until_ns.get(member, 0)
         }
 
-    def _hand_over(self, reason: str, now_ns: int) -> bool:
+    def _hand_over(self, now_ns: int) -> bool:
         """Start a handover; False if no follower is fit to lead."""
         timer = self.wal
         voters, fit = self._raft.voters, self._fit(now_ns)
@@ -227,8 +217,8 @@ class DiskHealth:
         self._tried.add(successor)
         # A handover holds proposals for up to an election timeout; let them flow between attempts.
         self._next_ns = now_ns + 3 * self._config.election_ns // 2
-        self._metrics.leader_transfers_total.labels(timer.disk, reason).add()
-        text = f"transferring leadership because the disk is {reason}"
+        self._metrics.leader_transfers_total.labels(timer.disk, "stalled").add()
+        text = "transferring leadership because the disk is stalled"
         self._logger("warn", text, disk=timer.disk, path=timer.path, transferee=f"{successor:x}")
         self._handover.start(successor, self._ended)
         return True

@@ -9,5 +9,5 @@ Start with `context`, which leads to `ports` and `peering` (the outside), `state
 - `operations`, `requests`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log
   entries.
 - `tasks` gives a part its share of a turn, and `slices` runs a long job in the workers.
-- `auto_compaction`, `commit_race` and `slowness` are rules about time.
+- `auto_compaction` and `slowness` are rules about time.
 """
