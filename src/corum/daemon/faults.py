@@ -24,7 +24,7 @@ from corum.config import Config
 from corum.datadir import markers
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.membership.lineage import Replaced
-from corum.raft import LogLost
+from corum.raft import LogDiverged, LogLost
 from corum.telemetry import logs
 from corum.wal import DataDir, SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMissing
 
@@ -47,6 +47,12 @@ REJOIN: Final = (
     "this member has lost data and must not vote under its old id: check --data-dir, or start it "
     "with `corum member run`, or remove it "
     "(etcdctl member remove), add it again and start it with an empty data directory"
+)
+DIVERGED: Final = (
+    "other members have lost synced writes: check their disks' write caches and --unsafe-no-fsync. "
+    "Only this member may still have those writes, and `etcdutl salvage` saves its keys. "
+    "`corum member run` sets its files aside and rejoins; or remove it (etcdctl member remove), "
+    "move its data directory aside and add it again"
 )
 RESTORE_DATABASE: Final = (
     "restore the database into a new data directory (etcdutl snapshot restore --skip-hash-check "
@@ -104,7 +110,7 @@ def _in_words(error: BaseException) -> str:
 
 def _remedy(error: BaseException) -> str | None:
     if isinstance(error, DATA_LOST):
-        return REJOIN
+        return DIVERGED if isinstance(error, LogDiverged) else REJOIN
     if isinstance(error, Replaced):
         return RETURN
     if isinstance(error, WalBehindBackend):

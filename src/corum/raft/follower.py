@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from corum.pb.codec.raft_values import NO_MEMBER, Entry, Message, MessageType, Snapshot
 from corum.raft import leader
 from corum.raft.configuration import VoteResult, configuration_of
-from corum.raft.messages import MessageInvalid, ProposalDropped, ReadState, Role
+from corum.raft.messages import LogDiverged, MessageInvalid, ProposalDropped, ReadState, Role
 
 if TYPE_CHECKING:
     from corum.raft.raft import Handlers, Raft
@@ -19,13 +19,14 @@ if TYPE_CHECKING:
 def _on_append(raft: Raft, msg: Message) -> None:
     _hear_leader(raft, msg)
     log = raft.log
-    if msg.index < log.committed:
-        # The message is late: its entries are already committed here. Answer with the local commit
-        # index.
-        raft.send(Message(MessageType.APP_RESP, to=msg.sender, index=log.committed))
-        return
     _check_consecutive(msg)
     committed = log.committed
+    if msg.index <= committed:
+        # Acknowledge only what the leader is known to have, so that it sends the rest for a check.
+        index = min(committed, max(_check_committed(raft, msg), msg.commit))
+        if msg.index < committed:
+            raft.send(Message(MessageType.APP_RESP, to=msg.sender, index=index))
+            return
     last = log.accept(msg.index, msg.log_term, msg.entries, msg.commit)
     if last is not None:
         # Do not acknowledge a message that only advances the commit index. If the previous
@@ -46,6 +47,20 @@ def _on_append(raft: Raft, msg: Message) -> None:
             log_term=hint_term,
         )
     )
+
+
+def _check_committed(raft: Raft, msg: Message) -> int:
+    """Return the message's last index that is committed here. Raises LogDiverged."""
+    log = raft.log
+    index = min(log.committed, msg.index + len(msg.entries))
+    term = msg.entries[index - msg.index - 1].term if index > msg.index else msg.log_term
+    own = log.term(max(index, log.first_index() - 1)) or 0  # no compacted entry has a higher one
+    if term > own or (term < own and log.term(index) is not None):
+        raise LogDiverged(
+            f"the leader {msg.sender:x} has lost committed entries: its entry {index} has term "
+            f"{term}, but this member has committed it by term {own}"
+        )
+    return index
 
 
 def _check_consecutive(msg: Message) -> None:

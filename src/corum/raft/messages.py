@@ -69,6 +69,10 @@ class LogLost(Exception):
     """Fatal: the leader relies on entries that this member acknowledged but has lost."""
 
 
+class LogDiverged(LogLost):
+    """Fatal: the leader lacks an entry that this member knows to be committed."""
+
+
 class RaftError(Exception):
     """Raft refused an input. Its state is unchanged, and the member can continue."""
 

@@ -117,6 +117,13 @@ class Versions:
         if not isinstance(result, BaseException):
             self._state.published = True
             self._on_published()
+        elif not (self._state.published or self._state.stopping):
+            self._logger(
+                "warn",
+                "failed to publish local member to cluster through raft",
+                error=f"{result}; applied the log up to entry {self._state.applied_index}",
+                remedy="wait while that number rises; otherwise run `corum doctor`",
+            )
 
     def _set_version(self, version: str) -> None:
         request = membershippb.ClusterVersionSetRequest(ver=version)
