@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
+use std::time::Duration;
 
 use rustix::io::{Errno, Result, retry_on_intr};
 
@@ -31,6 +32,36 @@ fn or_fsync(file: BorrowedFd<'_>, full_sync: Result<()>) -> Result<()> {
         Err(Errno::NOTSUP) => retry_on_intr(|| rustix::fs::fsync(file)),
         other => other,
     }
+}
+
+/// Have the kernel start reading a part of a file, without waiting for it.
+#[cfg(target_os = "linux")]
+pub fn prefetch(file: BorrowedFd<'_>, offset: u64, bytes: usize) {
+    let bytes = std::num::NonZeroU64::new(bytes as u64);
+    let _ = rustix::fs::fadvise(file, offset, bytes, rustix::fs::Advice::WillNeed);
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn prefetch(_file: BorrowedFd<'_>, _offset: u64, _bytes: usize) {}
+
+/// Return how long ago a TCP socket received its last data, and its last packet of any kind.
+#[cfg(target_os = "linux")]
+pub fn since_received(socket: BorrowedFd<'_>) -> Option<[Duration; 2]> {
+    let fd = std::os::fd::AsRawFd::as_raw_fd(&socket);
+    let mut size = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: all zeros are a valid `tcp_info`, and the call writes at most `size` bytes to it.
+    let (status, info) = unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        let place = (&raw mut info).cast();
+        (libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, place, &mut size), info)
+    };
+    let ages_ms = [info.tcpi_last_data_recv, info.tcpi_last_ack_recv];
+    (status == 0).then(|| ages_ms.map(|ms| Duration::from_millis(ms.into())))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn since_received(_socket: BorrowedFd<'_>) -> Option<[Duration; 2]> {
+    None
 }
 
 /// The clock of Python's `time.monotonic_ns()`.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,6 +13,7 @@ use rustix::io::{pread, retry_on_intr};
 
 use crate::pages::cache::Cache;
 use crate::pages::format::{Block, Error, Large, Layout, META_BYTES, Page, Result, damage};
+use crate::system;
 
 /// Checksums are stored in groups of this many consecutive pages.
 pub const GROUP_PAGES: usize = 128;
@@ -107,6 +109,13 @@ impl File {
     pub fn large(&self, large: Large, source: Source) -> Result<Block> {
         let check = |block: &Block| self.layout.pages_of(block, large.first).map(drop);
         self.block(large.first, self.layout.head_bytes + large.bytes, source, check)
+    }
+
+    /// Start reading a block from the disk, unless it is cached.
+    pub fn prefetch(&self, number: u64, bytes: usize) {
+        if self.shared().cache.get(number).is_none() {
+            system::prefetch(self.file.as_fd(), number * self.layout.page_bytes as u64, bytes);
+        }
     }
 
     /// Return checked bytes.

@@ -1,6 +1,7 @@
 //! Puts many values of a tree into one message, each after a tag and its length.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use crate::pages::format::{Error, Page, Piece, Result};
 use crate::pages::rows::Rows;
@@ -10,6 +11,10 @@ use crate::wire::queue;
 const UNCOPIED_BYTES_MIN: usize = 2_048;
 /// Smaller values are copied into buffers of about this size, which the allocator reuses.
 const BUFFER_BYTES: usize = 32 << 10;
+/// After this many slow rows, the rest is prefetched. For cached rows that would only cost time.
+const SLOW_ROWS: usize = 4;
+/// A row takes a few microseconds unless it comes from the disk.
+const SLOW_ROW: Duration = Duration::from_micros(40);
 
 /// The bytes before the first value, before each value's length, and after the last value.
 pub struct Frame<'a> {
@@ -24,6 +29,12 @@ pub enum Wanted<'a> {
     Value(&'a [u8]),
 }
 
+impl<'a> Wanted<'a> {
+    fn key(&self) -> Option<&'a [u8]> {
+        if let Wanted::Key(key) = self { Some(key) } else { None }
+    }
+}
+
 /// Return the message, or None as soon as its values exceed `bytes_max`.
 pub fn gather(
     rows: &Rows,
@@ -33,10 +44,18 @@ pub fn gather(
 ) -> Result<Option<Vec<queue::Piece>>> {
     let mut message = Message::default();
     message.copy(frame.head);
-    let mut leaf = None;
-    for row in wanted {
+    let (mut leaf, mut slow_rows, mut began) = (None, 0, Instant::now());
+    for (at, row) in wanted.iter().enumerate() {
+        let before = std::mem::replace(&mut began, Instant::now());
+        if began - before >= SLOW_ROW {
+            slow_rows += 1;
+            if slow_rows == SLOW_ROWS {
+                let keys: Vec<_> = wanted[at..].iter().filter_map(Wanted::key).collect();
+                rows.prefetch(&keys, bytes_max)?;
+            }
+        }
         let stored;
-        let (value, piece) = match row {
+        let (value, piece) = match *row {
             Wanted::Value(value) => (value, None),
             Wanted::Key(key) => {
                 stored = find(rows, key, &mut leaf)?;

@@ -63,7 +63,33 @@ impl Rows<'_> {
         }
     }
 
+    /// Have the disk read the leaves of these keys at once, and then their large values.
+    pub fn prefetch(&self, keys: &[&[u8]], mut bytes_max: usize) -> Result<()> {
+        let (file, mut leaves) = (self.file, Vec::new());
+        for &key in keys {
+            leaves.extend(self.leaf_number(|branch| branch.child_for(key))?.map(|n| (n, key)));
+        }
+        leaves.sort_unstable();
+        let by_leaf = || leaves.chunk_by(|one, other| one.0 == other.0);
+        by_leaf().for_each(|rows| file.prefetch(rows[0].0, file.layout.page_bytes));
+        for rows in by_leaf() {
+            let leaf = file.page(rows[0].0, 0, self.source)?;
+            for index in rows.iter().filter_map(|(_, key)| leaf.row_of(key)) {
+                if let Value::Large(large) = leaf.value(index) {
+                    let Some(left) = bytes_max.checked_sub(large.bytes) else { return Ok(()) };
+                    bytes_max = left;
+                    file.prefetch(large.first, file.layout.head_bytes + large.bytes);
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn descend(&self, choose: impl Fn(&Page) -> usize) -> Result<Option<Page>> {
+        self.leaf_number(choose)?.map(|number| self.file.page(number, 0, self.source)).transpose()
+    }
+
+    fn leaf_number(&self, choose: impl Fn(&Page) -> usize) -> Result<Option<u64>> {
         if self.tree.depth == 0 {
             return Ok(None);
         }
@@ -72,7 +98,7 @@ impl Rows<'_> {
             let branch = self.file.page(number, height, self.source)?;
             number = branch.child(choose(&branch));
         }
-        self.file.page(number, 0, self.source).map(Some)
+        Ok(Some(number))
     }
 
     fn scan(&self, number: u64, height: u16, start: &[u8], visit: &mut Visit) -> Result<bool> {

@@ -7,6 +7,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell, RefMut};
 use std::future::poll_fn;
 use std::io;
+use std::os::fd::AsFd;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
@@ -21,6 +22,7 @@ use crate::runtime::outbound::Command;
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Rules;
 use crate::runtime::stats::count;
+use crate::system;
 
 /// Settings of a listener for its connections.
 pub struct ListenerRules {
@@ -209,11 +211,22 @@ pub const IDLE_GRACE: Duration = Duration::from_secs(1);
 /// TCP cannot distinguish a half-close from a disconnect. An EOF within this time after the request
 /// counts as a half-close (as from `nc -N`); a later one cancels the call at once.
 const HALF_CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
+/// TLS ends with data, which hides when the request came. An end of this age cancels the call.
+const TLS_END_AGE_MAX: Duration = Duration::from_millis(500);
 /// How long a half-closed connection waits for its answer, so that abandoned long polls end.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 const LINGER: Duration = Duration::from_secs(1);
 /// Reading stops above this many unsent bytes, until the peer reads its answers.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
+
+/// Whether the EOF has followed the request at once. A process that stood still reads both together,
+/// and only the kernel knows when they arrived.
+fn is_half_close(state: &State) -> bool {
+    let ages = state.io.duplicate().and_then(|socket| system::since_received(socket.as_fd()));
+    let [data_age, end_age] = ages.unwrap_or_default();
+    let delay = state.last_read.elapsed().max(data_age.saturating_sub(end_age));
+    delay <= HALF_CLOSE_DELAY_MAX && (state.io.tls().is_none() || end_age < TLS_END_AGE_MAX)
+}
 
 impl Conn {
     /// Start a connection's task on the runtime; `permit` is given back when it ends.
@@ -398,7 +411,7 @@ impl Conn {
     fn end(&self, core: &Rc<Core>, state: &mut State) {
         state.handshake_failed(core, || "EOF".to_owned());
         if state.phase == Phase::Open {
-            if state.protocol.owes_answer() && state.last_read.elapsed() <= HALF_CLOSE_DELAY_MAX {
+            if state.protocol.owes_answer() && is_half_close(state) {
                 return;
             }
             let sends_rest = state.protocol.on_end(core);

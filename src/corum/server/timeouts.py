@@ -27,8 +27,8 @@ class Timeouts:
         self._network = context.ports
         self._ticked_ns = NEVER
         self.doubts_lead = False
-        """Whether this leader has stood still long enough to be replaced. Proposals wait for a read
-        index, because those of a former leader are lost."""
+        """Whether this member has stood still for an election timeout. Proposals wait for a read
+        index: a former leader would lose them, and their cancellations may still be unread."""
 
     @property
     def leader_is_lost(self) -> bool:
@@ -52,7 +52,7 @@ class Timeouts:
     def tick(self, now_ns: int) -> None:
         """Time out late requests, and repeat unanswered read-index requests."""
         stood_ns, self._ticked_ns = now_ns - self._ticked_ns, now_ns
-        if 2 * stood_ns > self._two_elections_ns and self._state.is_leader and self._raft.peers:
+        if 2 * stood_ns > self._two_elections_ns and self._raft.peers:
             with suppress(errors.TOO_MANY_REQUESTS):
                 self._reads.confirm(self._end_doubt, self._end_doubt, overtakes=True)
                 self.doubts_lead = True

@@ -14,12 +14,12 @@ from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
 from corum import errors
-from corum.common.values import MIB, NS_PER_MS
+from corum.common.values import MIB
 from corum.pb import raftpb, rpc
 from corum.pb.codec.entries import entry_data, request_head
 from corum.raft import Entry, EntryType, Message
 from corum.server.core.compatibility import Compatibility, begins_with_header
-from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT, TXN
+from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT, TXN, V2_REQUEST
 from corum.server.core.outbox import Call
 from corum.server.core.request_ids import RequestIds
 from corum.server.core.requests import Request
@@ -33,10 +33,6 @@ PENDING_MAX: Final = 200_000
 
 FORWARDED_BYTES_MAX: Final = 64 * MIB
 """Limit on the size of forwarded proposals that wait for the next batch."""
-
-CANCEL_AFTER_NS: Final = 200 * NS_PER_MS
-"""A cancelled write is dropped once it has waited this long to be proposed. Until then it may be
-waiting only for the next batch, and some clients do not stay for the answer."""
 
 ENTRY_OVERHEAD: Final = 16
 """The maximum size of a proposal's header, in bytes."""
@@ -237,6 +233,7 @@ class Proposals:
         backend hangs, so leases must expire.
         """
         if not self.held:
+            self._drop_cancelled()
             batch, self.queued = self.queued, []
             return batch
         if not self.for_leader:
@@ -247,23 +244,23 @@ class Proposals:
         return batch
 
     def cancel(self, call: int) -> None:
-        """Note that a client has given up. Its write, if any, need not be proposed."""
+        """Note that a client has given up. Its write, if any, must not be proposed."""
         if self.queued:
             self._cancelled.add(call)
 
-    def _drop_cancelled(self, now_ns: int) -> None:
-        """Free cancelled writes, which clients that retry would pile up during an outage."""
-        cancelled, self._cancelled = self._cancelled, set()
+    def _drop_cancelled(self) -> None:
+        """Drop cancelled writes, which could replace what their clients have written since."""
+        if not self._cancelled:
+            return
         queued, self.queued = self.queued, []
         for entry in queued:
             waiter = entry.request
-            if isinstance(waiter, Waiter) and waiter.answer is None and waiter.call in cancelled:
-                if waiter.deadline_ns - self.timeout_ns + CANCEL_AFTER_NS <= now_ns:
-                    self.waiting.pop(waiter.request_id, None)
-                    self.failed_total += 1
-                    continue
-                self._cancelled.add(waiter.call)
-            self.queued.append(entry)
+            if isinstance(waiter, Waiter) and _call_id(waiter) in self._cancelled:
+                self.waiting.pop(waiter.request_id, None)
+                self.failed_total += 1
+            else:
+                self.queued.append(entry)
+        self._cancelled.clear()
 
     def forward(self, message: Message) -> bool:
         """Queue another member's proposals for the next batch.
@@ -309,8 +306,7 @@ class Proposals:
         """Remove and return the waiters that timed out. Their entries may still commit."""
         if self.forwarded:
             self.forget_forwarded(now_ns)
-        if self._cancelled:
-            self._drop_cancelled(now_ns)
+        self._drop_cancelled()
         late: list[Waiter] = []
         for waiter in self.waiting.values():  # insertion order is deadline order
             if waiter.deadline_ns > now_ns:
@@ -344,6 +340,13 @@ class Proposals:
 
 def nobody_waits(call: Call, result: object) -> None:
     """Discard the result of an internal proposal."""
+
+
+def _call_id(waiter: Waiter) -> Call:
+    """Return the transport's id of a plain write. The caller of a v2 request wraps it."""
+    if waiter.operation == V2_REQUEST:
+        return getattr(waiter.call, "call", None)
+    return waiter.call if waiter.answer is None else None
 
 
 def _size_of(message: Message) -> int:
