@@ -13,6 +13,7 @@ import os
 import struct
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from itertools import pairwise, product
 from pathlib import Path
 from typing import Final
@@ -76,7 +77,7 @@ class DamagedFile:
         self.unverified_values: set[bytes] = set()
         """The keys of the rows whose values fill such pages, which have no structure to check."""
         self.has_altered_sums = False
-        """Whether a page matched its checksum but for one byte, so that only that is damaged."""
+        """Whether damage was traced to a checksum, the state, or a bit that no row uses."""
         try:
             for meta in self._metas():
                 if self._open(path, meta):
@@ -111,7 +112,11 @@ class DamagedFile:
         listed = [one for one in self._tree(catalog) if not isinstance(one, Gap)]
         self.trees = {name.removesuffix(b"\0").decode("latin-1"): row for name, row in listed}
         sums = dict(one for one in self.rows(SUMS) if not isinstance(one, Gap))
-        state = State.of(path, sums.pop(STATE_KEY, b""))
+        stored = sums.pop(STATE_KEY, b"")
+        state = State.of(path, stored)
+        if state is None and len(stored) <= self._page_bytes:
+            state = next(filter(None, (State.of(path, row) for row in _flipped(stored))), None)
+            self.has_altered_sums |= state is not None
         if state is not None:
             is_same = state.trees.items() <= self.trees.items()
             if state.commit == commit or is_same or not state.is_final:
@@ -237,13 +242,24 @@ class DamagedFile:
         # One in four million altered pages changes a single byte of its checksum. A flipped bit may
         # be older than the row's own check, if release 0.4.0 wrote the row.
         is_one_byte = difference.to_bytes(4, "big").count(0) == 3
-        if difference.bit_count() == 1 or (is_one_byte and not is_row_intact):
+        is_sum = difference.bit_count() == 1 or (is_one_byte and not is_row_intact)
+        if is_sum or (kind != _OVERFLOW and self._is_unused_bit(block, difference)):
             self.has_altered_sums = True
         elif is_strict or is_row_intact or (stored and not check):
             raise _Unreadable
         else:
             self.unverified.add(number)
         return block
+
+    def _is_unused_bit(self, page: bytes, difference: int) -> bool:
+        """Whether one flipped bit in the page's free space explains this change of its CRC.
+
+        With pages of 4 KiB, other damage looks like that in at most one of 130,000 cases.
+        """
+        head = self._head_bytes
+        origin = head if head == _HEADS[1][0] else 0
+        lower, upper = struct.unpack_from("=HH", page, head - 4)
+        return max(head, origin + lower) <= _places(len(page)).get(difference, 0) < origin + upper
 
     def _read(self, offset: int, size_bytes: int) -> bytes:
         if offset + size_bytes > self.size:
@@ -254,3 +270,17 @@ class DamagedFile:
             if error.errno in (errno.EIO, errno.EBADMSG):
                 raise _Unreadable from None
             raise
+
+
+def _flipped(data: bytes) -> Iterator[bytes]:
+    """Yield the data with each of its bits flipped in turn."""
+    for at, bit in product(range(len(data)), range(8)):
+        yield data[:at] + bytes((data[at] ^ 1 << bit,)) + data[at + 1 :]
+
+
+@cache
+def _places(page_bytes: int) -> dict[int, int]:
+    """Return the byte of a flipped bit by the change of the CRC, which no other bit affects."""
+    blank = bytes(page_bytes)
+    crc = crc32(blank)
+    return {crc ^ crc32(page): bit // 8 for bit, page in enumerate(_flipped(blank))}

@@ -16,6 +16,7 @@ from corum import v2store
 from corum.backend import schema
 from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
+from corum.common.files import write_file
 from corum.datadir.rewriting import NOTHING, image_with, new_directory
 from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
 from corum.membership.members import Member
@@ -26,6 +27,9 @@ from corum.v2store.store import Store
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 
 _VERSION: Final = f"{CLUSTER_PREFIX}/version"
+_UNFINISHED: Final = b"`etcdutl export` has not finished: delete this directory and repeat it.\n"
+"""Stands in for the database until the last step. Go's etcd refuses it, and would start empty on a
+directory without one."""
 
 Rows = dict[str, dict[bytes, bytes]]
 """The rows of small buckets, by bucket."""
@@ -40,6 +44,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
     if not source.backend.exists():
         raise ValueError(f"{source.backend} does not exist: this is not a corum data directory")
     with new_directory(target, source):
+        write_file(target.bbolt, [_UNFINISHED])
         log = read_log(source)
         with LmdbFile(source.backend) as saved:
             index = consistent_index(saved)
@@ -48,9 +53,8 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
                 for bucket in saved.buckets()
                 if _is_metadata(bucket)
             }
-            snapshot = _snapshot_at(log, index, rows, with_v2=with_v2)
+            _write_log(target, log, _snapshot_at(log, index, rows, with_v2=with_v2))
             write_database(target.bbolt, image_with(saved, NOTHING))
-        _write_log(target, log, snapshot)
 
 
 def _is_metadata(bucket: Any) -> bool:
