@@ -41,6 +41,8 @@ class Thresholds:
     # ---- the store
     inline_keys_max: int = 1_000
     """The number of keys that a read may examine on the loop (about 3 ms), at 4 KiB per key."""
+    loop_values_max: int = 64
+    """Values of a range that the loop reads at a time. Each may have to wait for the disk."""
     gather_bytes_min: int = 64 << 10
     """A worker copies the KeyValues of a page from this size on. Each key counts 256 bytes more."""
     chunk_keys: int = 1_000
@@ -112,6 +114,7 @@ SMALL: Final = Thresholds(
     rewrite_bytes=2_000,
     rewrite_changes_max=10,
     inline_keys_max=3,
+    loop_values_max=3,
     gather_bytes_min=300,
     chunk_keys=2,
     apply_slice_keys=2,

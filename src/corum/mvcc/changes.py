@@ -1,19 +1,19 @@
 """Reads the changes since a revision from the `key` bucket, a limited amount at a time.
 
-A value can be megabytes long, so the rows' keys are listed first, and only the values that will be
-returned are read.
+The loop waits for these reads, so they are short, and adjacent pages share one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import Final
 
 from corum.backend import Reader
 from corum.mvcc.revision import MAIN, Change, main_of, stored_key
 from corum.pb.codec.key_values import key_of
 
-STEP_BYTES: Final = 1 << 20
+STEP_BYTES: Final = 256 << 10
 
 
 class LongRevision(Exception):
@@ -30,12 +30,14 @@ def changes_since(bucket: Reader, revision: int, limit: int, excess_max: int) ->
     The list is empty only at the end of the history. Raises LongRevision if the first revision
     exceeds the limit by `excess_max` changes.
     """
-    keys = _keys(bucket, stored_key(revision, 0), None, limit)
-    if not keys:
-        return []
-    kvs = bucket.get_some(keys, STEP_BYTES)
-    changes = _changes(zip(keys, kvs, strict=False))
-    last = keys[len(kvs) - 1]
+    rows: list[tuple[bytes, bytes]] = []
+    start: bytes | None = stored_key(revision, 0)
+    while not rows:
+        if start is None:
+            return []
+        chunk = bucket.chunk(start, None, limit, STEP_BYTES)
+        rows, start = chunk.rows(), chunk.rest
+    changes, last = _changes(rows), rows[-1][0]
     main = main_of(last)
     rest = _keys(bucket, last + b"\0", stored_key(main + 1, 0), excess_max)
     if len(rest) < excess_max:
@@ -67,7 +69,7 @@ def _keys(bucket: Reader, start: bytes, end: bytes | None, limit: int) -> list[b
 
 def _read(bucket: Reader, keys: list[bytes]) -> list[Change]:
     """Return the changes of consecutive rows."""
-    return _changes(bucket.range(keys[0], None, len(keys))) if keys else []
+    return _changes(chain.from_iterable(bucket.scan(keys[0], keys[-1] + b"\0"))) if keys else []
 
 
 def _changes(rows: Iterable[tuple[bytes, bytes]]) -> list[Change]:

@@ -142,11 +142,15 @@ class Cursor:
     def count(self) -> int:
         return self.passed if self.total is None else self.total
 
-    def step(self, tables: Tables, size_bytes: int = PIECE_BYTES) -> list[bytes]:
-        """Return the next KeyValues, up to about `size_bytes`. There may be none before `done`."""
+    def step(self, tables: Tables, size_bytes: int = PIECE_BYTES, keys_max: int = 0) -> list[bytes]:
+        """Return the next KeyValues, up to about `size_bytes`. There may be none before `done`.
+
+        `keys_max` limits the values that are read.
+        """
         chunk = tables.thresholds.chunk_keys
         if self.is_finding and not self.found:
-            self.find(tables, chunk)
+            reads_values = self.options.sort_target == BY_VALUE
+            self.find(tables, keys_max if keys_max and reads_values else chunk)
         elif not self.found and self.rest is not None:
             records, self.rest = tables.records(self.rest, self.end, self.at, chunk)
             self.passed += len(records)
@@ -154,7 +158,7 @@ class Cursor:
         if not found:
             return []
         kvs = (
-            tables.key.get_some(found, size_bytes)
+            tables.key.get_some(found[: keys_max or len(found)], size_bytes)
             if self.finds_stored
             else _some(found, size_bytes)
         )

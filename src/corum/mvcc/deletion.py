@@ -90,9 +90,10 @@ class Deletion:
 
     def _read_previous(self, stored: list[bytes]) -> Steps[None]:
         """Damage must not stop the deletion, which the other members complete."""
+        count = self._reads.thresholds.loop_values_max
         while stored and not self.is_answer_lost:
             try:
-                kvs = self._buckets.key.get_some(stored, PIECE_BYTES)
+                kvs = self._buckets.key.get_some(stored[:count], PIECE_BYTES)
             except BackendCorrupt:
                 self.is_answer_lost = True
                 return

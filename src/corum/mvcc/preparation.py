@@ -14,13 +14,13 @@ from typing import Final, TypeAlias
 from corum.backend import BackendCorrupt
 from corum.common.steps import Steps
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.cursor import Cursor, bounds
+from corum.mvcc.cursor import PIECE_BYTES, bounds
 from corum.mvcc.deletion import Deletion
 from corum.mvcc.index import DEAD
 from corum.mvcc.reads import ReadView
 from corum.mvcc.store import Store
-from corum.mvcc.txn import holds, holds_for
-from corum.pb.codec.requests import EVERYTHING, Compare, Delete, Plan, Put, Range
+from corum.mvcc.txn import RangeComparison, holds
+from corum.pb.codec.requests import Delete, Plan, Put, Range
 from corum.pb.codec.results import RangeResult, TxnResult
 
 _CHECKS_PER_KEY: Final = 16  # comparing this many ranges takes as long as deleting a key
@@ -48,12 +48,15 @@ def choose_in_steps(reads: ReadView, plan: Plan) -> Steps[list[bool]]:
     """Like `txn.choose`."""
     taken = True
     for number, compare in enumerate(plan.compares):
-        if number and compare.range_end:
-            yield
-        try:
-            taken = holds(reads, compare, reads.thresholds.chunk_keys)
-        except OverBudget:
-            taken = yield from _holds_in_steps(reads, compare)
+        if compare.range_end:
+            if number:
+                yield
+            comparison = RangeComparison(compare, 0)
+            while comparison.step(reads):
+                yield
+            taken = comparison.holds
+        else:
+            taken = holds(reads, compare, 0)
         if not taken:
             break
     path = [taken]
@@ -62,16 +65,6 @@ def choose_in_steps(reads: ReadView, plan: Plan) -> Steps[list[bool]]:
             nested = yield from choose_in_steps(reads, step)
             path += nested
     return path
-
-
-def _holds_in_steps(reads: ReadView, compare: Compare) -> Steps[bool]:
-    cursor = Cursor(compare.key, compare.range_end, EVERYTHING, 0)
-    while not cursor.done:
-        yield
-        kvs = cursor.step(reads)
-        if kvs and not holds_for(compare, kvs):
-            return False
-    return cursor.count > 0 or holds_for(compare, [])
 
 
 def operations_of(plan: Plan, path: Iterator[bool]) -> list[Operation]:
@@ -167,7 +160,7 @@ class Preparation:
             kvs: list[bytes] = []
             while not cursor.done:
                 yield
-                kvs += cursor.step(reads)
+                kvs += cursor.step(reads, PIECE_BYTES, reads.thresholds.loop_values_max)
         except BackendCorrupt:
             self.is_answer_lost = True
             return RangeResult([], 0, False, revision)

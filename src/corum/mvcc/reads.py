@@ -20,7 +20,7 @@ from corum.mvcc.index import DEAD, RECORD, STORED
 from corum.mvcc.pages import PageCounts
 from corum.mvcc.revision import is_tombstone
 from corum.pb.codec.key_values import KeyValue, key_of
-from corum.pb.codec.requests import EVERYTHING, Range, RangeOptions
+from corum.pb.codec.requests import BY_VALUE, EVERYTHING, Range, RangeOptions
 from corum.pb.codec.results import RangeResult
 
 KEY_COST_BYTES: Final = 256
@@ -126,6 +126,8 @@ class ReadView(Tables):
         """Return a cursor that has found and counted all its keys. Raises like `range`."""
         cursor = Cursor(key, end, options, self._checked(options.revision))
         chunk = self.thresholds.chunk_keys
+        if options.sort_target == BY_VALUE:
+            budget = min(budget, self.thresholds.loop_values_max)
         while cursor.is_finding:
             if 0 < budget < cursor.looked:
                 raise OverBudget
@@ -232,8 +234,8 @@ class ReadView(Tables):
                 self.key, revision + 1, min(left + 1, chunk), excess_max
             ):
                 revision = changes[-1][0]
-                # Charge a full step even if large values ended it early.
-                left -= len(changes) if revision >= self.revision else chunk
+                # Large values end a step early, so charge at least a quarter of a full one.
+                left -= max(len(changes), chunk // 4 if revision < self.revision else 0)
                 if left < 0 or (left == 0 and revision < self.revision):
                     return None
                 changed.update([key for _, key, _ in changes])
@@ -269,10 +271,12 @@ class ReadView(Tables):
     def fetch(self, keys: list[bytes], budget: int = 0) -> list[bytes]:
         """Return the KeyValues with these stored keys.
 
-        With a `budget` of keys, raises OverBudget as soon as the estimated total size exceeds it.
+        With a `budget` of keys, raises OverBudget if they are too many or too large for the loop.
         """
         if not budget:
             return list(chain.from_iterable(self.pieces(keys)))
+        if len(keys) > self.thresholds.loop_values_max:
+            raise OverBudget
         kvs = self.key.get_some(keys, _SAMPLE_BYTES)
         while (done := len(kvs)) < len(keys):
             if sum(map(len, kvs)) * len(keys) > budget * BUDGET_KEY_BYTES * done:

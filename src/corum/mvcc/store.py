@@ -17,7 +17,6 @@ from corum.common.values import value
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
-from corum.mvcc.counts import OverBudget
 from corum.mvcc.cursor import BUDGET_KEY_BYTES
 from corum.mvcc.hashing import HashJob, HashKvJob
 from corum.mvcc.held_view import HeldView, Holds
@@ -151,12 +150,11 @@ class Store:
         if may_copy and count * BUDGET_KEY_BYTES > bytes_min and cursor.finds_stored:
             # The last KeyValue is a sample of the size, and tells where the next page starts.
             (last,) = reads.fetch(cursor.found[-1:])
-            if count * len(last) > budget * BUDGET_KEY_BYTES:
-                raise OverBudget
-            if count * (len(last) + KEY_COST_BYTES) >= bytes_min:
+            is_many = count > self.thresholds.loop_values_max
+            if is_many or count * (len(last) + KEY_COST_BYTES) >= bytes_min:
                 reads.remember(cursor, last)
                 result = RangeResult([], cursor.count, cursor.more, reads.revision)
-                return Page(cursor.found, result, count * len(last))
+                return Page(cursor.found, result, min(count * len(last), budget * BUDGET_KEY_BYTES))
         result = reads.result(cursor, budget)
         if cursor.at or cursor.more:
             reads.remember(cursor, result.kvs[-1] if result.kvs else b"")

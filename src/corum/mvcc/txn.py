@@ -17,12 +17,14 @@ from typing import Final
 from corum import errors
 from corum.backend import BackendCorrupt
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.cursor import BUDGET_KEY_BYTES
+from corum.mvcc.cursor import BUDGET_KEY_BYTES, PIECE_BYTES, Cursor, Tables
+from corum.mvcc.index import CREATE, LEASE_ID, MOD, VERSION
 from corum.mvcc.reads import ReadView
 from corum.mvcc.write import Write
 from corum.pb.codec.key_values import KeyValue, decode_kv
 from corum.pb.codec.requests import (
     EQUAL,
+    EVERYTHING,
     GREATER,
     LESS,
     NOT_EQUAL,
@@ -42,6 +44,12 @@ from corum.pb.codec.results import DeleteResult, PutResult, RangeResult, TxnResu
 
 ABSENT: Final = KeyValue(b"")
 """The KeyValue that compares use for a missing key."""
+_FIELDS: Final[dict[int, tuple[int, int]]] = {
+    TARGET_MOD: (MOD.start, MOD.stop),
+    TARGET_CREATE: (CREATE.start, CREATE.stop),
+    TARGET_VERSION: (VERSION.start, VERSION.stop),
+    TARGET_LEASE: (LEASE_ID.start, LEASE_ID.stop),
+}
 
 
 def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:
@@ -64,21 +72,47 @@ def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:
 def holds(reads: ReadView, compare: Compare, budget: int) -> bool:
     """Evaluate a comparison. With `budget`, raises OverBudget like `choose`."""
     if compare.range_end:
-        kvs = reads.range(compare.key, compare.range_end, budget=budget).kvs
-    elif compare.target != TARGET_VALUE:
+        comparison = RangeComparison(compare, 0)
+        while comparison.step(reads, budget):
+            if budget:
+                raise OverBudget
+        return comparison.holds
+    if compare.target != TARGET_VALUE:
         return _compared(compare, reads.describe(compare.key))
-    else:
-        kv = reads.get(compare.key)
-        kvs = [] if kv is None else [kv]
-    return holds_for(compare, kvs)
+    # A missing value cannot be told from an empty one on the wire, so it is never equal.
+    kv = reads.get(compare.key)
+    return kv is not None and _compared(compare, decode_kv(kv))
 
 
-def holds_for(compare: Compare, kvs: list[bytes]) -> bool:
-    """Whether the comparison holds for all these KeyValues, or else for a missing key."""
-    if not kvs:
-        # A missing value cannot be told from an empty one on the wire, so it is never equal.
-        return compare.target != TARGET_VALUE and _compared(compare, ABSENT)
-    return all(_compared(compare, decode_kv(kv)) for kv in kvs)
+class RangeComparison:
+    """Compares all keys of a range at the revision `at`, or else a missing key.
+
+    Only a comparison of values reads more than the index.
+    """
+
+    def __init__(self, compare: Compare, at: int) -> None:
+        self._compare = compare
+        self._cursor = Cursor(compare.key, compare.range_end, EVERYTHING, at)
+        self.holds = compare.target != TARGET_VALUE and _compared(compare, ABSENT)
+
+    def step(self, tables: Tables, keys_max: int = 0) -> bool:
+        """Compare the next keys. Return False once `holds` is final."""
+        compare, cursor = self._compare, self._cursor
+        keys_max = keys_max or tables.thresholds.chunk_keys
+        if compare.target == TARGET_VALUE:
+            kvs = cursor.step(tables, PIECE_BYTES, min(keys_max, tables.thresholds.loop_values_max))
+            results, goes_on = [_compared(compare, decode_kv(kv)) for kv in kvs], not cursor.done
+        else:
+            assert cursor.rest is not None, "the comparison has ended"
+            rows, cursor.rest = tables.rows(cursor.rest, cursor.end, cursor.at, keys_max)
+            start, stop = _FIELDS.get(compare.target, (0, 0))
+            fields = {record[start:stop] for _, record in rows}
+            numbers = [int.from_bytes(field, "big", signed=True) for field in fields]
+            results = [_accepts(compare, _order(n, compare.number) if stop else 0) for n in numbers]
+            goes_on = cursor.rest is not None
+        if results:
+            self.holds = all(results)
+        return goes_on and all(results)
 
 
 def _compared(compare: Compare, kv: KeyValue) -> bool:
@@ -95,6 +129,10 @@ def _compared(compare: Compare, kv: KeyValue) -> bool:
         order = _order(kv.lease, compare.number)
     else:
         order = 0  # an unknown target counts as equal, as in etcd
+    return _accepts(compare, order)
+
+
+def _accepts(compare: Compare, order: int) -> bool:
     if compare.result == EQUAL:
         return order == 0
     if compare.result == GREATER:
@@ -167,11 +205,14 @@ def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
     path = choose(reads, plan, budget)
     check_apply(reads, plan, path, lambda lease: False)
     results: list[RangeResult] = []
-    left = budget
+    left, values = budget, 0
     for step in plan.success if path[0] else plan.failure:
         assert isinstance(step, Range), "the transaction is not read-only"
+        if budget and step.range_end and values > reads.thresholds.loop_values_max:
+            raise OverBudget
         result = reads.range(step.key, step.range_end, step.options, budget=left if budget else 0)
         results.append(result)
+        values += len(result.kvs)
         left -= max(1, len(result.kvs), sum(map(len, result.kvs)) // BUDGET_KEY_BYTES)
         if budget and left <= 0:
             raise OverBudget
@@ -219,16 +260,17 @@ def _previous(write: Write, record: bytes) -> bytes | None:
         return None
 
 
-def read_inputs(reads: ReadView, step: Step) -> None:
-    """Read the stored values that may decide what a request writes. Raises BackendCorrupt."""
+def inputs_of(step: Step) -> list[Range]:
+    """Return the keys and ranges whose stored values may decide what a request writes."""
+    found: list[Range] = []
     if isinstance(step, Put) and (step.ignore_value or step.ignore_lease):
-        reads.get(step.key)
+        found.append(Range(step.key, b"", True, EVERYTHING))
     elif isinstance(step, Plan):
-        for compare in step.compares:
-            if compare.range_end or compare.target == TARGET_VALUE:
-                holds(reads, compare, 0)
+        compares = [compare for compare in step.compares if compare.target == TARGET_VALUE]
+        found += [Range(compare.key, compare.range_end, True, EVERYTHING) for compare in compares]
         for inner in (*step.success, *step.failure):
-            read_inputs(reads, inner)
+            found += inputs_of(inner)
+    return found
 
 
 def apply_put(write: Write, put: Put, lease_exists: Callable[[int], bool]) -> PutResult:

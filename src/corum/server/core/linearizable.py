@@ -1,7 +1,7 @@
 """Serves linearizable reads, with one ReadIndex round per batch (diss. §6.4).
 
 A read waits until this member has applied everything that was committed when the read arrived.
-Renewals and probes may overtake the entries that wait behind a long one. Serializable reads never
+Renewals may overtake the entries that wait behind a long one. Serializable reads never
 come here. At most `WAITING_MAX` reads wait, each for up to the request timeout. As in etcd, an
 unanswered round is followed by another every 500 ms.
 """

@@ -110,3 +110,11 @@ class TxnRead(Read):
         readable = [revision for revision in asked if revision >= max(store.compacted, 1)]
         held = HeldView(store, min([store.revision, *readable]))
         return held, txn_pieces(held, self._plan, header)
+
+
+class InputsRead(TxnRead):
+    """The values that a writing transaction compares. It is proposed if they are intact."""
+
+    def __init__(self, call: int, meta: Meta, plan: Plan, propose: Callable[[], object]) -> None:
+        super().__init__(call, meta, plan)
+        self.propose = propose

@@ -13,9 +13,9 @@ from corum.common.steps import Steps
 from corum.lease import Lease
 from corum.mvcc.cursor import Cursor
 from corum.mvcc.held_view import HeldView
-from corum.mvcc.txn import check_apply, holds_for
+from corum.mvcc.txn import RangeComparison, check_apply
 from corum.pb.codec.headers import revision_only
-from corum.pb.codec.requests import EVERYTHING, Compare, Plan, Range
+from corum.pb.codec.requests import Plan, Range
 from corum.pb.codec.responses import kv_fields, listed_lease, range_tail, txn_body, txn_range_head
 from corum.pb.codec.results import RangeResult, TxnResult
 from corum.server.core.outbox import Converter, Message, size_of, whole
@@ -66,7 +66,11 @@ def txn_pieces(held: HeldView, plan: Plan, header: bytes) -> Steps[list[bytes]]:
     """Run a transaction without writes, and encode its response."""
     first, succeeded = held.reads, True
     for compare in plan.compares:
-        succeeded = succeeded and (yield from _holds(held, compare))
+        comparison = RangeComparison(compare, held.revision)
+        while succeeded and comparison.step(held.reads):
+            yield
+        succeeded = succeeded and comparison.holds
+        yield
     check_apply(first, plan, [succeeded], lambda _: False)
     pieces = [header + txn_body(TxnResult(succeeded, []))]
     for request in plan.success if succeeded else plan.failure:
@@ -76,13 +80,12 @@ def txn_pieces(held: HeldView, plan: Plan, header: bytes) -> Steps[list[bytes]]:
     return pieces
 
 
-def _holds(held: HeldView, compare: Compare) -> Steps[bool]:
-    cursor = Cursor(compare.key, compare.range_end, EVERYTHING, held.revision)
-    while not cursor.done:
-        if (kvs := cursor.step(held.reads)) and not holds_for(compare, kvs):
-            return False
-        yield
-    return cursor.count > 0 or holds_for(compare, [])
+def read_through(held: HeldView, cursors: list[Cursor]) -> Steps[None]:
+    """Read ranges only to check them. Raises BackendCorrupt."""
+    for cursor in cursors:
+        while not cursor.done:
+            cursor.step(held.reads)
+            yield
 
 
 def converted(

@@ -21,8 +21,9 @@ from corum.common.steps import complete
 from corum.common.values import NS_PER_MS
 from corum.mvcc.counts import OverBudget, Uncounted
 from corum.mvcc.cursor import BUDGET_KEY_BYTES
+from corum.mvcc.held_view import HeldView
 from corum.mvcc.store import Page
-from corum.mvcc.txn import read_inputs
+from corum.mvcc.txn import inputs_of
 from corum.pb.codec.requests import Plan, Put, Range, ranges_of
 from corum.pb.codec.responses import get_response, range_frame
 from corum.server.auth.authenticator import Auth
@@ -33,8 +34,8 @@ from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Message, size_of
 from corum.server.core.stores import Stores
 from corum.server.reads.fair_queue import FairQueue
-from corum.server.reads.kinds import RangeRead, Read, StreamRead, TxnRead, key_read
-from corum.server.reads.large_answers import CHUNK_BYTES, converted
+from corum.server.reads.kinds import InputsRead, RangeRead, Read, StreamRead, TxnRead, key_read
+from corum.server.reads.large_answers import CHUNK_BYTES, converted, read_through
 from corum.server.reads.large_reads import LargeReads
 from corum.server.reads.range_stream import Part, RangeStream
 
@@ -43,7 +44,7 @@ SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
 SLICE_NS: Final = 5 * NS_PER_MS
 """Time budget per turn. It applies separately to new reads and to each queue."""
 COPIES_MAX: Final = 16
-"""Limit on the pages that workers are copying. The loop copies further ones itself."""
+"""Limit on the pages that workers are copying. Further medium reads wait."""
 
 
 class Ranges:
@@ -126,20 +127,29 @@ class Ranges:
         read = TxnRead(call, meta, plan)
         self._arrive(read, self._has_turn(read))
 
-    def read_inputs(self, request: Put | Plan) -> None:
-        """Raise EtcdError for a write that damage keeps this member from applying.
+    def propose_if_intact(
+        self, call: int, request: Put | Plan, meta: Meta, propose: Callable[[], object]
+    ) -> None:
+        """Refuse a write that damage keeps this member from applying. Raises EtcdError.
 
         Once in the log, that write would stop the member at each start. Only a member that is known
-        to be damaged, or has no other to repair it, pays for the check.
+        to be damaged, or has no other to repair it, pays for the check. Workers check ranges.
         """
         if self._store.backend.damage is not None or self._state.votes_alone:
+            inputs = inputs_of(request)
+            if isinstance(request, Plan) and any(span.range_end for span in inputs):
+                self._enqueue(self._tracked(InputsRead(call, meta, request, propose)), self.large)
+                return
             try:
-                read_inputs(self._store.reads, request)
+                for span in inputs:
+                    self._store.get(span.key)
             except BackendCorrupt:
                 raise errors.EtcdError(self._out.damage_code, errors.DAMAGED_TEXT) from None
+        propose()
 
     def _has_turn(self, read: Read) -> bool:
-        return self._spent_ns < SLICE_NS and self.medium.is_open(read.client)
+        has_room = self._spent_ns < SLICE_NS and self._copying < COPIES_MAX
+        return has_room and self.medium.is_open(read.client)
 
     def _arrive(self, read: Read, has_turn: bool) -> None:
         start_ns, budget = self._clock(), self._budget
@@ -168,7 +178,7 @@ class Ranges:
     def _attempt(self, read: Read, budget: int, may_copy: bool) -> bytes | Page | None:
         """Return the answer, or None if it needs more than `budget` keys. Raises EtcdError."""
         store, uncounted = self._store, read.uncounted
-        may_copy = may_copy and self._copying < COPIES_MAX and read.call not in self._out.converters
+        may_copy = may_copy and read.call not in self._out.converters
         try:
             if uncounted is not None:
                 read.uncounted = None
@@ -236,11 +246,11 @@ class Ranges:
             self._serve_slice(self.medium)
         if self.large.waiting:
             self._serve_slice(self.large)
-            self.wants_turn |= self.medium.peek() is not None
+            self.wants_turn |= self._copying < COPIES_MAX and self.medium.peek() is not None
 
     def _serve_slice(self, queue: FairQueue) -> None:
         until_ns = self._clock() + SLICE_NS
-        while (ticket := queue.take()) is not None:
+        while (queue is self.large or self._copying < COPIES_MAX) and (ticket := queue.take()):
             if isinstance(ticket, Part):  # etcd also sends the rest after a loss of permission
                 ticket.start()
             elif isinstance(ticket, Read):
@@ -258,6 +268,11 @@ class Ranges:
                 queue.hold(read, CHUNK_BYTES)
                 read.cancel = stream.close
                 stream.writable()
+            elif isinstance(read, InputsRead):
+                held = HeldView(self._store, self._store.revision)
+                steps = read_through(held, [*map(held.reads.cursor, inputs_of(read.asked()))])
+                read.cancel = self.large.run(read, held, steps, partial(self._checked, read))
+                return
             else:
                 # A large read is tried again: a page is cheap once another has counted its range.
                 answer = self._attempt(read, self._budget, queue is self.medium)
@@ -297,6 +312,15 @@ class Ranges:
             self._out.error(read.call, answer)
         else:
             self._tried(read, cast("Message | None", answer), self.medium)
+
+    def _checked(self, read: InputsRead, error: BaseException | None) -> None:
+        try:
+            if error is None and not read.has_ended:
+                read.propose()
+        except errors.EtcdError as refusal:
+            error = refusal
+        if error is not None and not read.has_ended:
+            self._out.error(read.call, error)
 
     def _start_job(self, read: Read) -> None:
         try:

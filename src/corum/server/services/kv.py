@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from corum.pb import rpc
 from corum.pb.codec.requests import Delete, Plan, Put, Range, ranges_of
@@ -77,8 +78,10 @@ class KvService:
     def put(self, call: int, message: bytes, meta: Meta, put: Put) -> None:
         user = self._admission.authorize_put(message, meta, put)
         if put.ignore_value or put.ignore_lease:
-            self._ranges.read_inputs(put)
-        self._proposals.add(PUT, message, put, call, None, user)
+            propose = partial(self._proposals.add, PUT, message, put, call, None, user)
+            self._ranges.propose_if_intact(call, put, meta, propose)
+        else:
+            self._proposals.add(PUT, message, put, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Delete) -> None:
         user = self._admission.authorize_delete(message, meta, request)
@@ -86,8 +89,8 @@ class KvService:
 
     def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
         user = self._admission.authorize_txn(message, meta, plan, cost_bytes)
-        self._ranges.read_inputs(plan)
-        self._proposals.add(TXN, message, plan, call, None, user)
+        propose = partial(self._proposals.add, TXN, message, plan, call, None, user)
+        self._ranges.propose_if_intact(call, plan, meta, propose)
 
     def compact(self, call: Rpc[rpc.CompactionRequest]) -> None:
         """Drop history up to a revision. A physical compaction answers when the rows are gone."""

@@ -77,13 +77,12 @@ class Monitoring:
             else:
                 then(None)
 
-        state = self._context.state
         if serializable:
             read_store()
-        elif state.is_behind:
+        elif self._context.state.is_behind:
             then(REPLICA_BEHIND)
         else:
-            self._reads.confirm(read_store, failed, overtakes=state.published)
+            self._reads.confirm(read_store, failed)
 
     def set_constants(self, emulated: Emulated, features: Mapping[str, bool]) -> None:
         node_metrics.set_constants(self._context, emulated, features)

@@ -1,18 +1,19 @@
 """Applies committed entries in order, and answers the callers that wait for them.
 
-A turn applies a slice: entries and steps of entries, up to `Thresholds.apply_slice_keys`. What is
-left waits for the next turn, and so does every later entry. Renewals do not wait for it; see
-`_preview`.
+A turn applies a slice: entries and steps of entries, up to `Thresholds.apply_slice_keys` or
+`SLICE_NS`. What is left waits for the next turn, and so does every later entry. Renewals do not
+wait for it; see `_preview`.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
-from typing import cast
+from typing import Final, cast
 
 from corum import errors
 from corum.backend import BackendError
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import Auth
@@ -29,6 +30,9 @@ from corum.server.writes.apply import Applier, InSteps
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.guards import with_alarms, with_quota
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
+
+SLICE_NS: Final = 50 * NS_PER_MS
+"""Counting keys is not enough: an entry may compare many, or wait for the disk."""
 
 
 class Unfinished:
@@ -120,6 +124,7 @@ class CommittedEntries:
         applier = self._applier
         limit = applier.written_total + self._slice_keys
         last: Entry | None = None
+        until_ns = self._clock_ns() + SLICE_NS
         try:
             while queue and applier.written_total < limit:
                 if self._unfinished is not None:
@@ -130,6 +135,8 @@ class CommittedEntries:
                 if self._unfinished is None:
                     last = queue.popleft()
                     self._done += 1
+                if self._clock_ns() >= until_ns:
+                    break
         except (OSError, BackendError):  # a disk error must not be blamed on the entry
             raise
         except Exception as error:
