@@ -181,6 +181,9 @@ class Backend(Protocol):
     commit_ns: int
     """How long the last successful `Batch.write` took."""
 
+    data_bytes: int
+    """The least that the committed revisions and leases take in Go's etcd. The quota limits it."""
+
     copies_as: str
     """The format of this backend's copies (`copying`), or "" if it cannot be copied. Sender and
     receiver must have the same format.
@@ -288,7 +291,7 @@ class Backend(Protocol):
 
     @property
     def size(self) -> int:
-        """The file's size up to its highest page ever used. The quota limits this number."""
+        """The file's size up to its highest page ever used."""
         ...
 
     @property

@@ -6,7 +6,7 @@ Subclasses provide the committed layer and write batches to it. This module does
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from corum.backend import schema
@@ -17,6 +17,12 @@ from corum.backend.views import Views
 
 OVERLAYS_MAX: Final = 4
 """The maximum number of uncommitted overlays. Each one slows reads down."""
+REVISION_BYTES: Final = 17
+"""The length of a key in the bucket `key`."""
+_LEASE_BYTES_MIN: Final = 12
+_ROW_BYTES: Final = 16
+_EMPTY_BYTES: Final = 16_384
+"""bbolt's overhead for a row, and its smallest file."""
 
 
 class LayeredBackend(ABC):
@@ -28,7 +34,7 @@ class LayeredBackend(ABC):
     def __init__(self, thresholds: Thresholds) -> None:
         self._views = Views(thresholds)
         self._findings = Findings()
-        self.commit_ns = 0
+        self.commit_ns = self.data_bytes = 0
         self.defer_own = False
         self._own_due = False
         self._unindexed_bytes = 0
@@ -131,6 +137,12 @@ class LayeredBackend(ABC):
         assert batch is self._in_flight, "not the batch in flight"
         self._in_flight = None
         self._sealed_overlays = []
+
+    def _count_data(self, bases: Mapping[str, Base], value_bytes: int) -> None:
+        """Set `data_bytes`, given the committed rows and the size of the revisions' values."""
+        revisions = bases[schema.KEY].entries() * (_ROW_BYTES + REVISION_BYTES) + value_bytes
+        leases = bases[schema.LEASE].entries() * (_ROW_BYTES + _LEASE_BYTES_MIN)
+        self.data_bytes = _EMPTY_BYTES + revisions + leases
 
     def _forget_pending(self) -> None:
         """Drop the uncommitted writes, because the content is being replaced."""

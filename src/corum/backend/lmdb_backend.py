@@ -161,6 +161,7 @@ class LmdbBackend(LayeredBackend):
         if size > self._size:
             self._size, self._grown_at = size, self._committed.meta.commit
         self._rebase()
+        self._count_data(self._committed.tables, self._value_bytes())
 
     def write_stored(self, rows: Iterable[tuple[str, Data]]) -> None:
         """Commit the uncommitted rows of another member's copy. Raises BackendError."""
@@ -235,6 +236,12 @@ class LmdbBackend(LayeredBackend):
     def size_in_use(self) -> int:
         pages = 2 + sum(table.pages() for table in self._committed.tables.values())  # 2 meta pages
         return min(pages * self.file.checksums.pages.page_bytes, self.size)
+
+    def _value_bytes(self) -> int:
+        committed = self._committed
+        if committed.value_bytes is None:  # damage has prevented the count
+            return committed.tables[schema.KEY].pages() * self.file.checksums.pages.page_bytes // 2
+        return committed.value_bytes
 
     @property
     def is_rewriting(self) -> bool:
@@ -325,6 +332,7 @@ class LmdbBackend(LayeredBackend):
             for name in schema.BUCKETS:
                 self.buckets[name] = Bucket(self.base(name), {}, {})
             self._read_index()
+        self._count_data(self._committed.tables, self._value_bytes())
 
     def _measure(self) -> int:
         return (self._committed.meta.last_page + 1) * self.file.checksums.pages.page_bytes

@@ -6,6 +6,7 @@ change nor vanish (docs/decisions/0016-page-checksums.md). Format 2 adds one tab
 
     _sums   group number -> CRC-32 of each of its pages, and an optional CRC of this row
             "state"      -> format, commit, is it final, fingerprint, each table's record, CRC
+            "values"     -> commit, bytes of the revisions' values, CRC; optional, for the quota
 
 Pages get their numbers while LMDB commits, so each batch takes two commits: the rows, then the
 checksums of their pages. The state names the commit that wrote it, so opening tells three cases:
@@ -58,6 +59,9 @@ _UNWRITTEN_PAGES_MAX: Final = 1 << 20
 """LMDB may leave free pages at the end of the file unwritten, but never this many."""
 STATE_KEY: Final = b"state"
 _STATE: Final = Struct("<IQ?Q" + "48s" * len(DATABASES))
+_VALUES_KEY: Final = b"values"
+"""Earlier releases take it for a group beyond the end of the file, and ignore it."""
+_VALUES: Final = Struct("<Qq")
 _U32: Final = Struct("<I")
 _GROUP: Final = Struct(">I")
 
@@ -114,6 +118,8 @@ class Checksums:
         """LMDB's record of each tree as of `meta`, by name. A commit replaces the dict."""
         self.digests: dict[str, int] = {}
         """If `load` has computed all checksums: a checksum of the rows of each table."""
+        self.value_bytes: int | None = None
+        """The size of all values of the table `key`, if known. Each commit stores it."""
         self.is_saved = False
         self._in_tables = self._in_bookkeeping = 0
         """The fingerprints of two sets of pages. The second is only right until a commit."""
@@ -171,6 +177,9 @@ class Checksums:
         is_same = summed.items() <= self.trees.items()
         if state.commit != self.meta.commit or (is_final and not is_same):
             return False
+        counted = rows.pop(_VALUES_KEY, b"")
+        size = int.from_bytes(counted[8 : _VALUES.size], "little", signed=True)
+        self.value_bytes = size if counted == _with_crc(_VALUES.pack(state.commit, size)) else None
         for key, stored in rows.items():
             group = int.from_bytes(key, "big")
             if group * Pages.GROUP_PAGES <= self.meta.last_page:
@@ -294,7 +303,9 @@ class Checksums:
             yield txn
             records = [self.trees[name] for name in DATABASES]
             body = _STATE.pack(FORMAT, txn.id(), is_final, self._in_tables & UNLIMITED, *records)
-            txn.put(STATE_KEY, body + _U32.pack(crc32c(body)), db=sums)
+            txn.put(STATE_KEY, _with_crc(body), db=sums)
+            if self.value_bytes is not None:
+                txn.put(_VALUES_KEY, _with_crc(_VALUES.pack(txn.id(), self.value_bytes)), db=sums)
         self.is_saved = False
         try:
             self.follow()
@@ -323,6 +334,10 @@ class Checksums:
             return 0
         with self._reading(name):
             return self.pages.follow(before, after)
+
+
+def _with_crc(body: bytes) -> bytes:
+    return body + _U32.pack(crc32c(body))
 
 
 def row_check(key: bytes, stored: bytes) -> bytes:

@@ -24,6 +24,7 @@ class Committed:
         self._holders = {id(holder)}
         self._trees = checksums.trees
         self.meta: Final = checksums.meta
+        self.value_bytes: Final = checksums.value_bytes
         self.tables: Final = {name: checksums.table(name) for name in (*DATABASES, SUMS, CATALOG)}
 
     @property

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import lmdb
 
+from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError, BackendFull
-from corum.backend.layers import Data, Row
+from corum.backend.layers import Data, Reader, Row
 from corum.backend.lmdb_checksums import SUMS, Checksums
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES
 from corum.backend.lmdb_map import MAP_BYTES, lock_of, open_mapped
+from corum.common import progress
 from corum.common.files import is_same_file, link_file, sync_directory
 from corum.common.values import MIB
 
@@ -43,6 +45,9 @@ class Writer:
         self.checksums.load(self.checksums.meta)
         if self.checksums.is_saved:
             self.checksums.check_free_list()
+        if self.checksums.value_bytes is None:
+            with suppress(BackendCorrupt):  # the member may run with a damaged revision
+                self.checksums.value_bytes = self._count_values()
         self.adopted: Final = self.checksums.digests
         """If the file had no valid checksums: a checksum of the rows of each table."""
         self.databases: Final[dict[str, Any]] = {}
@@ -58,6 +63,16 @@ class Writer:
     @property
     def path(self) -> Path:
         return self.checksums.path
+
+    def _count_values(self) -> int:
+        """Read all revisions, because an earlier release has written last."""
+        total = rows = 0
+        with closing(self.checksums.table(schema.KEY)) as table:
+            for chunk in Reader(table, {}, {}).chunks():
+                if sizes := chunk.sizes():
+                    total, rows = total + sum(sizes), rows + len(sizes)
+                    progress.report("measuring the data", rows, table.entries())
+        return total
 
     def _open_tables(self) -> None:
         try:
@@ -80,11 +95,22 @@ class Writer:
 
         They are durable after `save_checksums`. Raises lmdb.Error, BackendError, OSError.
         """
-        with self.checksums.committing(self.env, self.databases[SUMS]) as txn:
-            for database in emptied:
-                txn.drop(self.databases[database], delete=False)
-            for database, data in rows:
-                _write_rows(txn, self.databases[database], data)
+        checksums = self.checksums
+        before = size = checksums.value_bytes
+        try:
+            with checksums.committing(self.env, self.databases[SUMS]) as txn:
+                for name in emptied:
+                    txn.drop(self.databases[name], delete=False)
+                    size = 0 if name == schema.KEY else size
+                for name, data in rows:
+                    if name == schema.KEY and size is not None:
+                        size += _write_counted(txn, self.databases[name], data)
+                    else:
+                        _write_rows(txn, self.databases[name], data)
+                checksums.value_bytes = size
+        except BaseException:
+            checksums.value_bytes = before
+            raise
 
     def save_checksums(self) -> None:
         self.checksums.save(self.env, self.databases[SUMS])
@@ -151,6 +177,16 @@ def _link_again(path: Path, link: Path) -> None:
         link_file(path, link)
     except OSError:  # no link is better than one to outdated data; the next start makes one
         link.unlink()
+
+
+def _write_counted(txn: Transaction, db: Any, data: Data) -> int:
+    """Like `_write_rows`. Return by how many bytes the values have grown."""
+    with txn.cursor(db) as cursor:
+        last = bytes(cursor.key()) if cursor.last() else b""
+    old = sorted(filter(last.__ge__, data))
+    removed = sum(len(txn.pop(key, db=db) or b"") for key in old)
+    _write_rows(txn, db, {k: v for k, v in data.items() if v is not None} if old else data)
+    return sum(map(len, filter(None, data.values()))) - removed
 
 
 def _write_rows(txn: Transaction, db: Any, data: Data) -> None:

@@ -21,7 +21,7 @@ from corum.backend.backend import (
     ScrubPlace,
     View,
 )
-from corum.backend.layered import LayeredBackend
+from corum.backend.layered import REVISION_BYTES, LayeredBackend
 from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
 from corum.backend.sorted_rows import SortedRows
 from corum.backend.thresholds import DEFAULT, Thresholds
@@ -110,7 +110,8 @@ class MemoryBackend(LayeredBackend):
     def reread(self) -> None:
         """Reload the state after the committed layer was replaced."""
         self._read_index()
-        self._size = self.size_in_use
+        self._size = 0
+        self._measure()
 
     def _batch(self, sealed: dict[str, Data], overlays: Sequence[Overlay]) -> _Batch:
         return _Batch(self.disk, sealed, overlays)
@@ -124,7 +125,12 @@ class MemoryBackend(LayeredBackend):
         self.disk.merge(in_place=not self._views.open)
         for name, bucket in self.buckets.items():
             bucket.committed(self.base(name))
+        self._measure()
+
+    def _measure(self) -> None:
         self._size = max(self._size, self.size_in_use)
+        rows = self.disk.bases[schema.KEY]
+        self._count_data(self.disk.bases, rows.data_bytes - rows.entries() * REVISION_BYTES)
 
     def view(self) -> View:
         self._views.check_capacity()

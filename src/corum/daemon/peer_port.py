@@ -101,7 +101,6 @@ class _SnapshotSource:
     def __init__(self, node: Node) -> None:
         self._state = node.state
         self._backend = node.context.backend
-        self._space = node.space
         self._v2 = node.v2
         self._snapshotting = node.snapshotting
 
@@ -118,7 +117,7 @@ class _SnapshotSource:
             Snapshot(state.applied_index, state.applied_term, state.conf_state, b""),
             v2store.capture(self._v2.store),
             view,
-            backend.size > SPARSE_FACTOR * backend.size_in_use or self._space.is_nearly_full,
+            backend.size > SPARSE_FACTOR * backend.size_in_use,
         )
 
     def release(self) -> None:

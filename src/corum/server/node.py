@@ -122,7 +122,6 @@ class Node:
             self.context.backend,
             config.quota_bytes,
             self.alarm_requests.raise_no_space,
-            reuses_pages=config.recovers_space,
             is_exempt=self._may_pass_quota,
         )
 

@@ -252,9 +252,14 @@ class Mvcc:
         self.put_total = r.counter(p + "put_total", "Puts, also in transactions.")
         self.delete_total = r.counter(p + "delete_total", "Deletions, also in transactions.")
         self.txn_total = r.counter(p + "txn_total", "Transactions with several operations.")
-        self.db_total_size_in_bytes = r.gauge(p + "db_total_size_in_bytes", "Database size.")
+        self.db_total_size_in_bytes = r.gauge(
+            p + "db_total_size_in_bytes", "Size of the data and the free pages."
+        )
+        self.db_file_bytes = r.gauge(
+            "corum_db_file_bytes", "Size of the database file, with its index."
+        )
         self.db_total_size_in_use_in_bytes = r.gauge(
-            p + "db_total_size_in_use_in_bytes", "Part of the database that is in use."
+            p + "db_total_size_in_use_in_bytes", "Bytes that count towards the quota."
         )
         self.db_open_read_transactions = r.gauge(
             p + "db_open_read_transactions", "Open views of the database."

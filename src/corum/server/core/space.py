@@ -1,5 +1,8 @@
 """Enforces the quota, and tracks the cluster's alarms (rpc §4, §8).
 
+The quota counts the data, without the index, the unused parts of pages, or free pages. So whatever
+fits in Go's etcd fits here, and the file may be larger than the quota.
+
 The quota is checked twice, as in etcd. Before proposing, a member refuses a write that does not fit
 and raises the alarm. A write that exceeds the quota only when it is applied still takes effect on
 every member, but its client gets an error.
@@ -111,39 +114,37 @@ class Space:
         quota_bytes: int,
         raise_alarm: Callable[[], None],
         *,
-        reuses_pages: bool = False,
         is_exempt: Callable[[], bool] = lambda: False,
     ) -> None:
         """A `quota_bytes` of 0 means the default of 2 GiB, and a negative one means no limit.
 
-        With `reuses_pages`, free pages of the file count as free space, because new data fills them
-        first. A read replica `is_exempt`: its alarm would stop the writes of the whole cluster.
+        A read replica `is_exempt`: its alarm would stop the writes of the whole cluster.
         """
         self._backend = backend
         self.quota_bytes = QUOTA_DEFAULT if quota_bytes == 0 else max(quota_bytes, 0)
         self.raise_alarm = raise_alarm
-        self._reuses_pages = reuses_pages
         self._is_exempt = is_exempt
-        self._reusable_bytes = 0
-        self._measured_size = 0
+        self._pinned_bytes = 0
 
     @property
     def is_nearly_full(self) -> bool:
-        """Whether the file, with its free pages, is near the quota or beyond it."""
-        return 0 < NEARLY_FULL_PERCENT * self.quota_bytes <= self._backend.size * 100
+        return 0 < NEARLY_FULL_PERCENT * self.quota_bytes <= self.used_bytes * 100
 
     def measure(self) -> None:
-        """Count the reusable pages again; this is too slow to do for each request."""
-        counts = self._reuses_pages and self.is_nearly_full
-        self._reusable_bytes = self._backend.size_reusable if counts else 0
-        self._measured_size = self._backend.size
+        """Count the free pages that a stalled reader holds; this is too slow for each request."""
+        backend = self._backend
+        free = backend.size - backend.size_in_use
+        self._pinned_bytes = free if free > backend.data_bytes and backend.is_pinned else 0
 
     @property
     def used_bytes(self) -> int:
-        """Bytes that count towards the quota."""
-        if self._backend.size != self._measured_size:  # also after a start or a snapshot
-            self.measure()
-        return self._measured_size - self._reusable_bytes
+        """Bytes that count towards the quota. It limits the data and pinned pages separately."""
+        return max(self._backend.data_bytes, self._pinned_bytes)
+
+    @property
+    def total_bytes(self) -> int:
+        """etcd's `dbSize`: the data, and the free pages that a defragmentation gives back."""
+        return self._backend.data_bytes + self._backend.size - self._backend.size_in_use
 
     def admit(self, cost_bytes: int) -> None:
         """Check the quota before a proposal; if it is exceeded, request the alarm and raise

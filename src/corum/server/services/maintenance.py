@@ -58,12 +58,12 @@ class MaintenanceService:
         me = self._members.me
         response = rpc.StatusResponse(
             version=self._config.server_version,
-            dbSize=self._backend.size,
+            dbSize=self._space.total_bytes,
             leader=self._state.leader,
             raftIndex=self._state.committed,
             raftTerm=self._state.term,
             raftAppliedIndex=self._state.applied_index,
-            dbSizeInUse=self._backend.size_in_use,
+            dbSizeInUse=self._space.used_bytes,
             isLearner=me is not None and me.is_learner,
             errors=self._errors(),
         )

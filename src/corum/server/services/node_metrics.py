@@ -94,8 +94,9 @@ def export_backend(
     server.quota_used_ratio.set(space.used_bytes / quota if quota else 0)
     server.snapshot_apply_in_progress_total.set(installation.installing)
     metrics.disk.defrag_inflight.set(maintenance.defragmentation.active)
-    mvcc.db_total_size_in_bytes.set(context.backend.size)
-    mvcc.db_total_size_in_use_in_bytes.set(context.backend.size_in_use)
+    mvcc.db_total_size_in_bytes.set(space.total_bytes)
+    mvcc.db_total_size_in_use_in_bytes.set(space.used_bytes)
+    mvcc.db_file_bytes.set(context.backend.size)
     mvcc.db_open_read_transactions.set(context.backend.open_views)
     server.alarms.clear()
     for member, alarm in alarms.get(0, 0):

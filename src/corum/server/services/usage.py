@@ -42,7 +42,7 @@ class UsageService:
 
     def progress(self) -> JsonObject:
         """Estimate the progress of the running query."""
-        return {"done_bytes": self._read_bytes, "total_bytes": self._store.backend.size_in_use}
+        return {"done_bytes": self._read_bytes, "total_bytes": self._store.backend.data_bytes}
 
     def _start(self) -> None:
         self._read_bytes = 0

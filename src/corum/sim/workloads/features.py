@@ -13,17 +13,15 @@ from typing import Final
 from corum.backend.thresholds import DEFAULT, SMALL, Thresholds
 from corum.common.values import value
 
-QUOTAS: Final = (28, 30, 34)
-"""Quotas in kiB; an empty backend has 20, and a fully compacted one 24 or 28."""
-QUOTA_WITH_AUTH_MIN: Final = 64
+QUOTAS: Final = (19, 20, 22)
+"""Quotas in kiB; an empty backend has 16, and a fully compacted one about 17."""
+QUOTA_WITH_AUTH_MIN: Final = 36
 """The minimum quota in kiB with authentication.
 
 It is larger because the workload compacts only what its watchers have seen, and they may have lost
 their permission.
 """
 LMDB_SHARE: Final = 0.25
-LMDB_QUOTA_FACTOR: Final = 5
-"""LMDB needs a larger quota: it uses a page per bucket, and copies pages on write."""
 
 
 @value
@@ -66,8 +64,6 @@ def random_features(seed: int) -> Features:
     if auth and quota_kib:
         quota_kib = max(quota_kib, QUOTA_WITH_AUTH_MIN)
     lmdb = rng.random() < LMDB_SHARE
-    if lmdb:
-        quota_kib *= LMDB_QUOTA_FACTOR
     return Features(
         v2=v2,
         auth=auth,
