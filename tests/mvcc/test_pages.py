@@ -90,7 +90,7 @@ def test_a_recent_revision_is_counted_without_scanning_the_range(compacts) -> No
         assert any(compaction.step() for _ in range(100))
     for revision in range(50, store.revision):
         store.backend.start_metering()
-        page = plan_range(store, b"k", b"l", RangeOptions(revision, limit=500))
+        page = plan_range(store, b"k", b"l", RangeOptions(revision, limit=50))
         assert page.count == alive[revision]
         assert store.backend.rows < 1_500
 

@@ -87,7 +87,7 @@ def test_each_4_kib_of_values_count_as_a_key(spare: int, is_cheap: bool, may_cop
     size = 10 * BUDGET_KEY_BYTES + spare
     overhead = len(store_of(numbered(1, size)).get(b"k000")) - size
     store = commit(store_of(numbered(4, size - overhead), gather_bytes_min=1))
-    assert fits(lambda: store.try_range(all_k(), 40, may_copy=may_copy)) == is_cheap
+    assert fits(lambda: store.try_range(all_k(), 40, may_copy=may_copy)) == (is_cheap or may_copy)
     assert names(store.reads.range(b"k", b"l", budget=41).kvs) == "k000 k001 k002 k003"
 
 

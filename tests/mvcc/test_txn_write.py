@@ -14,7 +14,7 @@ from corum.backend import BackendCorrupt, schema
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.cursor import BUDGET_KEY_BYTES
 from corum.mvcc.revision import stored_key, stored_tombstone
-from corum.mvcc.txn import apply_put, apply_txn, choose, holds, read, read_inputs
+from corum.mvcc.txn import apply_put, apply_txn, choose, holds, inputs_of, read
 from corum.mvcc.write import put_alone
 from corum.pb import rpc
 from corum.pb.codec.key_values import KeyValue, decode_kv
@@ -112,7 +112,8 @@ def test_damage_loses_only_an_answer_that_is_awaited(request_: Any, is_awaited: 
     [
         (txn([compare("a", "version", "=", 1)], [put("a"), get("a"), delete("a")]), False),
         (txn([compare("a", "value", "=", "")]), True),
-        (txn([compare("a", "version", "=", 1, "b")]), True),
+        (txn([compare("a", "version", "=", 1, "b")]), False),
+        (txn([compare("a", "value", "=", "", "b")]), True),
         (txn([], [put("a", ignore_value=True)]), True),
         (txn([], [], [txn([], [put("a", ignore_lease=True)])]), True),
     ],
@@ -120,9 +121,12 @@ def test_damage_loses_only_an_answer_that_is_awaited(request_: Any, is_awaited: 
 def test_only_the_values_that_decide_a_write_are_read_ahead(
     request_: Any, needs_values: bool
 ) -> None:
+    assert bool(inputs_of(plan_of(request_))) == needs_values
     reads = damage_values(store_of("a")).reads
     with pytest.raises(BackendCorrupt) if needs_values else nullcontext():
-        read_inputs(reads, plan_of(request_))
+        choose(reads, plan_of(request_))
+        for span in inputs_of(plan_of(request_)):
+            reads.range(span.key, span.range_end)
 
 
 @pytest.mark.parametrize(

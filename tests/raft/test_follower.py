@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from corum.raft import ConfChangeRefused, ConfState, Entry, LogLost, ProposalDropped, Role, Snapshot
+from corum.raft import (
+    ConfChangeRefused,
+    ConfState,
+    Entry,
+    LogDiverged,
+    LogLost,
+    ProposalDropped,
+    Role,
+    Snapshot,
+)
 from corum.raft.messages import MessageInvalid
 from raft.played import GROUP, Played, entries, told
 
@@ -19,7 +28,7 @@ def member() -> Played:
 
 def test_an_append_before_the_commit_index_is_answered_with_that_index(member: Played) -> None:
     for index in (5, 11):
-        answers = member.hear("APP", index=index, log_term=2)
+        answers = member.hear("APP", index=index, log_term=2, commit=12)
         assert told(answers, "index", "reject") == [("APP_RESP", 2, 12, False)]
 
 
@@ -111,3 +120,20 @@ def test_proposals_need_a_leader(member: Played) -> None:
         with pytest.raises(ProposalDropped):
             member.propose()
     assert member.role == Role.PRE_CANDIDATE
+
+
+def test_committed_entries_that_the_leader_may_lack_are_not_acknowledged(member: Played) -> None:
+    answers = member.hear("APP", index=11, log_term=2, commit=10)
+    assert told(answers, "index", "reject") == [("APP_RESP", 2, 11, False)]
+
+
+@pytest.mark.parametrize("index", [5, 11, 12])
+def test_a_leader_with_another_entry_in_a_committed_place_is_fatal(
+    member: Played, index: int
+) -> None:
+    with pytest.raises(LogDiverged, match=f"entry {index} has term 9"):
+        member.hear("APP", term=9, index=index, log_term=9)
+    with pytest.raises(LogDiverged):
+        member.hear(
+            "APP", term=9, index=index - 1, log_term=2, entries=[Entry(term=9, index=index)]
+        )

@@ -13,7 +13,7 @@ from corum.server.core import linearizable, proposals
 from corum.server.core import operations as op
 from corum.server.core.deadlines import Deadlines
 from corum.server.core.linearizable import PACE_NS, RETRY_NS, Reads
-from corum.server.core.proposals import CANCEL_AFTER_NS, ENTRY_OVERHEAD, Proposals
+from corum.server.core.proposals import ENTRY_OVERHEAD, Proposals
 from corum.server.core.request_ids import RequestIds
 from support.lone_node import HandClock
 
@@ -30,7 +30,7 @@ def ids(entries: list[Any]) -> list[int]:
     return [entry.request.request_id for entry in entries]
 
 
-def test_a_cancelled_write_is_dropped_after_a_grace_period_unless_a_part_waits_for_it() -> None:
+def test_a_cancelled_write_is_dropped_unless_a_part_waits_for_it() -> None:
     clock, queue = queue_of()
     queue.cancel(9)  # call ids are not reused, but nothing may be remembered for an empty queue
     clock.now_ns = 5
@@ -41,9 +41,8 @@ def test_a_cancelled_write_is_dropped_after_a_grace_period_unless_a_part_waits_f
     queue.add_entry(change, 99, raftpb.ConfChange(), 7, None)
     queue.cancel(7)
     queue.cancel(8)
-    assert queue.overdue(CANCEL_AFTER_NS + 4) == []
     assert (list(queue.waiting), queue.failed_total) == ([dropped, *kept, 99], 0)
-    queue.overdue(CANCEL_AFTER_NS + 5)
+    queue.overdue(5)
     assert (list(queue.waiting), queue.failed_total) == ([*kept, 99], 1)
     assert (ids(queue.queued[:-1]), queue.queued[-1]) == (kept, change)
 

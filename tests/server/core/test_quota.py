@@ -38,22 +38,16 @@ def test_a_request_costs_its_puts_and_a_transaction_its_larger_branch(
 
 
 def space_of(size: int, quota: int = 1_000, **options: Any) -> tuple[Space, Any]:
-    backend: Any = SimpleNamespace(size=size, size_reusable=100)
+    backend: Any = SimpleNamespace(data_bytes=size)
     return Space(backend, quota, Mock(), **options), backend
 
 
-@pytest.mark.parametrize(
-    ("size", "reuses", "used"), [(799, True, 799), (800, True, 700), (800, False, 800)]
-)
-def test_free_pages_count_as_space_from_eighty_per_cent_on(
-    size: int, reuses: bool, used: int
-) -> None:
-    space, backend = space_of(size, reuses_pages=reuses)
-    assert (space.used_bytes, space.is_nearly_full) == (used, size == 800)
+@pytest.mark.parametrize("used", [799, 800])
+def test_a_member_is_nearly_full_from_eighty_per_cent_on(used: int) -> None:
+    space, _ = space_of(used)
+    assert space.is_nearly_full == (used == 800)
     free = space.free_bytes()
     assert (free, space.exceeded(free), space.exceeded(free + 1)) == (999 - used, False, True)
-    backend.size_reusable = 0
-    assert space.used_bytes == used, "only a tick or a new size measures them again"
 
 
 def test_a_full_member_takes_what_costs_nothing_and_a_replica_everything() -> None:

@@ -65,7 +65,7 @@ def test_writes_that_reach_the_quota_are_refused() -> None:
     """One byte less is accepted. A refused write raises the alarm."""
     backend = MemoryBackend()
     raised: list[int] = []
-    space = Space(backend, backend.size + 100, lambda: raised.append(1))
+    space = Space(backend, backend.data_bytes + 100, lambda: raised.append(1))
     assert space.free_bytes() == 99
     space.admit(99)
     assert not raised
@@ -88,7 +88,7 @@ def test_a_write_over_the_quota_at_apply_is_stored_but_returns_an_error() -> Non
     member. Its client gets NO_SPACE, and the alarm stops the next write (as in etcd)."""
     member = Lone()
     node = member.node
-    node.space.quota_bytes = node.context.backend.size + 300
+    node.space.quota_bytes = node.context.backend.data_bytes + 300
     grant = rpc.LeaseGrantRequest(ID=7, TTL=60)
     txn = rpc.TxnRequest(success=[rpc.RequestOp(request_put=put(b"t", 100))])
     fits = member.propose(op.PUT, put(b"a", 10))
@@ -99,7 +99,7 @@ def test_a_write_over_the_quota_at_apply_is_stored_but_returns_an_error() -> Non
     member.turn()
     assert node.stores.alarms.no_space
     node.stores.alarms.deactivate(node.members.local, NOSPACE)
-    node.space.quota_bytes = node.context.backend.size + 300
+    node.space.quota_bytes = node.context.backend.data_bytes + 300
     over = member.propose(op.TXN, txn)
     assert member.transport.failures[over] == (8, errors.NO_SPACE.text)
     assert node.stores.kv.get(b"t") is not None
@@ -122,7 +122,7 @@ def full_member(**options: Any) -> Lone:
     for number in range(40):
         member.propose(op.PUT, put(b"%d" % number, 10_000))
         member.turn(100)
-    node.space.quota_bytes = node.context.backend.size
+    node.space.quota_bytes = node.context.backend.data_bytes
     member.propose(op.PUT, put(b"more", 10))
     member.turn(0)
     assert node.stores.alarms.no_space
@@ -159,9 +159,7 @@ def test_the_alarm_ends_when_compaction_has_freed_enough() -> None:
 def test_free_pages_count_as_free_space_before_the_first_tick() -> None:
     member = full_member()
     free(member)
-    size = member.backend.size
-    assert Space(member.backend, size, lambda: None).exceeded(1)
-    assert not Space(member.backend, size, lambda: None, reuses_pages=True).exceeded(1)
+    assert not Space(member.backend, member.backend.size // 2, lambda: None).exceeded(1)
 
 
 def test_the_alarm_stays_active_briefly_after_space_is_freed() -> None:
@@ -191,7 +189,7 @@ def test_a_member_does_not_clear_another_members_alarm() -> None:
 
 def test_a_member_warns_once_at_80_and_once_at_90_per_cent() -> None:
     member = Lone()
-    size = member.node.context.backend.size
+    size = member.node.context.backend.data_bytes
     for part in (0.79, 0.81, 0.85, 0.79, 0.81, 0.91, 0.89, 0.91, 0.5, 0.81):
         member.node.space.quota_bytes = int(size / part)
         member.turn(100)
@@ -213,7 +211,7 @@ def test_the_leader_ends_the_space_alarm_of_a_removed_member() -> None:
 def test_entries_raise_the_alarm_only_after_the_member_has_caught_up(has_caught_up: bool) -> None:
     member = Lone()
     node = member.node
-    node.space.quota_bytes = node.context.backend.size
+    node.space.quota_bytes = node.context.backend.data_bytes
     node.state.published = has_caught_up
     member.propose(op.PUT, put(b"old", 100))
     member.turn()

@@ -81,7 +81,7 @@ def test_a_cheap_list_overtakes_expensive_ones(connections: int) -> None:
 
 
 def test_a_turn_ends_when_its_read_time_slice_is_used_up() -> None:
-    member = Member(gather_bytes_min=MIB)
+    member = Member(gather_bytes_min=MIB, loop_values_max=MEDIUM)
     member.clock_step_ns = SLICE_NS
     member.ask("greedy", FLOOD, MEDIUM)
     member.ask("other", [OTHER], MEDIUM)
@@ -245,7 +245,7 @@ def test_slow_readers_delay_no_other_client(keys: int) -> None:
     member.transport.unread.update(slow)
     for call in slow:
         member.ask(call, [call], keys)
-    member.turn()
+        member.turn()
     member.ask("other", [OTHER], keys)
     member.turn()
     assert sorted(member.answered) == [OTHER, *slow]

@@ -119,17 +119,19 @@ def put_pages(lone: Lone, values: list[bytes]) -> Range:
     return range_of(rpc.RangeRequest(key=b"p", range_end=b"q"))
 
 
-def test_workers_copy_pages_and_the_loop_helps_when_they_are_busy(lone: Lone) -> None:
+def test_workers_copy_pages_and_further_pages_wait_while_they_are_busy(lone: Lone) -> None:
     values = [bytes(3_000 + n % 3) for n in range(30)]
     page, calls = put_pages(lone, values), range(1_000, 1_002 + COPIES_MAX)
     for call in calls:
         lone.node.ranges.serve(call, page, CALLER)
     lone.node.context.out.flush(lone.transport)
-    assert [call for call in calls if call in lone.transport.replies] == list(calls[-2:])
+    assert [call for call in calls if call in lone.transport.replies] == []
+    assert lone.node.ranges.medium.waiting == 2
     lone.transport.end(calls[0])
     lone.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"p", range_end=b"q"))
     assert calls[0] not in lone.transport.replies
-    (answer,) = {lone.transport.replies[call] for call in calls[1:]}
+    (answer,) = {lone.transport.replies[call] for call in calls[1:-2]}
+    assert all(call in lone.transport.replies for call in calls[-2:])
     assert [kv.value for kv in rpc.RangeResponse.FromString(answer).kvs] == values
     assert lone.node.ranges.medium.held_bytes == 0
 

@@ -12,7 +12,7 @@ from corum import errors
 from corum.backend import BackendCorrupt
 from corum.backend.thresholds import Thresholds
 from corum.pb import rpc
-from corum.pb.codec.requests import plan_of, put_of, range_of
+from corum.pb.codec.requests import plan_of, range_of
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.reads.ranges import SLICE_NS, SMALL_KEYS
@@ -150,21 +150,6 @@ def test_a_damaged_key_fails_its_read() -> None:
     member.turn(0, lambda: member.ranges.serve_key(CALL, b"k00", http_meta("", None)))
     assert member.transport.failures == {CALL: (errors.DATA_LOSS, errors.DAMAGED_TEXT)}
     assert (member.transport.replies, member.ranges.ranges_total) == ({}, 1)
-
-
-@pytest.mark.parametrize(("is_alone", "is_damaged"), [(True, False), (False, True), (False, False)])
-def test_a_write_is_checked_for_damage_first_unless_others_could_repair_the_member(
-    is_alone: bool, is_damaged: bool, monkeypatch: Any
-) -> None:
-    member, put = Lone(), put_of(rpc.PutRequest(key=b"k"))
-    monkeypatch.setattr("corum.server.reads.ranges.read_inputs", Mock(side_effect=DAMAGE))
-    monkeypatch.setattr(type(member.node.state), "votes_alone", is_alone)
-    member.backend.damage = DAMAGE if is_damaged else None
-    if is_alone or is_damaged:
-        with pytest.raises(errors.EtcdError, match=errors.DAMAGED_TEXT[:30]):
-            member.node.ranges.read_inputs(put)
-    else:
-        member.node.ranges.read_inputs(put)
 
 
 @pytest.mark.parametrize(

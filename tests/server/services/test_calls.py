@@ -8,8 +8,7 @@ import pytest
 
 from corum import errors
 from corum.auth import HashPassword
-from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.server.core.proposals import CANCEL_AFTER_NS
+from corum.common.values import NS_PER_S
 from corum.server.policies import AUTH, KV, WATCH
 from corum.v2store import Request
 from mvcc.stores import damage_values
@@ -55,7 +54,7 @@ def test_a_kv_write_is_dropped_if_its_client_leaves_before_it_is_proposed(member
     depose(member)
     member.turn(0, member.node.raft.forget_leader)
     call = begin(member, KV + "Put", key=b"k")
-    member.turn(CANCEL_AFTER_NS // NS_PER_MS, lambda: member.calls.hang_up(call))
+    member.turn(0, lambda: member.calls.hang_up(call))
     member.catch_up()
     assert member.ask(KV + "Range", key=b"k").count == 0
 

@@ -37,8 +37,8 @@ def test_the_status_describes_the_member() -> None:
         header=header,
         version="3.7.0",
         storageVersion="3.7.0",
-        dbSize=member.backend.size,
-        dbSizeInUse=member.backend.size_in_use,
+        dbSize=member.backend.data_bytes,
+        dbSizeInUse=member.backend.data_bytes,
         dbSizeQuota=5_000_000,
         leader=header.member_id,
         raftIndex=last,
@@ -184,7 +184,7 @@ def test_usage_queries_run_in_order_share_results_and_are_limited(member: Member
     for key in (b"a", b"b"):
         member.ask(KV + "Put", key=key, value=bytes(100))
     member.turn(1_000)
-    assert service.progress() == {"done_bytes": 0, "total_bytes": member.backend.size_in_use}
+    assert service.progress() == {"done_bytes": 0, "total_bytes": member.backend.data_bytes}
     for number in range(usage.WAITING_MAX):
         service.measure(Query(b"b" if number % 2 else b"a"), results.append)
     with pytest.raises(errors.TOO_MANY_REQUESTS):
@@ -248,7 +248,7 @@ def test_a_member_of_a_cluster_catches_up_before_it_trusts_its_list(
 
 
 @pytest.mark.parametrize("published", [True, False])
-def test_monitoring_and_renewals_overtake_the_entries_behind_a_long_one(
+def test_renewals_but_no_probes_overtake_the_entries_behind_a_long_one(
     member: Member, published: bool
 ) -> None:
     state, probes, renewals = member.node.state, [], []
@@ -259,4 +259,4 @@ def test_monitoring_and_renewals_overtake_the_entries_behind_a_long_one(
     reads, index = member.node.reads, state.applied_index + 1
     reads.confirmed(reads.begin_round(member.now_ns), index)
     reads.overtake(index)
-    assert (probes, renewals) == ([None] * published, [[]])
+    assert (probes, renewals) == ([], [[]])

@@ -102,7 +102,8 @@ def test_the_database_and_its_alarms() -> None:
     member.turn(1_000)
     backend, view = member.backend, member.backend.view()
     names = ("total_size_in_bytes", "total_size_in_use_in_bytes", "open_read_transactions")
-    assert shown(member, "etcd_mvcc_db_", *names) == [backend.size, backend.size_in_use, 1]
+    assert shown(member, "etcd_mvcc_db_", *names) == [backend.data_bytes, backend.data_bytes, 1]
+    assert shown(member, "corum_db_", "file_bytes") == [backend.size]
     view.close()
     quota = shown(member, "", "etcd_server_quota_backend_bytes", "corum_quota_used_ratio")
     assert quota == [1_000_000, member.node.space.used_bytes / 1_000_000]

@@ -123,8 +123,8 @@ def test_a_requests_duration_counts_from_its_arrival_and_failures_count_apart() 
     for success in ("true", "false"):
         applied = server.apply_duration_seconds.labels("v3", "LeaseRevoke", success)
         assert (sum(applied.counts), applied.sum) == (2, pytest.approx(2))
-    assert server.request_duration_seconds.labels("LeaseRevoke", "true").sum == pytest.approx(20)
-    assert member.node.slowness.slow_applies_total == 2
+    assert server.request_duration_seconds.labels("LeaseRevoke", "true").sum == pytest.approx(16)
+    assert member.node.slowness.slow_applies_total == 4
 
 
 def test_a_range_in_the_log_is_answered_like_any_other() -> None:

@@ -43,17 +43,15 @@ def test_a_lease_expires_while_the_leaders_backend_hangs() -> None:
     assert max(member.transport.replies) < 120
 
 
-@pytest.mark.parametrize(("waits", "is_written"), [(0, True), (3, False)])
-def test_a_cancelled_write_is_freed_unless_it_is_proposed_soon(
-    waits: int, is_written: bool
-) -> None:
+@pytest.mark.parametrize("waits", [0, 3])
+def test_a_cancelled_write_is_freed_and_never_proposed(waits: int) -> None:
     member = Lone(batch_operations_max=2)
     write_without_workers(member, range(100, 120))
     member.node.proposals.cancel(119)
     write_without_workers(member, range(120, 120 + waits))
-    assert any(entry.request.call == 119 for entry in member.node.proposals.queued) == is_written
+    assert any(entry.request.call == 119 for entry in member.node.proposals.queued) == (not waits)
     member.turn()
-    assert (119 in member.transport.replies) == is_written
+    assert 119 not in member.transport.replies
     assert 118 in member.transport.replies
     assert not member.node.proposals.waiting
 
