@@ -11,7 +11,7 @@ import platform
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, unquote
 
-from corum._transport import CANCELLED, HTTP, Settings, Transport
+from corum._transport import CANCELLED, HTTP, HTTP_CHUNK, WRITABLE, Settings, Transport
 from corum.common import browsers
 from corum.common.values import MIB, value
 from corum.telemetry import logs
@@ -43,6 +43,8 @@ class Request:
     body: bytes
     host: str
     """The client's IP address."""
+    query: str = ""
+    """The parameters as they were sent."""
 
 
 @value
@@ -53,6 +55,28 @@ class Response:
     content_type: str = TEXT
     status: int = 200
     headers: tuple[tuple[str, str], ...] = ()
+    stream: Callable[[Wire], Awaitable[None]] | None = None
+    """Sends the body in place of `body`. With status 101, it can also receive."""
+
+
+class Wire:
+    """A streamed response. The transport limits the unread data in both directions."""
+
+    def __init__(self, transport: Transport, call: int) -> None:
+        self._transport = transport
+        self._call = call
+        self.is_writable = asyncio.Event()
+        self.received = asyncio.Queue[bytes]()
+
+    async def send(self, data: bytes) -> None:
+        if self._transport.http_send(self._call, data):
+            self.is_writable.clear()
+            await self.is_writable.wait()
+
+    async def receive(self) -> bytes:
+        data = await self.received.get()
+        self._transport.consume(self._call, len(data))
+        return data
 
 
 class HttpPort:
@@ -65,6 +89,7 @@ class HttpPort:
         self._handlers: dict[int, Handler] = {}
         self._private: set[int] = set()
         self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._wires: dict[int, Wire] = {}
         asyncio.get_running_loop().add_reader(self._transport.fileno(), self._readable)
 
     def listen(self, address: str, handler: Handler, *, private: bool = False) -> str:
@@ -101,19 +126,38 @@ class HttpPort:
                     self._tasks[call] = asyncio.ensure_future(answering)
                 elif kind == CANCELLED and call in self._tasks:
                     self._tasks.pop(call).cancel()
+                elif kind == WRITABLE and call in self._wires:
+                    self._wires[call].is_writable.set()
+                elif kind == HTTP_CHUNK and call in self._wires:
+                    self._wires[call].received.put_nowait(rest[0])
 
     async def _answer(self, call: int, handler: Handler, request: Request) -> None:
         try:
             response = await handler(request)
+            if response.stream is None:
+                self._send(call, response)
+            else:
+                self._wires[call] = Wire(self._transport, call)
+                self._transport.http_start(call, response.status, _headers(response))
+                await response.stream(self._wires[call])
+                self._transport.http_finish(call)
         except Exception as error:  # one failed request must not affect the others
             logs.get().bug("a request failed", error, path=request.path)
-            response = Response(b"internal error\n", status=500)
-        self._send(call, response)
+            if call in self._wires:
+                self._transport.http_abort(call)
+            else:
+                self._send(call, Response(b"internal error\n", status=500))
+        finally:
+            self._wires.pop(call, None)
         self._tasks.pop(call, None)
 
     def _send(self, call: int, response: Response) -> None:
-        headers = [("Content-Type", response.content_type), *response.headers]
-        self._transport.http_reply(call, response.status, headers, response.body)
+        self._transport.http_reply(call, response.status, _headers(response), response.body)
+
+
+def _headers(response: Response) -> list[tuple[str, str]]:
+    kind = [("Content-Type", response.content_type)] if response.content_type else []
+    return [*kind, *response.headers]
 
 
 def refusal(request: Request, *, private: bool) -> Response | None:
@@ -138,4 +182,4 @@ def _request(
     path, _, query = target.partition("?")
     parameters = dict(reversed(parse_qsl(query, keep_blank_values=True)))
     host = peer.address.rpartition(":")[0].strip("[]").removeprefix("::ffff:")  # unmap IPv4
-    return Request(verb, unquote(path), parameters, dict(headers), body, host)
+    return Request(verb, unquote(path), parameters, dict(headers), body, host, query)

@@ -12,6 +12,7 @@ from corum.cli.access import access, authority
 from corum.cli.backup import backup
 from corum.cli.cluster import cluster
 from corum.cli.confd import confd
+from corum.cli.console import console
 from corum.cli.dns import dns
 from corum.cli.doctor import doctor
 from corum.cli.edits import export, history, import_keys, rollback, undo
@@ -91,7 +92,7 @@ backup.add_command(use_store)
 SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
     "Set up a secure cluster": (init, invite, join, access, authority),
     "Run members": (run, cluster, member, recover, discovery),
-    "Examine a cluster": (doctor, top, usage, history),
+    "Examine a cluster": (doctor, console, top, usage, history),
     "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),
     "Serve keys to other programs": (confd, dns, metadata),
     "About corum": (version, completion),

@@ -16,7 +16,8 @@ def chromium() -> Iterator[Browser]:
     """Playwright occupies the thread's event loop, so it must not outlive a test module."""
     executable = need("chromium")
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=executable, args=["--disable-gpu"])
+        flags = ["--disable-gpu", "--disable-background-networking", "--disable-component-update"]
+        yield playwright.chromium.launch(executable_path=executable, args=flags)
     asyncio.run(asyncio.sleep(0))  # raises if a loop is still running
 
 

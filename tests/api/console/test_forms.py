@@ -43,6 +43,7 @@ def page(chromium: Browser, cluster: corum.LocalCluster, client: corum.Client) -
 def turn_on(page: Page, password: str) -> None:
     page.click("Turn on…")
     page.fill("password", password)
+    page.fill("again", password)
     page.click("Turn on")
 
 
@@ -99,12 +100,39 @@ def test_the_login_after_turning_on_closes_the_login_dialog(page: Page) -> None:
     assert not page.tab.locator("dialog.login").count()
 
 
-def test_turning_on_with_a_wrong_password_shows_that_it_is_on(page: Page) -> None:
-    turn_on(page, "wrong")
-    page.sees("Authentication is on, but the login failed")
-    log_in(page)
+@pytest.mark.parametrize("before", ["forgotten", None])
+def test_root_can_log_in_after_turning_on(page: Page, client: corum.Client, before: str) -> None:
+    client.auth.delete_user("root")
+    client.auth.add_user("root", before)
+    client.auth.grant_role("root", "root")
+    page.click("Turn on…")
+    page.fill("password", "secret")
+    page.fill("again", "mistyped")
+    page.click("Turn on")
+    page.sees("The passwords differ.")
+    page.fill("again", "secret")
+    page.click("Turn on")
     page.sees("Clients must log in.")
+    page.sees("Log out")
+
+
+def test_the_login_dialog_keeps_its_input_during_an_election(page: Page) -> None:
+    page.run("import('./login.mjs').then((one) => void one.login({ isFromOtherMember: true }))")
+    page.fill("name", "ro")
+    page.tab.route("**/health?*", lambda route: route.fulfill(status=503))
+    page.sees("Logging in needs a quorum")
+    assert page.field("name").input_value() == "ro"
+    page.click("Not now")
     page.wait("!document.querySelector('dialog')")
+
+
+def test_errors_cover_nothing(page: Page) -> None:
+    page.resize(400, 500)
+    page.run("import('./dom.mjs').then((dom) => [...'abccd'].map((one) => dom.notify(one, 'bad')))")
+    shown = page.tab.locator(".message.bad")
+    assert shown.all_inner_texts() == ["d", "c", "b"]
+    last = shown.last.bounding_box()
+    assert last["y"] + last["height"] <= page.tab.locator("#page").bounding_box()["y"]
 
 
 def test_the_login_dialog_closes_if_authentication_is_off_again(

@@ -5,11 +5,8 @@ The tests share the cluster; the last two free its space and stop its members.
 
 import json
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser
@@ -17,7 +14,7 @@ from playwright.sync_api import Browser
 from corum import errors
 from corum.common.values import MIB
 from support.production import LOGINS, PASSWORD, Login, Production, running
-from support.waiting import WAIT_S, until
+from support.waiting import until
 
 from .browser import Page, new_page
 
@@ -67,23 +64,16 @@ def browser_with(
 
 @pytest.fixture(scope="module")
 def page(chromium: Browser, cluster: Production) -> Iterator[Page]:
-    """Open the console with root's certificate, follow its instructions, and log in."""
+    """A member's own console takes a certificate without a name, and a password."""
     url = f"{cluster.follower().client_url}/console/"
     with browser_with(chromium, cluster, cluster.certificate("root")) as refused:
         refused.open(url)
         steps = refused.tab.locator("dialog pre").inner_text()
         assert refused.run("fetch('../corum/top').then((answer) => answer.status)") == 400
-    steps = steps.replace("-export", "-export -passout pass:")
-    steps = steps.replace("add admin", f"add admin:{PASSWORD}")
-    script = f'PATH="{Path(sys.executable).parent}:$PATH"\n{steps}'
-    folder, variables = cluster.folder, cluster.environment()
-    cluster.clients_ca._write("clients-ca", cluster.clients_ca.certificate, cluster.clients_ca.key)
-    subprocess.run(["bash", "-ec", script], cwd=folder, env=variables, check=True, timeout=WAIT_S)
-    with browser_with(
-        chromium, cluster, (folder / "console.crt", folder / "console.key")
-    ) as opened:
+    assert steps == "corum console"
+    with browser_with(chromium, cluster, cluster.certificate("")) as opened:
         opened.open(url)
-        opened.fill("name", "admin")
+        opened.fill("name", "root")
         opened.fill("password", PASSWORD)
         opened.click("Log in")
         opened.sees("follower")

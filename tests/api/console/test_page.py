@@ -208,6 +208,7 @@ def test_the_console_enables_authentication_and_logs_in(page: Page, client: coru
     page.go("#/users")
     page.click("Turn on…")
     page.fill("password", "secret")
+    page.fill("again", "secret")
     page.click("Turn on")
     page.click("Log out")
     page.sees("This cluster requires authentication.")

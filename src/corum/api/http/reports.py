@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 TOP: Final = "/corum/top"
 USAGE: Final = "/corum/usage"
 HISTORY: Final = "/corum/history"
-PATHS: Final = (TOP, USAGE, HISTORY)
+REPORTS: Final = (TOP, USAGE, HISTORY)
+PATHS: Final = REPORTS
 DEPTH_MAX: Final = 8
 LIMIT_MAX: Final = 100
 _POLICY: Final = POLICIES[MAINTENANCE + "Snapshot"]

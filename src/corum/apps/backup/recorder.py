@@ -16,7 +16,8 @@ from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.poller import Poller
 from corum.apps.backup.records import CHANGE, INT, TIME, Batch, fingerprint
 from corum.apps.backup.settings import Settings
-from corum.apps.backup.upkeep import Upkeep, UserChanges, in_thread
+from corum.apps.backup.upkeep import Upkeep, UserChanges
+from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.pb import kv

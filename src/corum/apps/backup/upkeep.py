@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
 from tempfile import TemporaryFile
-from threading import Thread
 from typing import Final, TypeVar
 
 from corum.apps.backup import retention
@@ -19,6 +17,7 @@ from corum.apps.backup.records import USERS, Batch
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import downloaded, read_v2_keys, save_snapshot
 from corum.apps.backup.users import Users
+from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.common.values import NS_PER_S
 from corum.telemetry import logs
@@ -27,20 +26,6 @@ T = TypeVar("T")
 
 _REST_FACTOR: Final = 10  # snapshots take at most about a tenth of the time
 _USERS_REST_MAX_S: Final = 30.0
-
-
-def in_thread(work: Callable[[], T]) -> Future[T]:
-    """Run `work` in a thread that, unlike an executor's, does not delay the process's exit."""
-    future: Future[T] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except BaseException as error:  # a panic of an extension is not an Exception
-            future.set_exception(error)
-
-    Thread(target=run, daemon=True).start()
-    return future
 
 
 def _outcome(job: Future[T], what: str, metrics: Metrics) -> T | None:

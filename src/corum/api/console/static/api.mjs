@@ -2,6 +2,7 @@
 
 import { fromBase64, toBase64 } from "./bytes.mjs";
 import { CALLS } from "./calls.mjs";
+import { COMMAND } from "./command.mjs";
 import { missingPermission } from "./permissions.mjs";
 import { fetchMember } from "./relay.mjs";
 
@@ -21,7 +22,7 @@ let pendingLogin = null; // the promise of the open login dialog
 let promptLogin = null;
 let logouts = 0;
 export const readLocally = (isOn) => (isLocal = isOn);
-export const currentUser = () => session.user;
+export const currentUser = () => session.user ?? COMMAND?.user ?? null;
 
 /** The v3 user, or else the v2 user. */
 export const loginName = () => session.user ?? session.v2?.name;
@@ -60,13 +61,15 @@ export async function fetchFrom(root, path, options) {
   const { signal, timeout = TIMEOUT_MS, ...rest } = options;
   const signals = [signal, timeout ? AbortSignal.timeout(timeout) : null].filter(Boolean);
   try {
-    return await (root === ROOT ? fetch : fetchMember)(root + path, {
+    return await (root.startsWith(ROOT) ? fetch : fetchMember)(root + path, {
       ...rest,
       signal: AbortSignal.any(signals),
     });
   } catch (error) {
     if (signal?.aborted) throw error;
-    const where = root === ROOT ? "This member" : new URL(root).host;
+    if (COMMAND && error.name !== "TimeoutError")
+      throw new ApiError("corum console cannot be reached. If it has ended, start it for a new link");
+    const where = root.startsWith(ROOT) ? "This member" : new URL(root).host;
     if (error.name === "TimeoutError") throw new ApiError(`${where} did not respond in time`);
     throw new ApiError(`${where} cannot be reached from this browser`);
   }
@@ -105,7 +108,7 @@ async function post(name, body, options) {
     return await authorized(`v3/${name}`, { method: "POST", body: JSON.stringify(body) }, options);
   } catch (error) {
     if (isDenied(error))
-      error.message = `${missingPermission(session.user, name, body)} (${error.message})`;
+      error.message = `${missingPermission(currentUser(), name, body)} (${error.message})`;
     throw error;
   }
 }
@@ -115,8 +118,9 @@ export async function report(path, options) {
   try {
     return await (await authorized(`corum/${path}`, {}, options)).json();
   } catch (error) {
-    if (isDenied(error)) error.message = missingPermission(session.user, path, {});
-    if (error.code === 404) error.message = "Go etcd and older versions of corum lack this report.";
+    if (isDenied(error)) error.message = missingPermission(currentUser(), path, {});
+    if (error.code === 404)
+      error.message = "This page needs a corum member: Go etcd and older versions of corum lack this report.";
     throw error;
   }
 }
@@ -331,6 +335,7 @@ export async function isAuthOn(options) {
 
 /** Prompt for a login if authentication is on, even if the first calls would not need one. */
 export async function requireLogin() {
+  if (COMMAND?.user) return;
   if (!session.token && (await isAuthOn({ timeout: AUTH_STATUS_MS }))) await waitForLogin(null);
 }
 

@@ -2,8 +2,9 @@
 
 import { requireLogin, logOut, onLogin, loginName } from "./api.mjs";
 import * as clients from "./clients.mjs";
+import { COMMAND } from "./command.mjs";
 import * as coordination from "./coordination.mjs";
-import { button, h, icon, state, notify } from "./dom.mjs";
+import { badge, button, h, icon, state, notify } from "./dom.mjs";
 import { isUnsaved, mayLeave } from "./drafts.mjs";
 import * as keys from "./keys.mjs";
 import * as leases from "./leases.mjs";
@@ -109,6 +110,8 @@ function showSession() {
     return begin();
   };
   document.getElementById("session").replaceChildren(
+    COMMAND?.isReadOnly ? badge("read-only", "warn") : "",
+    COMMAND?.user && !user ? h("small", { class: "who" }, COMMAND.user) : "",
     user ? h("span", { class: "who" }, user, button("Log out", leaving, { class: "quiet" })) : "",
     button(`Theme: ${theme()}`, nextTheme, {
       class: "quiet",

@@ -35,12 +35,15 @@ export function chartCards(signal) {
   const builds = new Map(); // likewise; a member may serve no /metrics to clients
   const withoutHistory = new Set();
   const cards = [chartCard("Latency, 99th percentile", LATENCY), chartCard("Per second", LOAD)];
+  const lacking = h("p", { class: "note", hidden: true }, "Latency needs a corum member.");
+  cards[0].element.append(lacking);
 
   async function update({ root, sums }) {
     const kept = samples.get(root) ?? [];
     const isWhole = !kept.length || performance.now() - kept.at(-1).at > GAP_MS;
     const isGo = "etcd_server_version" in sums && !("corum_build_info" in sums);
-    if (!isGo && !withoutHistory.has(root)) {
+    if (isGo) withoutHistory.add(root);
+    if (!withoutHistory.has(root)) {
       try {
         const options = { root, signal, timeout: ANSWER_MS };
         const answer = await report(isWhole ? "history" : "history?now", options);
@@ -59,6 +62,8 @@ export function chartCards(signal) {
   async function draw(found) {
     await Promise.all(found.filter((member) => member.status).map(update));
     const times = timesOf([...samples.values()], performance.now());
+    lacking.hidden = builds.size > 0 || !withoutHistory.size;
+    lacking.previousSibling.hidden = !lacking.hidden;
     for (const one of cards) one.draw(samples, times);
   }
   return { elements: cards.map((one) => one.element), samples, builds, draw };

@@ -41,6 +41,7 @@ export function show(place, query, signal) {
     const reports = answers.filter((one) => !one.problem);
     const failed = answers.filter((one) => one.problem);
     problems.replaceChildren(...failed.map((one) => note(one.problem, "warn")));
+    for (const one of [chart, list]) one.parentNode.hidden = !reports.length;
     chart.replaceChildren(...chartOf(reports));
     renew(list, tableOf(reports, ORDERS.get(order)));
   };

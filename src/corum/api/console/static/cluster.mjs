@@ -1,6 +1,7 @@
 // Reads the members, their status, metrics and alarms, and gets the verdict on them.
 
 import { ROOT, call, errorOf, fetchFrom, needsLogin } from "./api.mjs";
+import { COMMAND } from "./command.mjs";
 import { hexId, labelsOf, sums } from "./numbers.mjs";
 
 const STATUS_MS = 3_000;
@@ -13,12 +14,14 @@ export async function members(options) {
     ...member,
     name: member.name || "(not started)",
     isOwn: member.ID === own,
-    root: member.ID === own ? ROOT : rootOf(member.clientURLs),
+    root: rootOf(member, own),
   }));
   return found.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
 }
 
-function rootOf(urls = []) {
+function rootOf({ ID, clientURLs: urls = [] }, own) {
+  if (COMMAND) return urls.length || ID === own ? `${ROOT}members/${ID}/` : null;
+  if (ID === own) return ROOT;
   const url = urls.find((one) => one.startsWith(location.protocol)) ?? urls[0];
   return url ? `${url.replace(/\/$/, "")}/` : null;
 }

@@ -1,6 +1,7 @@
 // Elements, dialogs and messages. Data from the cluster always becomes text, never markup.
 
 const SVG = "http://www.w3.org/2000/svg";
+const ERRORS_MAX = 3;
 
 function fill(element, props, children) {
   for (const [name, value] of Object.entries(props ?? {})) {
@@ -101,16 +102,25 @@ export const card = (title, ...children) =>
 
 /** Show a notification. Errors stay until they are clicked or the page changes. */
 export function notify(text, kind = "") {
+  if (kind === "bad") {
+    showError(document.getElementById("errors"), text);
+    for (const dialog of document.querySelectorAll("dialog[open]")) showError(dialog, text);
+    return;
+  }
   const place = document.getElementById("messages");
-  const message = h(
-    "button",
-    { type: "button", class: `message ${kind}`, onclick: () => message.remove() },
-    text,
-  );
-  place.append(message);
+  const message = place.appendChild(h("p", { class: "message" }, text));
   if (place.matches(":popover-open")) place.hidePopover();
   place.showPopover(); // reopening puts it above any open dialog
-  if (kind !== "bad") setTimeout(() => message.remove(), 4000);
+  setTimeout(() => message.remove(), 4000);
+}
+
+/** An error takes space of its own, so that it covers nothing. */
+function showError(place, text) {
+  for (const [at, old] of place.querySelectorAll(".message").entries())
+    if (old.textContent === text || at >= ERRORS_MAX - 1) old.remove();
+  const message = button(text, () => message.remove(), { class: "message bad", title: "Dismiss" });
+  place.prepend(message);
+  message.scrollIntoView({ block: "nearest" });
 }
 
 /** Show a form in a dialog, and call `run(values)` on submit. If that throws, the dialog stays

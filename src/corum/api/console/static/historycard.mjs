@@ -7,7 +7,8 @@ import { difference } from "./diff.mjs";
 import { mayLeave } from "./drafts.mjs";
 import { bytes as size } from "./numbers.mjs";
 import { versions } from "./history.mjs";
-import { valueView } from "./value.mjs";
+import { objectOf, summaryOf } from "./kubernetes.mjs";
+import { onRequest, valueView } from "./value.mjs";
 
 const VERSIONS_A_TIME = 10;
 const PROGRESS_MS = 200;
@@ -38,7 +39,9 @@ export function historyCard(key, { signal, edit, now, again, isOpen }) {
         1,
       );
     if (chosen.length > 2) chosen.shift().box.checked = false;
-    compared.replaceChildren(...(chosen.length === 2 ? [comparison(chosen)] : []));
+    const view = () => comparison(chosen);
+    const isSecret = chosen.some((one) => objectOf(one.record.value)?.isSecret);
+    compared.replaceChildren(...(chosen.length === 2 ? [isSecret ? onRequest(view) : view()] : []));
   };
   const restore = (record) => restored(key, record, { now, again });
   const grow = async () => {
@@ -90,7 +93,7 @@ function versionOf(record, { isNow, choose, restore, edit }) {
       button(`Revision ${revision}`, open, { class: "quiet", title: "Show full value" }),
       isNow ? badge("now", "good") : "",
       version === "1" ? badge("created") : "",
-      h("code", { class: "preview" }, preview(value)),
+      h("code", { class: "preview" }, summaryOf(value) ?? preview(value)),
       isNow ? "" : button("Restore…", () => restore(record), { class: "quiet" }),
     ),
     place,
@@ -130,7 +133,8 @@ function comparison(chosen) {
     .sort((a, b) => (BigInt(a.mod_revision) < BigInt(b.mod_revision) ? -1 : 1));
   const isText = [old, newer].every(({ value }) => textOf(value) !== null);
   const linesOf = ({ value }) =>
-    isText ? (prettyJson(textOf(value)) ?? textOf(value)) : hexDump(value.subarray(0, HEX_MAX));
+    objectOf(value)?.tree?.() ??
+    (isText ? (prettyJson(textOf(value)) ?? textOf(value)) : hexDump(value.subarray(0, HEX_MAX)));
   const lines = difference(linesOf(old), linesOf(newer));
   const sign = { old: "− ", new: "+ ", same: "  ", skipped: "  " };
   const isSame = lines.every(({ kind }) => kind === "same" || kind === "skipped");

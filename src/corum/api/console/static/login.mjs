@@ -1,18 +1,12 @@
 // The login dialog.
 
 import { isCertificateRefused, isLeaderless, logIn, logOut } from "./api.mjs";
-import { fieldOf, h, pause, valuesOf } from "./dom.mjs";
+import { button, fieldOf, h, pause, valuesOf } from "./dom.mjs";
 
 const REFRESH_MS = 2_000;
 const NO_QUORUM =
   "This member has no leader: the cluster has lost its quorum, or the member is cut off. " +
   "Logging in needs a quorum. Try another member, or run “corum doctor” to see which are down.";
-const CERTIFICATE_STEPS = String.raw`openssl req -newkey rsa:2048 -nodes -subj /O=console -keyout console.key |
-  openssl x509 -req -days 365 -CA clients-ca.crt -CAkey clients-ca.key -CAcreateserial \
-    -extfile <(echo extendedKeyUsage=clientAuth) -out console.crt
-openssl pkcs12 -export -in console.crt -inkey console.key -out console.p12
-etcdctl user add admin
-etcdctl user grant-role admin root`;
 
 /** Resolves when the dialog closes. The page stays below it, so no edit is lost. */
 export function login(cause) {
@@ -21,6 +15,7 @@ export function login(cause) {
     const problem = h("p", { class: "note bad", role: "alert", hidden: true });
     const outage = h("p", { class: "note bad", role: "alert", hidden: true }, NO_QUORUM);
     const submit = h("button", { class: "primary" }, "Log in");
+    const later = button("Not now", () => close());
     const onsubmit = async (event) => {
       event.preventDefault();
       const { name, password } = valuesOf(event.target);
@@ -60,7 +55,9 @@ export function login(cause) {
     pollLeader(dialog, (hasLeader) => {
       outage.hidden = hasLeader;
       // No login can succeed, but this member may still accept the token.
-      if (!hasLeader && cause?.isFromOtherMember) close();
+      if (hasLeader || !cause?.isFromOtherMember) later.remove();
+      else if (!Object.values(valuesOf(form)).some(Boolean)) close();
+      else if (!later.isConnected) submit.before(later); // an election must not discard the input
     });
   });
 }
@@ -79,19 +76,18 @@ async function pollLeader(dialog, report) {
   }
 }
 
-/** Never resolves: only another certificate helps. */
+/** Never resolves: this page cannot log in. */
 function explainCertificate() {
   openDialog(
     "certificate",
-    h("h2", null, "The console needs a different certificate"),
+    h("h2", null, "Open the console with a command"),
     h(
       "p",
       null,
-      "Your browser's certificate has a common name, which etcd's JSON API does not accept. " +
-        "Create a certificate without one, and a user with a password:",
+      "A web page cannot log in with your browser's certificate. Run this on a member's " +
+        "machine, or with etcdctl's --endpoints, --cacert, --cert and --key, and open its link:",
     ),
-    h("pre", { class: "value" }, CERTIFICATE_STEPS),
-    h("p", null, "Import console.p12, restart the browser, select it, and log in as admin."),
+    h("pre", { class: "value" }, "corum console"),
   );
   return new Promise(() => {});
 }

@@ -2,23 +2,26 @@
 
 import { call } from "./api.mjs";
 import { cluster, examined, isCutOff, leaderOf } from "./cluster.mjs";
-import { ask, button, card, h, renew, repeat, table, notify } from "./dom.mjs";
+import { COMMAND } from "./command.mjs";
+import { ask, button, card, h, note, renew, repeat, table, notify } from "./dom.mjs";
 import { hexId } from "./numbers.mjs";
 import { roleOf } from "./overview.mjs";
 import { beforeAdding, beforeRemoving } from "./quorum.mjs";
 
 const REFRESH_MS = 3_000;
+const IS_HOME = Boolean(COMMAND?.hasHome); // its machines have keys, which the API does not revoke
+const IN_A_HOME = "Add a machine with “corum invite”, and remove one with “corum member remove”.";
 
 export function show(place, query, signal) {
   const list = h("div");
-  const joining = h("div");
+  const joining = h("div", null, IS_HOME && note(IN_A_HOME));
   const draw = async () => renew(list, tableOf(await cluster(signal), draw));
   place.append(
     h(
       "header",
       { class: "bar" },
       h("h1", null, "Members"),
-      button("Add a member", () => add(draw, joining), { class: "primary" }),
+      !IS_HOME && button("Add a member", () => add(draw, joining), { class: "primary" }),
     ),
     joining,
     card(null, list),
@@ -41,8 +44,8 @@ function tableOf(found, draw) {
           isRunning(member) &&
           !member.isLeader &&
           button("Make leader…", () => lead(member.ID, draw)),
-        button("Peer URLs…", () => move(member.ID, draw), { class: "quiet" }),
-        button("Remove…", () => remove(member.ID, draw), { class: "quiet" }),
+        !IS_HOME && button("Peer URLs…", () => move(member.ID, draw), { class: "quiet" }),
+        !IS_HOME && button("Remove…", () => remove(member.ID, draw), { class: "quiet" }),
       ],
     ],
   }));

@@ -2,12 +2,14 @@
 
 import { call, readLocally } from "./api.mjs";
 import { examined, hasLeader, verdictOf } from "./cluster.mjs";
+import { COMMAND } from "./command.mjs";
 import { pause } from "./dom.mjs";
 
 const REFRESH_MS = 2_000;
 const ANSWER_MS = 3_000;
 const ELSEWHERE =
-  "This member cannot reach the leader, so writes fail here. Open the console of another member.";
+  "This member cannot reach the leader, so writes fail here. " +
+  (COMMAND ? "Add the other members to --endpoints." : "Open the console of another member.");
 const READ_ONLY =
   "Keys come from this member and may be out of date. Leases and users cannot be read.";
 

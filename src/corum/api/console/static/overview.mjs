@@ -2,7 +2,9 @@
 
 import { chartCards } from "./charts.mjs";
 import { alarms, examined, isCatchingUp, isCutOff, lag, leaderOf, verdictOf } from "./cluster.mjs";
+import { COMMAND } from "./command.mjs";
 import { badge, card, facts, h, patchChildren, renew, repeat, table } from "./dom.mjs";
+import { followHome } from "./home.mjs";
 import { integrityOf } from "./integrity.mjs";
 import { bytes, hexId, labelsOf, whole } from "./numbers.mjs";
 import { hrefOf } from "./route.mjs";
@@ -20,6 +22,7 @@ export function show(place, query, signal) {
   const charts = chartCards(signal);
   place.append(h("h1", null, "Overview"), verdict, raised, about, card("Members", list));
   place.append(...charts.elements, space.element);
+  if (COMMAND?.hasHome) followHome(about.insertAdjacentElement("afterend", h("div")), signal);
   const draw = async () => {
     let found;
     try {
@@ -98,7 +101,7 @@ function memberTable(found) {
     const { status, problem } = member;
     const name = [
       h("strong", null, member.name),
-      member.isOwn && h("small", null, " (this member)"),
+      member.isOwn && !COMMAND && h("small", null, " (this member)"),
     ];
     if (problem) return { id: member.ID, cells: [name, roleOf(member), problem, "", "", "", ""] };
     const { scrub, repairs } = integrityOf(member.metrics, Date.now() / 1e3);

@@ -1,7 +1,8 @@
 // The Users page: authentication, users, roles and permissions.
 
 import { call, isAuthOn, isDenied, logIn, logOut } from "./api.mjs";
-import { fromBase64, parsed, rangeOf, toBase64 } from "./bytes.mjs";
+import { fromBase64, parsed, rangeOf, toBase64, utf8 } from "./bytes.mjs";
+import { COMMAND } from "./command.mjs";
 import { ask, badge, button, card, h, note, notify, table } from "./dom.mjs";
 import { ACCESS, rangeText } from "./permissions.mjs";
 
@@ -71,7 +72,9 @@ function authCard(isOn, users, draw) {
     return card(
       "Authentication",
       h("p", null, badge("on", "good"), " Clients must log in."),
-      button("Turn off…", off),
+      COMMAND?.hasHome
+        ? note("Give programs access with “corum access add”.")
+        : button("Turn off…", off),
     );
   }
   const on = () =>
@@ -79,20 +82,17 @@ function authCard(isOn, users, draw) {
       title: "Turn authentication on",
       text: [
         "Every client will need to log in.",
-        "Without root's password or certificate, you cannot undo this.",
+        "This password replaces root's. Without it or root's certificate, you cannot undo this.",
       ],
       fields: [
-        {
-          name: "password",
-          label: "Password for root",
-          type: "password",
-          autocomplete: "current-password",
-          required: true,
-        },
+        { ...PASSWORD, label: "Password for root" },
+        { ...PASSWORD, name: "again", label: "Repeat the password" },
       ],
       action: "Turn on",
       isDanger: true,
-      run: async ({ password }) => {
+      run: async ({ password, again }) => {
+        if (password !== again) throw new Error("The passwords differ.");
+        await renewRoot(root.roles, password);
         await call("auth/enable");
         await logIn("root", password).catch((error) =>
           notify(`Authentication is on, but the login failed: ${error.message}`, "bad"),
@@ -113,6 +113,18 @@ function authCard(isOn, users, draw) {
       ? button("Turn on…", on)
       : note("To turn it on, add a user called root first, with the role root."),
   );
+}
+
+/** Create root again with this password. While authentication is off no login can be tried, and
+ * the API neither shows nor changes that a user was added without a password. */
+async function renewRoot(roles, password) {
+  const name = "root";
+  if (utf8(password).length > 72) throw new Error("A password has at most 72 bytes.");
+  await call("auth/user/delete", { name }).catch((error) => {
+    if (!/user name not found/.test(error.message)) throw error; // after a failed attempt
+  });
+  await call("auth/user/add", { name, password });
+  for (const role of roles) await call("auth/user/grant", { user: name, role });
 }
 
 // ---- users

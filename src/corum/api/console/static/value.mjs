@@ -1,7 +1,8 @@
 // Shows and edits a value as text, JSON or hex, preserving its bytes.
 
 import { hexDump, hexOf, parsedHex, prettyJson, textOf, utf8 } from "./bytes.mjs";
-import { button, h, note, save, state } from "./dom.mjs";
+import { badge, button, facts, h, note, save, state } from "./dom.mjs";
+import { objectOf } from "./kubernetes.mjs";
 import { bytes as size } from "./numbers.mjs";
 import { languageOf, partsOf, problemIn } from "./syntax.mjs";
 
@@ -15,15 +16,37 @@ const COLOURED = { JSON: true, YAML: true };
 const coloured = (language, text) =>
   partsOf(language, text).map(([kind, part]) => (kind ? h("span", { class: kind }, part) : part));
 
-/** Show a value with a tab for each format. `name` is the file name for downloads. */
+/** Show a value. `name` is the file name for downloads. */
 export function valueView(value, name) {
+  const object = objectOf(value);
+  if (!object) return formsView(value, name);
+  const about = facts([
+    ["Kind", [object.kind, h("small", null, ` ${object.apiVersion}`)]],
+    object.name && ["Name", object.name],
+    object.namespace && ["Namespace", object.namespace],
+    object.labels.length && ["Labels", object.labels.map((label) => badge(label))],
+  ]);
+  const rest = () => formsView(value, name, object.tree);
+  return h("div", { class: "object" }, about, object.isSecret ? onRequest(rest) : rest());
+}
+
+/** Hide a Secret behind a button: all of it, because an annotation may repeat its data. */
+export function onRequest(view) {
+  const show = button("Show the Secret's data", () => place.replaceWith(view()));
+  const place = h("div", { class: "bar" }, show);
+  return place;
+}
+
+/** Show a tab for each format. */
+function formsView(value, name, tree) {
   const text = textOf(value);
   const json = text === null ? null : prettyJson(text);
-  const isYaml = json === null && text !== null && languageOf(name, text) === "YAML";
+  const isYaml = !tree && json === null && text !== null && languageOf(name, text) === "YAML";
   const forms = {
+    ...(tree && { Fields: tree }),
     ...(json !== null && { JSON: () => json }),
     ...(isYaml && { YAML: () => text }),
-    ...(text !== null && { Text: () => text }),
+    ...(text !== null && !tree && { Text: () => text }),
     Hex: (isWhole) => hexDump(isWhole ? value : value.subarray(0, SHOWN_MAX / 4)),
   };
   const body = h("pre", { class: "value", tabindex: "0" });

@@ -3,6 +3,7 @@
 import { isDenied, watch } from "./api.mjs";
 import { parsed, rangeOf, shown } from "./bytes.mjs";
 import { badge, button, card, fieldOf, h, note, valuesOf } from "./dom.mjs";
+import { summaryOf } from "./kubernetes.mjs";
 import { bytes, many } from "./numbers.mjs";
 import { rangeText } from "./permissions.mjs";
 import { go, hrefOf, whenChanged } from "./route.mjs";
@@ -121,6 +122,8 @@ function rowOf({ isDelete, record, old }, time) {
 }
 
 function preview(value) {
+  const summary = summaryOf(value);
+  if (summary) return h("code", null, summary);
   const text = shown(value.subarray(0, PREVIEW));
   return h("code", null, value.length > PREVIEW ? `${text}… ${bytes(value.length)}` : text);
 }

@@ -1,0 +1,74 @@
+"""Connects a page's websocket with a gRPC watch. After any failure, the page opens a new one."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from wsproto.connection import Connection, ConnectionState, ConnectionType
+from wsproto.events import CloseConnection, Ping, TextMessage
+from wsproto.frame_protocol import CloseReason
+
+from corum.api.http import gateway
+from corum.apps.console.calls import FORMAT
+from corum.apps.http_server import BODY_BYTES_MAX, Wire
+from corum.client import methods, retry
+from corum.client._async.runtime import RpcError, Stream
+from corum.client._async.session import Session
+from corum.errors import EtcdError
+from corum.pb.methods import methods as declared
+
+WATCH: Final = declared()[methods.WATCH.path]
+
+
+async def relay(session: Session, wire: Wire) -> None:
+    socket = Connection(ConnectionType.SERVER)
+    try:
+        stream = await session.stream(methods.WATCH)
+        tasks = (
+            asyncio.ensure_future(_requests(wire, socket, stream)),
+            asyncio.ensure_future(_responses(wire, socket, stream, session)),
+        )
+        try:
+            await next(asyncio.as_completed(tasks))
+        finally:
+            for task in tasks:
+                task.cancel()
+            stream.cancel()
+    except EtcdError as error:
+        await _send(wire, socket, gateway.encode_failure(error.code, str(error), FORMAT))
+    await wire.send(socket.send(CloseConnection(CloseReason.NORMAL_CLOSURE)))
+
+
+async def _requests(wire: Wire, socket: Connection, stream: Stream) -> None:
+    text = ""
+    while len(text) <= BODY_BYTES_MAX:
+        socket.receive_data(await wire.receive())
+        for event in socket.events():
+            if isinstance(event, CloseConnection):
+                return
+            if isinstance(event, Ping):
+                await wire.send(socket.send(event.response()))
+            elif isinstance(event, TextMessage):
+                text += event.data
+                if event.message_finished:
+                    await stream.send(gateway.decode(WATCH, text.encode()))
+                    text = ""
+
+
+async def _responses(wire: Wire, socket: Connection, stream: Stream, session: Session) -> None:
+    try:
+        while (message := await stream.receive()) is not None:
+            reason = methods.WATCH.decode(message).cancel_reason
+            if retry.is_token_error(reason) and session.options.user is not None:
+                session.expire(stream.token)  # the command logs in again, not the page
+                return
+            await _send(wire, socket, gateway.encode_result(WATCH, message))
+    except RpcError as error:
+        if lasting := session.stream_ended(stream, error):
+            raise lasting from None
+
+
+async def _send(wire: Wire, socket: Connection, line: bytes) -> None:
+    if socket.state is ConnectionState.OPEN:
+        await wire.send(socket.send(TextMessage(line.decode())))
