@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 NEWEST = "go-newest"
 OLD = "go-3.5.1"
 OURS = "corum"
+HOME = "corum-init"
 EARLIER = "earlier"
 UNOPTIMISED = "unoptimised"
 OTHER_BUILDS = {
@@ -347,8 +348,12 @@ MINUTES = [
     )
     for scene in PRODUCTION
 ]
-SCENES: tuple[Scene, ...] = (*PRODUCTION, *ONE_PORT, *MINUTES, *SINGLES, *CLUSTERS)
+_IDLE = Load("resting", "idle: memory of a machine", kind="idle", main="rss_mib")
+IDLE = Scene("resting", (_IDLE,), members=3, is_production=True)
+# A home has its users already, and programs log in by certificate.
+IN_A_HOME = (*(scene for scene in PRODUCTION if "-auth" not in scene.loads[0].words), IDLE)
+SCENES: tuple[Scene, ...] = (*PRODUCTION, IDLE, *ONE_PORT, *MINUTES, *SINGLES, *CLUSTERS)
 DEFAULT = (
-    *(scene.name for scene in (*PRODUCTION, *ONE_PORT)),
+    *(scene.name for scene in (*PRODUCTION, IDLE, *ONE_PORT)),
     *("start", "put-100", "cluster-failover"),
 )

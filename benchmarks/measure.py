@@ -61,6 +61,18 @@ def rss_mib(pid: int) -> float:
     return kib / 1024
 
 
+def machine_mib(pid: int) -> float:
+    """Memory of the family on a machine of its own: a file that several map counts once."""
+    own_kib, files_kib = 0, {}
+    mapping = r"^\w+-\w+ \S+ (\w+ \S+ \d+).*?^Rss: +(\d+).*?^Anonymous: +(\d+)"
+    for member in family(pid):
+        text = Path(f"/proc/{member}/smaps").read_text()
+        for part, resident, anonymous in re.findall(mapping, text, re.M | re.S):
+            own_kib += int(anonymous)
+            files_kib[part] = max(files_kib.get(part, 0), int(resident) - int(anonymous))
+    return (own_kib + sum(files_kib.values())) / 1024
+
+
 def peak_mib(pid: int) -> float:
     return int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
 

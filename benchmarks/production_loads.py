@@ -6,16 +6,18 @@ HTTP has a port of its own, as etcd recommends, because Go's gRPC is much slower
 import json
 import shutil
 import subprocess
-from collections.abc import Iterator
+import time
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from loads import Load, Scene
-from measure import LOADGEN, Figures, LoadFailed, cpu_s, peak_mib
+from measure import LOADGEN, Figures, LoadFailed, cpu_s, machine_mib, peak_mib
 from support.production import Production
 from support.servers import Program, free_port, remove_folder
 
 REALLOAD = LOADGEN.with_name("realload")
+IDLE_S, IDLE_QUICK_S = 60.0, 5.0  # a home has chores once a minute
 LEFT_AT_DEFAULT = ("--audit-log", "--bcrypt-cost", "--space-recovery")
 """Flags of the tests' cluster that would distort a comparison."""
 
@@ -45,13 +47,28 @@ def fresh(program: Program, scene: Scene, folder: Path) -> Iterator[Production]:
 
 def command(cluster: Production, *words: str) -> list[str]:
     """Return the load's command. It prints a line when it starts to measure, then its result."""
-    urls = ",".join(member.client_url for member in cluster.members.values())
-    return [str(REALLOAD), f"-endpoints={urls}", f"-certs={cluster.folder}", *words]
+    urls = [member.client_url for member in cluster.members.values()]
+    return _command(urls, cluster.folder, *words)
+
+
+def _command(urls: Iterable[str], certificates: Path, *words: str) -> list[str]:
+    return [str(REALLOAD), f"-endpoints={','.join(urls)}", f"-certs={certificates}", *words]
 
 
 def measure(cluster: Production, load: Load, quick: bool) -> Figures:
-    pids = [member.pid for member in cluster.members.values()]
-    words = command(cluster, *load.words.split(), *(["-for=2s"] if quick else []))
+    members = {member.client_url: member.pid for member in cluster.members.values()}
+    return measure_members(members, cluster.folder, load, quick)
+
+
+def measure_members(members: dict[str, int], folder: Path, load: Load, quick: bool) -> Figures:
+    """Measure the processes at these URLs, with their children. `folder` has the certificates."""
+    pids = list(members.values())
+    if load.kind == "idle":
+        wait_s, before_s = IDLE_QUICK_S if quick else IDLE_S, sum(map(cpu_s, pids))
+        time.sleep(wait_s)
+        cpu_us = (sum(map(cpu_s, pids)) - before_s) * 1e6 / wait_s
+        return {"cpu_us": cpu_us, "rss_mib": max(map(machine_mib, pids))}
+    words = _command(members, folder, *load.words.split(), *(["-for=2s"] if quick else []))
     with subprocess.Popen(words, stdout=subprocess.PIPE) as client:
         client.stdout.readline()
         before_s = sum(map(cpu_s, pids))

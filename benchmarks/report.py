@@ -10,7 +10,7 @@ from typing import Any
 
 import plots
 import sections
-from loads import EARLIER, MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES, UNOPTIMISED
+from loads import EARLIER, HOME, MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES, UNOPTIMISED
 
 UNITS = {
     "rate": "/s",
@@ -76,6 +76,7 @@ def table(results: dict[str, Rounds]) -> list[str]:
     """Return a row for each load that corum has figures for. One port shares the row of two."""
     found = medians(results)
     heads = ["load", "etcd", "corum", "ratio", "CPU", "p99", "peak memory"]
+    heads += ["`corum init --backup`", "its ratio, CPU"]
     rows = [[*heads, "with one port: ratio, CPU", "last release: ratio, CPU"]]
     left_out = {scene.name for scene in MINUTES} | {name + ONE_PORT for name in found}
     for name, load in LOADS.items():
@@ -85,6 +86,8 @@ def table(results: dict[str, Rounds]) -> list[str]:
         ours, theirs = by_program[OURS], by_program.get(NEWEST) or by_program.get(OLD, {})
         cells = [shown(figures.get(load.main), load.main) for figures in (theirs, ours)]
         cells += [ratio(results[name], one) for one in (load.main, "cpu_us", "p99_us", "peak_mib")]
+        cells.append(shown(by_program.get(HOME, {}).get(load.main), load.main))
+        cells.append(ratio_and_cpu(results[name], load.main, HOME))
         cells.append(ratio_and_cpu(results.get(name + ONE_PORT, {}), load.main))
         cells.append(ratio_and_cpu(results[name], load.main, EARLIER))
         rows.append([load.title, *cells])

@@ -26,11 +26,25 @@ from functools import cache
 from pathlib import Path
 
 import clusters
+import home_loads
 import measure as single
 import production_loads
 import report
 from corum.cluster.process import ClusterError
-from loads import DEFAULT, MINUTES, NEWEST, OLD, OTHER_BUILDS, OURS, PRODUCTION, SCENES, Load, Scene
+from loads import (
+    DEFAULT,
+    HOME,
+    IN_A_HOME,
+    MINUTES,
+    NEWEST,
+    OLD,
+    OTHER_BUILDS,
+    OURS,
+    PRODUCTION,
+    SCENES,
+    Load,
+    Scene,
+)
 from measure import LOADGEN, Figures, LoadFailed
 from support import servers
 
@@ -93,6 +107,8 @@ def chosen(only: list[str], quick: bool) -> list[Scene]:
 def sides(options: argparse.Namespace) -> dict[str, servers.Program]:
     """Return the programs that take turns, by the name under which their figures are saved."""
     found = {program.name: program for program in programs(options.programs.split(","))}
+    if OURS in found:
+        found[HOME] = servers.Program(HOME, ())
     for name in OTHER_BUILDS:
         if folder := getattr(options, name):
             found[name] = servers.Program(OURS, (str(folder.absolute() / "etcd"),))
@@ -101,6 +117,8 @@ def sides(options: argparse.Namespace) -> dict[str, servers.Program]:
 
 def takes_part(side: str, scene: Scene, all_: Container[str]) -> bool:
     """Each scene compares corum with the newest Go etcd that can run it."""
+    if side == HOME:
+        return scene in IN_A_HOME
     if side in OTHER_BUILDS:
         return scene in PRODUCTION
     return side in (OURS, NEWEST if NEWEST in all_ and not scene.older else OLD)
@@ -112,6 +130,8 @@ def play(
     """All loads of a scene on one fresh server; a failed load is told, and the rest goes on."""
     results: list[tuple[Load, Figures | str]] = []
     kind = production_loads if scene.is_production else clusters if scene.members > 1 else single
+    if program.name == HOME:
+        kind = home_loads
     with ExitStack() as stack:
         try:
             server = stack.enter_context(kind.fresh(program, scene, folder))
@@ -151,7 +171,7 @@ def run(options: argparse.Namespace, results: Results) -> int:
                     print_progress(done, total, side, load, figures)
                     is_failed = isinstance(figures, str)
                     results[load.name][side].append({"failed": 1} if is_failed else figures)
-                    failures += is_failed and side == OURS
+                    failures += is_failed and side in (OURS, HOME)
                 save(options, results)
     return failures
 
