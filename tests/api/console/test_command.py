@@ -190,7 +190,8 @@ def test_a_member_behind_a_tunnel_is_reached_at_the_given_endpoint(
         page.open(link)
         page.sees("All members are running")
         taken = ("--port", urlsplit(link).port, "--endpoints", server.endpoint)
-        done = subprocess.run([homes.CORUM, "console", *map(str, taken)], capture_output=True)
+        argv = [homes.CORUM, "console", *map(str, taken)]
+        done = subprocess.run(argv, capture_output=True, timeout=WAIT_S)
         assert (done.returncode, b"choose another --port" in done.stderr) == (1, True)
 
 

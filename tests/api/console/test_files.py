@@ -10,6 +10,7 @@ import pytest
 
 import corum
 from corum.api.console import app, judging
+from corum.cli.console import console
 from corum.config.model import FLAGS
 
 TYPES = {"html": "text/html", "css": "text/css", "mjs": "text/javascript", "svg": "image/svg+xml"}
@@ -117,14 +118,15 @@ def test_member_addresses_cannot_inject_into_the_content_policy() -> None:
 
 
 def test_the_guide_names_every_page_and_only_existing_flags() -> None:
-    """Compares docs/operating/monitoring.md with the console's menu and with etcd's flags."""
+    """Compares docs/operating/monitoring.md with the console's menu and with the flags."""
     guide = (Path(__file__).resolve().parents[3] / "docs/operating/monitoring.md").read_text()
     guide = guide[guide.index("## The web console") :]
     menu = re.findall(r"^  \w+: \[\"([^\"]+)\"", (app.STATIC / "app.mjs").read_text(), re.M)
     assert len(menu) == 11
     for title in menu:
         assert f"\n| {title} |" in guide
-    assert set(re.findall(r"`--([a-z-]+)", guide)) <= set(FLAGS)
+    own = [flag.lstrip("-") for option in console.params for flag in option.opts]
+    assert set(re.findall(r"`--([a-z-]+)", guide)) <= {*FLAGS, *own}
 
 
 def test_gzip_follows_accept_encoding() -> None:

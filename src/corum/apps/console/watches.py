@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
 from wsproto.connection import Connection, ConnectionState, ConnectionType
@@ -12,10 +13,12 @@ from wsproto.frame_protocol import CloseReason
 from corum.api.http import gateway
 from corum.apps.console.calls import FORMAT
 from corum.apps.http_server import BODY_BYTES_MAX, Wire
-from corum.client import methods, retry
+from corum.client import methods
 from corum.client._async.runtime import RpcError, Stream
 from corum.client._async.session import Session
+from corum.client.errors import PermissionDenied
 from corum.errors import EtcdError
+from corum.pb import rpc
 from corum.pb.methods import methods as declared
 
 WATCH: Final = declared()[methods.WATCH.path]
@@ -24,6 +27,7 @@ WATCH: Final = declared()[methods.WATCH.path]
 async def relay(session: Session, wire: Wire) -> None:
     socket = Connection(ConnectionType.SERVER)
     try:
+        await _renew_token(session)
         stream = await session.stream(methods.WATCH)
         tasks = (
             asyncio.ensure_future(_requests(wire, socket, stream)),
@@ -38,6 +42,14 @@ async def relay(session: Session, wire: Wire) -> None:
     except EtcdError as error:
         await _send(wire, socket, gateway.encode_failure(error.code, str(error), FORMAT))
     await wire.send(socket.send(CloseConnection(CloseReason.NORMAL_CLOSURE)))
+
+
+async def _renew_token(session: Session) -> None:
+    """A read replaces an expired token, for which etcd 3.5 tells a watch "permission denied"."""
+    if session.options.user is not None:
+        request = rpc.RangeRequest(key=b"\0", serializable=True, count_only=True)
+        with suppress(PermissionDenied):
+            await session.call(methods.RANGE, request)
 
 
 async def _requests(wire: Wire, socket: Connection, stream: Stream) -> None:
@@ -59,10 +71,6 @@ async def _requests(wire: Wire, socket: Connection, stream: Stream) -> None:
 async def _responses(wire: Wire, socket: Connection, stream: Stream, session: Session) -> None:
     try:
         while (message := await stream.receive()) is not None:
-            reason = methods.WATCH.decode(message).cancel_reason
-            if retry.is_token_error(reason) and session.options.user is not None:
-                session.expire(stream.token)  # the command logs in again, not the page
-                return
             await _send(wire, socket, gateway.encode_result(WATCH, message))
     except RpcError as error:
         if lasting := session.stream_ended(stream, error):
