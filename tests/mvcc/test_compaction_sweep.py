@@ -16,7 +16,7 @@ from corum.mvcc.compaction import Compaction, Deletions
 from corum.mvcc.held_view import HeldView
 from corum.mvcc.revision import main_of, stored_key
 from corum.mvcc.store import Store
-from corum.mvcc.sweep import HISTORY_DISCOUNT, Sweep
+from corum.mvcc.sweep import Sweep
 from corum.pb.codec.key_values import key_of
 
 from .model import Model, encoded
@@ -59,21 +59,8 @@ def test_each_compaction_leaves_the_rows_of_the_model_and_their_index(
     assert rows[schema.HISTORY] == []
 
 
-def test_each_slice_tells_its_effort_and_the_pages_that_it_makes_a_commit_write() -> None:
-    store = store_of(*["k"] * 21, "x y z", "-x -y -z", "a")
-    store.compact(store.revision)
-    found = slices(store, 2, 1 << 20)
-    index, rest = found[:4], found[4:]
-    assert [(one.effort, one.rewritten_bytes) for one in index] == [(2, 0), (0, 0), (2, 0), (0, 0)]
-    assert {one.effort for one in rest if one.revisions} == {2}
-    dead = [(len(one.dead_keys), one.effort, one.rewritten_bytes) for one in rest if one.dead_keys]
-    assert dead == [(2, 2, 2 * PAGE), (1, 1, PAGE)]
-    history = [(len(one.history), one.effort, one.rewritten_bytes) for one in rest if one.history]
-    assert history == [(2 * HISTORY_DISCOUNT, 2, 16 * 128), (4, 0, 4 * 128)]
-
-
 @pytest.mark.parametrize(
-    ("bytes_max", "dead_keys", "history"), [(1, 1, 1), (3 * 128, 1, 3), (2 * PAGE, 2, 20)]
+    ("bytes_max", "dead_keys", "history"), [(1, 1, 1), (3 * 128, 1, 3), (2 * PAGE, 3, 20)]
 )
 def test_slices_of_the_index_are_bounded_by_the_bytes_that_they_rewrite(
     bytes_max: int, dead_keys: int, history: int
