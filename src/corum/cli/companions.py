@@ -1,0 +1,114 @@
+"""Runs a home's steward and backup agent until the member ends; see `home.companions`.
+
+Either is started again after a failure, without disturbing the other. For new settings of the
+agent, the whole process starts again, because they include environment variables.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from queue import SimpleQueue
+from threading import Thread, get_ident
+from typing import Final, NoReturn
+
+from corum.home import layout, steward
+from corum.home.companions import AGAIN, RESTART_S, AgentCommand, agent_command
+from corum.home.layout import Home, Refused
+from corum.telemetry import logs
+
+LOOK_S: Final = 1.0
+STOP_S: Final = 15.0
+
+_log = logs.get("steward")
+
+
+class _Companions:
+    """The agent has the main thread, where a signal lets it save its last changes."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._main = get_ident()
+        self._status = 1
+        self._first = SimpleQueue[AgentCommand]()
+
+    def run(self) -> NoReturn:
+        self._exit_at_signals()
+        Thread(target=self._watch, daemon=True).start()
+        Thread(target=_keep, args=("steward", self._steward), daemon=True).start()
+        command = self._first.get()
+        os.environ.update(command.variables)
+        _keep("backup agent", lambda: self._agent(command))
+
+    def _exit_at_signals(self) -> None:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, lambda *_: sys.exit(self._status))
+
+    def _steward(self) -> None:
+        steward.main(self._home)
+
+    def _agent(self, command: AgentCommand) -> None:
+        from click import ClickException
+
+        from corum.cli.backup import run
+
+        try:
+            run.main(command.arguments, "corum backup run", standalone_mode=False)
+        except ClickException as error:
+            _log.error("the backup agent cannot work", error=error.format_message())
+        else:
+            sys.exit(self._status)
+        finally:
+            self._exit_at_signals()
+
+    def _watch(self) -> NoReturn:
+        try:
+            self._status = self._wait_for_end()
+        finally:
+            signal.pthread_kill(self._main, signal.SIGTERM)
+            time.sleep(STOP_S)  # a store may hang
+            os._exit(self._status)
+
+    def _wait_for_end(self) -> int:
+        running, seen, reported = None, None, ""
+        while True:
+            try:
+                if (changed := self._changed_ns()) != seen:
+                    wanted, seen = agent_command(self._home), changed
+                    if running and wanted != running:
+                        return AGAIN
+                    if wanted and not running:
+                        self._first.put(running := wanted)
+            except (Refused, OSError, KeyError, ValueError) as error:
+                if repr(error) != reported:
+                    _log.warn("cannot start the backup agent", error=(reported := repr(error)))
+            if select.select([sys.stdin], [], [], LOOK_S)[0]:
+                return 0
+
+    def _changed_ns(self) -> list[int]:
+        found: list[int] = []
+        for name in (layout.SETTINGS, layout.BACKUP_SETTINGS, layout.LOGIN):
+            with suppress(FileNotFoundError):
+                found.append(os.stat(self._home.file(name)).st_ctime_ns)
+        return found
+
+
+def _keep(name: str, work: Callable[[], None]) -> NoReturn:
+    while True:
+        try:
+            work()
+        except SystemExit:
+            raise
+        except BaseException as error:  # a panic of an extension is not an Exception
+            _log.bug(f"the {name} has failed; it will be started again", error)
+        time.sleep(RESTART_S)
+
+
+if __name__ == "__main__":
+    _Companions(Home(Path(sys.argv[1]))).run()
