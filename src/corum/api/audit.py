@@ -141,6 +141,11 @@ class Audit:
             self._write(OpenCall(path, b"", meta, "", changes=False), REFUSED)
             self._flush()
 
+    def granted(self, path: str, meta: Meta) -> None:
+        """Record a read of secrets that has no gRPC method."""
+        self._write(OpenCall(path, b"", meta, "", changes=False), DONE)
+        self._flush()
+
     def _user(self, meta: Meta) -> str:
         return self._admission.client(meta).user
 

@@ -79,6 +79,13 @@ class AuthStore:
         if self.revision == 0:
             self._advance()
 
+    def rows(self) -> dict[str, dict[str, str]]:
+        """Return the stored rows of each bucket, in hexadecimal. They hold password hashes."""
+        return {
+            name: {key.hex(): row.hex() for key, row in self._backend.range(name)}
+            for name in (schema.AUTH, schema.AUTH_ROLES, schema.AUTH_USERS)
+        }
+
     # -- on and off ----------------------------------------------------------------------------
 
     def enable(self) -> None:

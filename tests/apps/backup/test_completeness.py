@@ -13,7 +13,7 @@ from corum import Client
 from corum.apps.backup import completeness, snapshots
 from corum.apps.backup.agent import Agent
 from corum.apps.backup.log import Log
-from corum.apps.backup.member import ChangeStream
+from corum.apps.backup.member import ChangeStream, Member
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.times import format_time
 from corum.apps.backup.v2_keys import V2Keys
@@ -104,6 +104,7 @@ def test_unsaved_users_are_reported_everywhere(
 
     monkeypatch.setattr(completeness, "DELAY_MAX_S", 0)
     with agent_thread(log, server.endpoint) as agent, monkeypatch.context() as patch:
+        patch.setattr(Member, "users", lambda *_: None)  # as with Go's etcd
         patch.setattr(snapshots, "_download", no_space)
         client.auth.add_role("not-saved")
         until(lambda: "users or roles" in health(agent.metrics)[1])

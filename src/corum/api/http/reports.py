@@ -1,4 +1,4 @@
-"""Serves /corum/top and /corum/usage to users with the role root, and /corum/history to all."""
+"""Serves /corum/history to all users, and the other paths below /corum to the role root."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ TOP: Final = "/corum/top"
 USAGE: Final = "/corum/usage"
 HISTORY: Final = "/corum/history"
 REPORTS: Final = (TOP, USAGE, HISTORY)
-PATHS: Final = REPORTS
+USERS: Final = "/corum/users"
+"""The users and roles as a snapshot has them, for backups. `?revision` leaves the rows out."""
+PATHS: Final = (*REPORTS, USERS)
 DEPTH_MAX: Final = 8
 LIMIT_MAX: Final = 100
 _POLICY: Final = POLICIES[MAINTENANCE + "Snapshot"]
@@ -67,6 +69,11 @@ class Reports:
                 self._finish(call, services.history.report(is_whole=query != "now"))
             elif path == TOP:
                 self._finish(call, services.monitoring.identity() | services.meter.report())
+            elif path == USERS:
+                with_rows = query != "revision"
+                services.auth.saved(partial(self._finish, call), with_rows=with_rows)
+                if with_rows and self._audit is not None:
+                    self._audit.granted(f"GET {path}", meta)
             elif query == "progress":
                 self._finish(call, services.usage.progress())
             else:

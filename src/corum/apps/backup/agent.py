@@ -179,7 +179,7 @@ class Agent:
             if self.stopped.wait(self._settings.retry_s):
                 break
             with suppress(StoreUnavailable):
-                if (newest := self._log.newest()) and newest != seen:
+                if (newest := self._log.newest_after(seen)) and newest != seen:
                     if not newest.agent or not seen or newest.timeline != seen.timeline:
                         break
                     seen, changed_s = newest, time.monotonic()

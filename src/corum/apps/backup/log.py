@@ -32,6 +32,7 @@ HEAD: Final = "corum-backup.head"
 _LOG_NAME: Final = re.compile(r"log/(\d{8})/(\1\d{4})\.corum-log")
 _READ_AHEAD_FILES: Final = 6
 _PAUSE_MAX_S: Final = 30
+_PROBES_MAX: Final = 3
 
 
 @value
@@ -192,6 +193,14 @@ class Log:
     def newest(self) -> Header | None:
         """Return the last readable header; None in an empty store."""
         return self.at_or_before(self.end())
+
+    def newest_after(self, seen: Header | None) -> Header | None:
+        """Like `newest`, for polling: near the end, it lists no folder of thousands of files."""
+        if seen and self.store.exists(log_name(seen.sequence)):
+            for last in range(seen.sequence, seen.sequence + _PROBES_MAX):
+                if not self.store.exists(log_name(last + 1)):
+                    return self.at_or_before(last, seen.sequence + 1) or seen
+        return self.newest()
 
     def head(self) -> Header:
         return Header.decode(b"".join(self.read(HEAD)))

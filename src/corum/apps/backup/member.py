@@ -9,14 +9,17 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from typing import Final
 
 from corum.apps.backup.errors import HistoryBroken, MemberFailed
 from corum.apps.backup.log import Header
+from corum.apps.backup.users import Users, served_users, state_of
 from corum.client import Download, Session, methods
 from corum.client.errors import ClientError, Compacted, Unimplemented
+from corum.client.http import Http
 from corum.client.options import KEEPALIVE_MIN_S, Options
-from corum.common.values import value
+from corum.common.values import MIB, value
 from corum.pb import kv, rpc
 from corum.pb.codec.client import watch_fields
 
@@ -24,6 +27,9 @@ COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"
 
 _SNAPSHOT_SILENCE_MAX_S: Final = 300
+_ASK_AGAIN_S: Final = 600
+"""How long a member that has not served /corum/users is treated as Go's etcd."""
+_DECODED_BYTES_MAX: Final = MIB
 
 
 @value
@@ -46,6 +52,10 @@ class Position:
     drops_deletions: bool
     """Whether a watch can miss deletions made at exactly the compacted revision."""
 
+    def has_only_key_changes_since(self, earlier: Position) -> bool:
+        """Whether each Raft entry since then has made a revision, and so changed no user."""
+        return self.index_lead_max <= earlier.index_lead_min
+
     def break_from(self, saved: Header) -> str:
         """Return why this position cannot come after the saved one, or ""."""
         if self.cluster_id != saved.timeline.cluster_id:
@@ -66,6 +76,7 @@ class Member:
             endpoints=endpoint, keepalive_s=KEEPALIVE_MIN_S, recv_max_bytes=message_bytes_max
         )
         self.session = Session(self.options)
+        self._http, self._ask_at_s = Http(self.options), 0.0
 
     def close(self) -> None:
         self.session.close()
@@ -102,11 +113,23 @@ class Member:
 
     def auth_state(self) -> str:
         """Return a text that changes whenever users or roles do."""
+        if served := self.users("?revision"):  # AuthStatus makes every member write and sync
+            return served.state
         try:
             status = self.session.call(methods.AUTH_STATUS, rpc.AuthStatusRequest())
         except Unimplemented:  # etcd before 3.5
             return ""
-        return f"{'on' if status.enabled else 'off'}/{status.authRevision}"
+        return state_of(status.enabled, status.authRevision)
+
+    def users(self, query: str = "") -> Users | None:
+        """Return the users and roles, or None if this member gives them only in a snapshot."""
+        if time.monotonic() >= self._ask_at_s:
+            with suppress(ClientError, ValueError, KeyError):
+                answer = self._http.request("GET", f"/corum/users{query}")
+                is_temporary = answer.status == 503
+                return None if is_temporary else served_users(answer.json())
+            self._ask_at_s = time.monotonic() + _ASK_AGAIN_S
+        return None
 
     def leases(self) -> set[int]:
         found = self.session.call(methods.LEASE_LEASES, rpc.LeaseLeasesRequest())
@@ -146,18 +169,24 @@ class ChangeStream:
         return message
 
     def events(self, message: bytes) -> Iterator[kv.Event]:
-        """Yield a response's events one by one: decoding all at once can take a lot of memory."""
-        other = b""
-        for is_event, data in watch_fields(message):
-            if is_event:
+        """Yield a response's events. A long one is decoded piece by piece, to save memory."""
+        if len(message) > _DECODED_BYTES_MAX:
+            other = b""
+            for is_event, data in watch_fields(message):
+                if is_event:
+                    self.is_between_revisions = False
+                    yield kv.Event.FromString(data)
+                else:
+                    other += data
+            response, has_events = rpc.WatchResponse.FromString(other), len(other) < len(message)
+        else:
+            response = rpc.WatchResponse.FromString(message)
+            if has_events := bool(response.events):
                 self.is_between_revisions = False
-                yield kv.Event.FromString(data)
-            else:
-                other += data
-        response = rpc.WatchResponse.FromString(other)
+                yield from response.events
         if response.compact_revision:
             raise HistoryBroken(COMPACTED)
         if response.canceled:
             raise MemberFailed(f"the member has cancelled the watch: {response.cancel_reason}")
-        if len(other) < len(message):
+        if has_events:
             self.is_between_revisions = not response.fragment

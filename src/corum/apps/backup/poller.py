@@ -38,23 +38,49 @@ class Poller:
         self._ttls_s: dict[int, int] = {}  # 0: listed, but not looked up yet
         self._listed: list[int] = []  # listed leases whose TTL is still unknown
         self._list_at_s = 0.0
+        self._has_work = Event()
+        # The positions before the last requests, which an idle cluster is spared.
+        self._users_at: Position | None = None
+        self._leases_at: Position | None = None
 
     def note_lease(self, lease: int) -> None:
         """Queue a priority TTL lookup for a lease that a key was attached to."""
         self._used.append(lease)
+        if not self._has_work.is_set():
+            self._has_work.set()
 
     def run(self) -> None:
         """Poll until `stopped` is set. Raises ClientError."""
         poll_at_s = 0.0
         while not self.stopped.wait(_PAUSE_S):
+            self._has_work.clear()
             if time.monotonic() >= poll_at_s:
-                self.poll_position()
-                self.auth_state = time.monotonic(), self._member.auth_state()
+                self._poll_position_and_users()
                 poll_at_s = time.monotonic() + min(self._interval_s, _INTERVAL_MAX_S)
             if len(self.records) < QUEUE_MAX:
-                if time.monotonic() >= self._list_at_s:
+                if time.monotonic() >= self._list_at_s and self._may_have_other_leases():
                     self._list_leases()
                 self._look_up_leases()
+            if not (self._used or self._listed):
+                is_waiting = self._may_have_other_leases()
+                next_s = min(poll_at_s, self._list_at_s) if is_waiting else poll_at_s
+                self._has_work.wait(next_s - time.monotonic() - _PAUSE_S)
+
+    def _poll_position_and_users(self) -> None:
+        asked_s = time.monotonic()
+        self.poll_position()
+        position, known = self.newest, self._users_at
+        if known is None or not position.has_only_key_changes_since(known):
+            self.auth_state = time.monotonic(), self._member.auth_state()
+            self._users_at = position
+        else:
+            self.auth_state = asked_s, self.auth_state[1]
+
+    def _may_have_other_leases(self) -> bool:
+        now, known = self.newest, self._leases_at
+        return not (
+            known and now.revision == known.revision and now.has_only_key_changes_since(known)
+        )
 
     def poll_position(self) -> None:
         previous, position = self.newest, self._member.position()
@@ -66,6 +92,7 @@ class Poller:
 
     def _list_leases(self) -> None:
         used = {self._used.popleft() for _ in range(len(self._used))}
+        self._leases_at = self.newest
         alive = self._member.leases()
         if not self._list_at_s:
             self.records.append((ALL_LEASES, b"", b"".join(map(INT.pack, alive))))

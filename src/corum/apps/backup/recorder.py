@@ -24,8 +24,10 @@ from corum.pb import kv
 from corum.telemetry import logs
 
 _WAIT_S: Final = 0.05
+_IDLE_WAIT_S: Final = 0.25
 _WARNING_INTERVAL_S: Final = 60
 _LAST_POLL_S: Final = 1.0
+_DELETE: Final = kv.Event.DELETE  # the lookup takes as long as decoding an event
 
 
 class Recorder:
@@ -87,7 +89,8 @@ class Recorder:
         save_at_s = 0.0
         try:
             while not stopped.is_set():
-                if not self._receive():
+                idle_s = 0 if self._batch.size_bytes else save_at_s - time.monotonic()
+                if not self._receive(min(max(_WAIT_S, idle_s), _IDLE_WAIT_S)):
                     self._check_progress()
                 now_s = time.monotonic()
                 if now_s >= self._check_at_s:
@@ -120,12 +123,12 @@ class Recorder:
         wait([in_thread(self._poller.poll_position)], _LAST_POLL_S)
         end_s = time.monotonic() + self._settings.interval_s
         with suppress(ClientError, MemberFailed, HistoryBroken):  # the next run handles these
-            while self._receive() and time.monotonic() < end_s:
+            while self._receive(_WAIT_S) and time.monotonic() < end_s:
                 pass
 
-    def _receive(self) -> bool:
+    def _receive(self, timeout_s: float) -> bool:
         """Add the next message and the poller's records to the batch; False without a message."""
-        message, records = self._stream.receive(_WAIT_S), self._poller.records
+        message, records = self._stream.receive(timeout_s), self._poller.records
         if (message or records) and self._stream.is_between_revisions:
             self._add_time()
             while records:
@@ -155,7 +158,7 @@ class Recorder:
             elif (positions := self._poller.positions) and positions[0].revision <= self._revision:
                 self._add_time()
             self._revision, self._sub = pair.mod_revision, 0
-        if event.type == kv.Event.DELETE:
+        if event.type == _DELETE:
             stored, pair = stored_tombstone(self._revision, self._sub), kv.KeyValue(key=pair.key)
         else:
             stored = stored_key(self._revision, self._sub)

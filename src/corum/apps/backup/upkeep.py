@@ -69,10 +69,12 @@ class UserChanges:
     def _copy(self, header: Header) -> Users:
         began_s, rest_s = time.monotonic(), _USERS_REST_MAX_S
         try:
-            with downloaded(self._member, header.revision) as copy:
-                self._member.position().check_continues(header)
+            if (users := self._member.users()) is None:
+                with downloaded(self._member, header.revision) as copy:
+                    users = copy.users
+            self._member.position().check_continues(header)
             rest_s = min(rest_s, _REST_FACTOR * (time.monotonic() - began_s))
-            return copy.users
+            return users
         finally:
             self._copy_at_s = time.monotonic() + rest_s
 

@@ -1,4 +1,7 @@
-"""Takes users and roles from a copy of the database: the API does not return password hashes."""
+"""Users and roles with their password hashes, which etcd's API does not return.
+
+A corum member serves them at /corum/users. From others they come with a copy of the database.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Final
 
 from corum.backend import schema
 from corum.backend.bbolt import Database
-from corum.common.values import value
+from corum.common.values import JsonObject, value
 
 _BUCKETS: Final = (schema.AUTH, schema.AUTH_ROLES, schema.AUTH_USERS)
 
@@ -17,6 +20,16 @@ class Users:
     state: str  # as `Member.auth_state` reports it
     index: bytes  # the copy's Raft index, big endian; it orders copies and snapshots
     encoded: bytes
+
+
+def state_of(is_on: bool, revision: int) -> str:
+    return f"{'on' if is_on else 'off'}/{revision}"
+
+
+def served_users(document: JsonObject) -> Users:
+    """Convert an answer of /corum/users. Raises KeyError."""
+    state = state_of(document["enabled"], document["revision"])
+    return Users(state, document["index"].to_bytes(8), json.dumps(document["buckets"]).encode())
 
 
 def read_users(database: Database, index: bytes) -> Users:
@@ -29,7 +42,7 @@ def read_users(database: Database, index: bytes) -> Users:
     in_hex = {
         name: {key.hex(): row.hex() for key, row in rows.items()} for name, rows in buckets.items()
     }
-    return Users(f"{'on' if is_on else 'off'}/{revision}", index, json.dumps(in_hex).encode())
+    return Users(state_of(is_on, revision), index, json.dumps(in_hex).encode())
 
 
 def decode_users(encoded: bytes) -> dict[bytes, dict[bytes, bytes]]:

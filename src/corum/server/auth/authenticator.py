@@ -151,6 +151,16 @@ class Auth:
         self._choose_authorizer()
         self.readers.check()
 
+    def saved(self, *, with_rows: bool) -> dict[str, object]:
+        """Return what a backup needs to notice a change of users, and to save it."""
+        store = self.store
+        return {
+            "enabled": store.enabled,
+            "revision": store.revision,
+            "index": self._state.applied_index,
+            "buckets": store.rows() if with_rows else None,
+        }
+
     def _choose_authorizer(self) -> None:
         self.authorizer = self._closed if self.store.enabled else self._open
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -9,6 +10,7 @@ from google.protobuf.message import Message
 
 from corum import errors
 from corum.auth import CheckPasswords, HashPassword
+from corum.backend import BackendCorrupt
 from corum.pb import rpc
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
@@ -71,6 +73,18 @@ class AuthService:
                 self._out.error(call_id, error)
 
         self._reads.add(log_in, call.id, call.request)
+
+    def saved(self, done: Callable[[object], None], *, with_rows: bool) -> None:
+        """Pass `Auth.saved` or an error to `done`, after a read index and without a log entry."""
+
+        def read() -> None:
+            try:
+                result = self._auth.saved(with_rows=with_rows)
+            except BackendCorrupt as error:
+                result = error
+            done(result)
+
+        self._reads.confirm(read, done)
 
     # ---- for HTTP's basic authentication
 
