@@ -8,8 +8,9 @@ import shutil
 import pytest
 
 from support.acceptance import netns
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.shell import Goreman, cluster_id, member_id
+from support.servers import free_port
 from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
@@ -70,7 +71,7 @@ def test_the_unmodified_procfile_starts_a_cluster(t):
 
 def test_stop_and_start_a_member(t):
     """goreman run stop etcd2 / start etcd2: put and get on the others, then on it."""
-    ports = [(t.free_port(), t.free_port()) for _ in range(3)]
+    ports = [(free_port(), free_port()) for _ in range(3)]
     g = Goreman(t, procfile(ports)).start()
     e1, e2, e3 = (f"--endpoints=localhost:{c}" for c, _ in ports)
     g.run("stop", "etcd2")
@@ -134,7 +135,9 @@ def test_the_static_bootstrap_example_runs_unmodified(t):
         "the data directory is named after the member",
     )
     t.curl("curl http://127.0.0.1:2379/v2/keys/a -XPUT -d value=1", ms[1]).expect(201)
-    wait_until("the value everywhere", lambda: all(m.get("/v2/keys/a").status == 200 for m in ms))
+    until_served(
+        lambda: all(m.get("/v2/keys/a").status == 200 for m in ms), complaint="the value everywhere"
+    )
 
 
 def test_three_members_bootstrap_statically(t):
@@ -237,7 +240,9 @@ def test_any_member_serves(t):
     for m in ms:
         t.run("etcdctl get --prefix k", "k0\n0\nk1\n1\nk2\n2", server=m)
         for n in range(3):
-            wait_until(f"k{n} on {m.name}", lambda: m.get(f"/v2/keys/k{n}").status == 200)
+            until_served(
+                lambda: m.get(f"/v2/keys/k{n}").status == 200, complaint=f"k{n} on {m.name}"
+            )
     states = sorted(m.get("/v2/stats/self").json["state"] for m in ms)
     t.check(states == ["StateFollower", "StateFollower", "StateLeader"], str(states))
     t.check(t.leader(ms) is lead, "the leader stays while nothing fails")
@@ -252,17 +257,17 @@ def test_leader_fails(t):
     term = int(r.headers["X-Raft-Term"])
     lead.kill()
     new = t.leader(rest)
-    r = wait_until(
-        "a write after the election",
+    r = until_served(
         lambda: (lambda x: x.status == 201 and x)(
             t.curl("curl http://127.0.0.1:2379/v2/keys/b -XPUT -d value=2", rest[0])
         ),
+        complaint="a write after the election",
     )
     t.check(int(r.headers["X-Raft-Term"]) > term, f"term {r.headers['X-Raft-Term']}, before {term}")
     t.check(rest[1].get("/v2/keys/a?quorum=true").json["node"]["value"] == "1", "a committed value")
     t.check(len(new.members()) == 3, "a member that died still counts")
     lead.start()
-    wait_until("the old leader caught up", lambda: lead.get("/v2/keys/b").status == 200)
+    until_served(lambda: lead.get("/v2/keys/b").status == 200, complaint="the old leader caught up")
     t.check(lead.get("/v2/stats/self").json["state"] == "StateFollower", "the old leader follows")
 
 
@@ -274,7 +279,9 @@ def test_no_majority(t):
     for line in ("put foo lost", "member add infra4 --peer-urls=http://127.0.0.1:1"):
         t.run("etcdctl --command-timeout=2s " + line, rc="fail", server=ms[0])
     ms[1].start()
-    wait_until("writes", lambda: t.run("etcdctl put foo back", rc=None, server=ms[0]).rc == 0)
+    until_served(
+        lambda: t.run("etcdctl put foo back", rc=None, server=ms[0]).rc == 0, complaint="writes"
+    )
     t.run("etcdctl get foo", "foo\nback", server=ms[1])
     t.check(len(ms[0].members()) == 3, "members")
 
@@ -287,20 +294,20 @@ def test_stale_member_is_not_elected(t):
     stale.kill()
     for n in range(5):
         t.run(f"etcdctl put foo {n}", "OK", server=fresh[0])
-    wait_until(
-        "both have it",
+    until_served(
         lambda: all(
             t.run("etcdctl get foo --consistency=s", server=m).out == "foo\n4\n" for m in fresh
         ),
+        complaint="both have it",
     )
     for m in fresh:
         m.kill()
     stale.spawn()
     fresh[0].spawn()
     t.check(t.leader([stale, fresh[0]]) is fresh[0], "the stale member leads")
-    wait_until(
-        "the stale member caught up",
+    until_served(
         lambda: t.run("etcdctl get foo", rc=None, server=stale).out == "foo\n4\n",
+        complaint="the stale member caught up",
     )
 
 
@@ -308,7 +315,9 @@ def test_five_members(t):
     """five members stand the loss of two."""
     ms = t.cluster(5)
     ms[0].kill(), ms[3].kill()
-    wait_until("a write", lambda: t.run("etcdctl put foo bar", rc=None, server=ms[1]).rc == 0)
+    until_served(
+        lambda: t.run("etcdctl put foo bar", rc=None, server=ms[1]).rc == 0, complaint="a write"
+    )
     t.run("etcdctl get foo", "foo\nbar", server=ms[4])
 
 
@@ -326,11 +335,11 @@ def test_uncommitted_is_dropped(t):
         m.spawn()
     for m in rest:
         m.wait_ready()
-    wait_until("a=2", lambda: t.run("etcdctl put a 2", rc=None, server=rest[0]).rc == 0)
+    until_served(lambda: t.run("etcdctl put a 2", rc=None, server=rest[0]).rc == 0, complaint="a=2")
     lead.start()
-    wait_until(
-        "the old leader has a=2",
+    until_served(
         lambda: t.run("etcdctl get a --consistency=s", server=lead).out == "a\n2\n",
+        complaint="the old leader has a=2",
     )
     t.run("etcdctl get a", "a\n2", server=lead)
     kv = json.loads(t.run("etcdctl get a -w json", server=lead).out)["kvs"][0]
@@ -345,9 +354,9 @@ def test_v3_stays_available_after_failures_and_restarts(t):
     ms[2].spawn()
     for m in ms:
         m.wait_ready()
-    wait_until(
-        "the cluster version is the members'",
+    until_served(
         lambda: len({".".join(v.split(".")[:2]) for v in ms[0].version().values()}) == 1,
+        complaint="the cluster version is the members'",
     )
     t.run("etcdctl put foo bar", "OK", server=ms[0])
     ms[2].stop()
@@ -380,15 +389,15 @@ def test_migrate_member(t):
         cluster=",".join(f"{m.name}={m.peer_url}" for m in ms[:2]) + ",infra3=" + peer,
     )
     t.run("etcdctl put foo bar2", "OK", server=ms[0])
-    wait_until(
-        "the moved member follows",
+    until_served(
         lambda: t.run("etcdctl get foo --consistency=s", server=moved).out == "foo\nbar2\n",
+        complaint="the moved member follows",
     )
     t.check({m["name"]: m["id"] for m in moved.members()} == ids, "the ids stay")
     ms[1].stop()
-    wait_until(
-        "the moved member counts",
+    until_served(
         lambda: t.run("etcdctl put foo bar3", rc=None, server=moved).rc == 0,
+        complaint="the moved member counts",
     )
 
 
@@ -424,10 +433,10 @@ def test_remove_member(t):
     lead = t.leader(ms)
     gone = next(m for m in ms if m is not lead)
     i = next(m["id"] for m in lead.members() if m["name"] == gone.name)
-    wait_until(
-        "removal",
+    until_served(
         lambda: t.run("etcdctl member remove " + i, rc=None, server=lead).rc == 0,
-        every=0.5,
+        complaint="removal",
+        every_s=0.5,
     )
     gone.wait(WAIT_S)
     t.check(gone.name not in [m["name"] for m in lead.members()], "members")
@@ -441,9 +450,9 @@ def test_force_new_cluster(t):
     t.run("etcdctl set /a 1", "1", api=2, server=ms[0])
     for n in range(3):  # later entries carry the commit index of the earlier ones to the disk
         t.run(f"etcdctl put later {n}", "OK", server=ms[0])
-    wait_until(
-        "the data on the third",
+    until_served(
         lambda: t.run("etcdctl get later --consistency=s", server=ms[2]).out == "later\n2\n",
+        complaint="the data on the third",
     )
     for m in ms:
         m.kill()
@@ -469,7 +478,7 @@ def test_backup_and_force_new_cluster(t):
     t.run(f"etcdctl backup --data-dir {s.data_dir} --backup-dir {t.dir + '/backup'}", api=2)
     peer = t.url()
     n = t.etcd("-force-new-cluster", name="infra0", peer=peer, data_dir=t.dir + "/backup")
-    wait_until("the data", lambda: n.get("/v2/keys/a").json["node"]["value"] == "1")
+    until_served(lambda: n.get("/v2/keys/a").json["node"]["value"] == "1", complaint="the data")
     t.check(len(n.members()) == 1, "members")
 
 

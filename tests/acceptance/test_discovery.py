@@ -5,7 +5,7 @@ import time
 import pytest
 
 from support.acceptance import netns
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.minidns import SRV, A, MiniDNS
 from support.acceptance.shell import member_id
 
@@ -30,9 +30,9 @@ def test_three_members(t):
     https://myetcd.local/v2/keys/discovery/6c00...` three times."""
     d, url = announce(t)
     ms = [join(t, "infra0", url), join(t, "infra1", url)]
-    wait_until(
-        "two registrations",
+    until_served(
         lambda: len(d.get("/v2/keys/discovery/" + TOKEN).json["node"].get("nodes", [])) == 2,
+        complaint="two registrations",
     )
     time.sleep(0.7)
     t.check(all(m.alive() for m in ms), "a member that waits must keep waiting")
@@ -59,8 +59,9 @@ def test_three_members(t):
     d.stop()  # no longer needed
     ms[2].stop()
     ms[2].start()
-    wait_until(
-        "restart without the discovery service", lambda: ms[2].get("/v2/keys/a").status == 200
+    until_served(
+        lambda: ms[2].get("/v2/keys/a").status == 200,
+        complaint="restart without the discovery service",
     )
 
 
@@ -77,12 +78,12 @@ def test_surplus_becomes_proxy(t):
     m = join(t, "infra0", url)
     m.wait_ready()
     extra = join(t, "infra1", url)
-    wait_until(
-        "the surplus node serves",
+    until_served(
         lambda: (
             t.curl("curl http://127.0.0.1:2379/v2/keys/a -XPUT -d value=1", extra).status
             in (200, 201)
         ),
+        complaint="the surplus node serves",
     )
     t.check(m.get("/v2/keys/a").json["node"]["value"] == "1", "forwarded")
     t.check([x["name"] for x in m.members()] == ["infra0"], "it must not become a member")
@@ -92,7 +93,9 @@ def test_size_is_needed(t):
     """a token that was never announced (no size) does not make a cluster."""
     d = t.etcd(name="discovery")
     m = join(t, "infra0", d.client_url + "/v2/keys/discovery/nobody")
-    wait_until("an exit or a refusal", lambda: not m.alive() or "size" in m.log().lower())
+    until_served(
+        lambda: not m.alive() or "size" in m.log().lower(), complaint="an exit or a refusal"
+    )
     t.check(not _serves(m), "it must not serve")
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 
@@ -26,7 +26,7 @@ def proxy(t, members, mode):
         name="proxy",
         ready=False,
     )
-    wait_until("the proxy serves", lambda: p.get("/v2/keys/", timeout=2).status == 200)
+    until_served(lambda: p.get("/v2/keys/", timeout=2).status == 200, complaint="the proxy serves")
     return p
 
 
@@ -86,12 +86,12 @@ def test_survives_a_member(t):
     p = proxy(t, ms, "on")
     ms[0].kill()
     t.leader(ms[1:])
-    wait_until(
-        "a write through the proxy",
+    until_served(
         lambda: (
             t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=bar", p).status
             in (200, 201)
         ),
+        complaint="a write through the proxy",
     )
     t.check(
         sorted(x["name"] for x in ms[1].members()) == ["infra1", "infra2", "infra3"],

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.expect import Fail
 from support.acceptance.web import request
 from support.waiting import WAIT_S
@@ -289,8 +289,9 @@ def test_stop_and_start(t):
     other = t.etcd(name="other", client=s.client_url, peer=u, ready=False)
     t.check(other.wait(WAIT_S) != 0, "a port in use is an error")
     t.check(
-        wait_until(
-            "the first goes on", lambda: request("GET", s.client_url + "/version").status == 200
+        until_served(
+            lambda: request("GET", s.client_url + "/version").status == 200,
+            complaint="the first goes on",
         ),
         "",
     )

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.build import put
 from support.waiting import WAIT_S
 
@@ -41,7 +41,7 @@ def test_snapshot_name(t):
     """snapshots are named $term-$index after --snapshot-count changes."""
     s = t.etcd("--snapshot-count=10")
     puts(t, s, 30)
-    names = wait_until("a snapshot file", lambda: snaps(s))
+    names = until_served(lambda: snaps(s), complaint="a snapshot file")
     r = t.curl("curl http://127.0.0.1:2379/v2/keys/k -XPUT -d value=x", s)
     term, index = int(r.headers["X-Raft-Term"]), int(r.headers["X-Raft-Index"])
     for n in names:
@@ -59,7 +59,7 @@ def test_wal_cut_by_size(t):
         g.ask(put("big", value))
         if len(wals(s)) > 1:
             break
-    names = wait_until("a second WAL file", lambda: len(wals(s)) > 1 and wals(s))
+    names = until_served(lambda: len(wals(s)) > 1 and wals(s), complaint="a second WAL file")
     t.check(names[0] == "0000000000000000-0000000000000000.wal", str(names))
     seq, index = (int(x, 16) for x in WAL.match(names[1]).groups())
     r = t.curl("curl http://127.0.0.1:2379/v2/keys/k -XPUT -d value=x", s)
@@ -87,11 +87,16 @@ def test_retention(t):
     s = t.etcd("--snapshot-count=5", "--max-snapshots=2")
     puts(t, s, 60)
     t.check(
-        len(wait_until("more than two snapshots", lambda: len(snaps(s)) > 2 and snaps(s))) > 2,
+        len(
+            until_served(
+                lambda: len(snaps(s)) > 2 and snaps(s), complaint="more than two snapshots"
+            )
+        )
+        > 2,
         "",
     )
     newest = snaps(s)[-1]
-    wait_until("at most two snapshots", lambda: len(snaps(s)) <= 2, every=1)
+    until_served(lambda: len(snaps(s)) <= 2, complaint="at most two snapshots", every_s=1)
     t.check(newest in snaps(s), "the newest one stays")
 
 
@@ -107,7 +112,7 @@ def test_crash_recovery(t):
     members = s.members()
     s.kill()
     s.start()
-    wait_until("v2", lambda: s.get("/v2/keys/?recursive=true").json["node"] == before)
+    until_served(lambda: s.get("/v2/keys/?recursive=true").json["node"] == before, complaint="v2")
     t.run("etcdctl get --prefix k", "\n".join(f"k{n}\nv{n}" for n in range(10)))
     t.run(
         "etcdctl lease timetolive --keys " + i,
@@ -152,7 +157,9 @@ def test_wal_replay(t):
     s.data_dir = copy
     s.flags[s.flags.index("--data-dir") + 1] = copy
     s.start()
-    wait_until("the data", lambda: s.get("/v2/keys/a/b/c").json["node"]["value"] == "deep")
+    until_served(
+        lambda: s.get("/v2/keys/a/b/c").json["node"]["value"] == "deep", complaint="the data"
+    )
     t.check(s.get("/v2/keys/k").json["node"]["value"] == "14", "the last value")
 
 

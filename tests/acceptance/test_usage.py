@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
@@ -43,7 +43,7 @@ def test_service_discovery(t):
     t.check(names() == ["/services/web/a", "/services/web/b"], "registered")
     t.curl(K + "/services/web/a?prevExist=true -XPUT -d value=10.0.0.1:80 -d ttl=600").expect(200)
     t.curl(K + "/services/web/b?prevExist=true -XPUT -d value=10.0.0.2:80 -d ttl=1").expect(200)
-    wait_until("b drops out", lambda: names() == ["/services/web/a"])
+    until_served(lambda: names() == ["/services/web/a"], complaint="b drops out")
     t.check(w.result().json["action"] == "update", "the watcher sees the heartbeat")
 
 
@@ -67,7 +67,7 @@ def test_configuration(t):
 
     ths = [threading.Thread(target=subscriber, args=(i,), daemon=True) for i in (0, 1)]
     [x.start() for x in ths]
-    wait_until("both have read", lambda: all(got))
+    until_served(lambda: all(got), complaint="both have read")
     for v in ("v1", "v2", "v3"):
         t.curl(K + "/config/db -XPUT -d value=" + v).expect(200)
     [x.join(WAIT_S) for x in ths]
@@ -101,9 +101,9 @@ def test_reads_everywhere(t):
         t.curl(K + f"/codes/{n} -XPUT -d value=meaning{n}", ms[n % 3]).expect(201)
     for n in range(15):
         m = ms[n % 3]
-        wait_until(
-            f"code {n % 5} on {m.name}",
+        until_served(
             lambda: m.get(f"/v2/keys/codes/{n % 5}").json["node"]["value"] == f"meaning{n % 5}",
+            complaint=f"code {n % 5} on {m.name}",
         )
 
 
@@ -248,7 +248,7 @@ def test_election(t):
     t.curl(heartbeat + "600").expect(200)
     t.check(stand(9) == 412, "the leader keeps its term by heartbeats")
     t.curl(heartbeat + "1").expect(200)
-    wait_until("the term ends", lambda: t.curl(K + "/leader").status == 404)
+    until_served(lambda: t.curl(K + "/leader").status == 404, complaint="the term ends")
     got = together(4, stand)
     t.check(sorted(got) == [201] + [412] * 3, str(got))
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.expect import NUMBER, Re
 from support.acceptance.shell import cluster_id, member_id
 
@@ -54,7 +54,7 @@ def test_stats_leader(t):
         )
         return True
 
-    wait_until("statistics of both followers", follower_statistics)
+    until_served(follower_statistics, complaint="statistics of both followers")
     other = next(m for m in ms if m is not lead)
     r = other.get("/v2/stats/leader", follow=False)
     t.check(
@@ -273,8 +273,10 @@ def test_members_update_and_delete(t):
     )
     delete = f"curl http://10.0.0.10:2379/v2/members/{ids[victim.name]} -XDELETE"
     # a cluster may refuse (5xx) to shrink in its first seconds, until it has seen its members healthy
-    r = wait_until(
-        "DELETE accepted", lambda: (lambda x: x.status < 500 and x)(t.curl(delete, lead)), every=0.5
+    r = until_served(
+        lambda: (lambda x: x.status < 500 and x)(t.curl(delete, lead)),
+        complaint="DELETE accepted",
+        every_s=0.5,
     )
     t.check(r.status == 204 and r.raw == b"", f"DELETE: {r.status} {r.raw!r}")
     t.check(victim.name not in [m["name"] for m in lead.members()], "DELETE")
@@ -298,9 +300,9 @@ def test_quorum_read(t):
     ms = t.cluster(3)
     t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=bar", ms[0]).expect(201)
     t.curl("curl http://127.0.0.1:2379/v2/keys/foo?quorum=true", ms[1]).expect(200)
-    wait_until(
-        "the value on the third member",
+    until_served(
         lambda: t.curl("curl http://127.0.0.1:2379/v2/keys/foo", ms[2]).status == 200,
+        complaint="the value on the third member",
     )
     ms[0].kill(), ms[1].kill()
     r = t.curl("curl http://127.0.0.1:2379/v2/keys/foo", ms[2])
@@ -323,9 +325,9 @@ def test_v3_consistency(t):
     """v3: --consistency=l (default) reads through raft, s answers locally."""
     ms = t.cluster(3)
     t.run("etcdctl put foo bar", "OK", server=ms[0])
-    wait_until(
-        "the value on the third member",
+    until_served(
         lambda: "bar" in t.run("etcdctl get foo --consistency=s", server=ms[2]).out,
+        complaint="the value on the third member",
     )
     t.run("etcdctl get foo --consistency=l", "foo\nbar", server=ms[2])
     ms[0].kill(), ms[1].kill()

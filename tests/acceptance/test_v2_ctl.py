@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.shell import member_id
 from support.waiting import WAIT_S
 
@@ -391,14 +391,14 @@ def test_member_add(t):
     )
     m = t.etcd(name="infra1", peer=peer, cluster=new["ETCD_INITIAL_CLUSTER"], state="existing")
     t.run("etcdctl set /a 1", "1", api=2)
-    wait_until("the value on the new member", lambda: m.get("/v2/keys/a").status == 200)
+    until_served(lambda: m.get("/v2/keys/a").status == 200, complaint="the value on the new member")
     ids = {x["name"]: x["id"] for x in s.members()}
-    r = wait_until(
-        "removal",
+    r = until_served(
         lambda: (lambda x: x.rc == 0 and x)(
             t.run("etcdctl member remove " + ids["infra1"], rc=None, api=2)
         ),
-        every=0.5,
+        complaint="removal",
+        every_s=0.5,
     )
     t.check(f"Removed member {ids['infra1']} from cluster" in r.out, r.out)
     m.wait(WAIT_S)

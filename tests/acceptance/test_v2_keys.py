@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.expect import Opt, Re, Unordered, Var
 from support.acceptance.web import ERROR_HEADERS, KEY_HEADERS
 
@@ -426,8 +426,9 @@ def test_curl_dir_ttl_refresh(t):
     t.curl("curl http://127.0.0.1:2379/v2/keys/dir -XPUT -d ttl=30 -d dir=true").expect(
         201, {"action": "set", "node": node}
     )
-    wait_until(
-        "the ttl counts down", lambda: t.default.get("/v2/keys/dir").json["node"]["ttl"] < 30
+    until_served(
+        lambda: t.default.get("/v2/keys/dir").json["node"]["ttl"] < 30,
+        complaint="the ttl counts down",
     )
     t.curl(
         "curl http://127.0.0.1:2379/v2/keys/dir -XPUT -d ttl=30 -d dir=true -d prevExist=true"

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.expect import Fail, Var
 from support.acceptance.web import request
 from support.waiting import WAIT_S
@@ -216,7 +216,7 @@ def test_slow_watcher_is_dropped(t):
     c.sendall(
         b"GET /v2/keys/noise?wait=true&stream=true&recursive=true HTTP/1.1\r\nHost: x\r\n\r\n"
     )
-    wait_until("the watch is registered", lambda: s.watchers(2))
+    until_served(lambda: s.watchers(2), complaint="the watch is registered")
     count, size = 200, 48 * 1024
     _many_puts(t, count, threads=4, value="y" * size)
     c.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 22)

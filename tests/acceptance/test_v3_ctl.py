@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.acceptance.commands import wait_until
+from support.acceptance.commands import until_served
 from support.acceptance.shell import cluster_id, member_id
 from support.build import put, watch
 
@@ -322,13 +322,13 @@ def test_auto_compaction(t):
     for n in range(4):
         for m in t.servers:
             t.run(f"etcdctl put foo v{n}", "OK", server=m)
-    wait_until(
-        "the first revisions are compacted",
+    until_served(
         lambda: (
             "required revision has been compacted"
             in t.run("etcdctl get foo --rev=2", rc=None, server=s).err
         ),
-        every=0.5,
+        complaint="the first revisions are compacted",
+        every_s=0.5,
     )
     t.run("etcdctl get foo --rev=2", "foo\nv0", server=t.servers[0])
 
@@ -379,7 +379,11 @@ def test_lease_expiry(t):
     i = grant(t, 20)  # without renewals, j would end first
     for k, lease in (("a1", i), ("a2", i), ("b", j)):
         t.run(f"./etcdctl put --lease={lease} {k} x", "OK")
-    wait_until("a1 and a2 are gone", lambda: t.run("./etcdctl get --prefix a").out == "", every=0.3)
+    until_served(
+        lambda: t.run("./etcdctl get --prefix a").out == "",
+        complaint="a1 and a2 are gone",
+        every_s=0.3,
+    )
     t.run("./etcdctl get b", "b\nx")
 
 

@@ -7,6 +7,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+from functools import partial
 from pathlib import Path
 
 from support.acceptance.expect import Fail
@@ -19,9 +20,7 @@ NOT_YET = (OSError, http.client.HTTPException, Fail, ValueError, LookupError)
 """What a request raises, or the reading of its response, while a member is not ready."""
 
 
-def wait_until(what, fn, timeout=WAIT_S, every=0.1):
-    """Call `until` at a pace that suits commands. A failed command or request is repeated."""
-    return until(fn, complaint=what, timeout_s=timeout, every_s=every, tolerating=NOT_YET)
+until_served = partial(until, every_s=0.1, tolerating=NOT_YET)
 
 
 class Result:
@@ -142,7 +141,7 @@ class Etcd(ExactServer):
         return self.get("/v2/members").json["members"]
 
     def wait_expired(self, key):
-        wait_until(f"{key} expires", lambda: self.get("/v2/keys" + key).status == 404)
+        until_served(lambda: self.get("/v2/keys" + key).status == 404, complaint=f"{key} expires")
 
     def watchers(self, api):
         if api == 2:

@@ -11,7 +11,7 @@ import urllib.parse
 from pathlib import Path
 
 from support import servers
-from support.acceptance.commands import Etcd, Proc, Result, wait_until
+from support.acceptance.commands import Etcd, Proc, Result, until_served
 from support.acceptance.expect import Fail, same_lines, same_text
 from support.acceptance.web import Waiter, parse_curl, parse_httpie, request
 from support.waiting import WAIT_S
@@ -40,11 +40,8 @@ class Shell:
     def bin(self, name):
         return str(Path(sys.executable).with_name(name))
 
-    def free_port(self):
-        return servers.free_port()
-
     def url(self):
-        return f"http://127.0.0.1:{self.free_port()}"
+        return f"http://127.0.0.1:{servers.free_port()}"
 
     # ---- servers
     def etcd(
@@ -141,7 +138,7 @@ class Shell:
                     return m
             return None
 
-        return wait_until("a leader", find)
+        return until_served(find, complaint="a leader")
 
     # ---- etcdctl and other commands
     def argv(self, line, server=None, endpoints=None):
@@ -224,10 +221,10 @@ class Shell:
         p = Proc(self.argv(line, server, endpoints), self._env(api, env), self.dir, stdin)
         self.procs.append(p)
         if count:
-            wait_until(
-                f"`{line}` watches",
+            until_served(
                 lambda: server.watchers(api) >= wanted or p.p.poll() is not None,
-                every=0.05,
+                complaint=f"`{line}` watches",
+                every_s=0.05,
             )
         return p
 
