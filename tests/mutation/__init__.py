@@ -1,4 +1,4 @@
-"""The mutation check: how many small, random faults in the core do the tests notice?
+"""The mutation check: which small, random faults in the core does no test notice?
 
 `mutants` lists the faults, and `live` plants one in a running process. `trials` finds the tests in
 which each would make a difference, and runs them against it. `__main__` draws the sample and

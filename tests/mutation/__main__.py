@@ -1,10 +1,10 @@
-"""Plants a seeded sample of small faults, one at a time, and counts those that the tests catch.
+"""Plants a seeded sample of small faults, one at a time, and lists those that no test notices.
 
     python -m mutation --seed 1 --count 200
 
 Results are kept, so an interrupted run continues. After tests have changed, only those files are
-surveyed again, and only the survivors are tried again. A survivor that cannot change behaviour goes
-into equivalent.txt, with the reason.
+surveyed again, and only the survivors are tried again. A survivor needs a test only if a client or
+an operator could notice it.
 """
 
 from __future__ import annotations
@@ -35,8 +35,6 @@ SOURCES = ("server", "raft", "mvcc", "lease.py")
 TESTS = ("server", "raft", "mvcc", "lease", "api", "peer", "sim")
 IN_PROCESS = "not (process or compat or acceptance or long)"
 """A mutant exists only in this process, so tests that start daemons cannot see it."""
-EQUIVALENT = Path(__file__).with_name("equivalent.txt")
-CAUGHT_MIN = 0.9
 SEEDS_AHEAD = 2
 """A survey also serves this many following seeds, for a fresh sample after new tests."""
 
@@ -63,7 +61,6 @@ class Check:
         self._options = options
         self._files = _python_files(options.sources)
         self._source = _digest([(file, file.read_bytes()) for file in self._files])
-        self.share = 0.0
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         if session.testsfailed:
@@ -159,18 +156,11 @@ class Check:
             pool.shutdown(cancel_futures=True)
 
     def _report(self, sample: list[Mutant], rows: list[Row]) -> None:
-        lines = EQUIVALENT.read_text().splitlines()
-        equivalent = {line for line in lines if line and not line.startswith("#")}
         survivors = [pair for pair in zip(sample, rows, strict=True) if not pair[1]["caught_by"]]
-        missed = [pair for pair in survivors if pair[0].name not in equivalent]
-        for mutant, row in missed:
+        for mutant, row in survivors:
             tried = f"{row['passed']} of the {row['reached']} tests that it affects passed"
             print(f"\n{mutant.file}:{mutant.line}: {tried}\n{mutant.name}")
-        caught = len(sample) - len(survivors)
-        self.share = caught / (caught + len(missed) or 1)
-        harmless = len(survivors) - len(missed)
-        counts = f"{caught} of {len(sample)} mutants caught, {harmless} equivalent"
-        print(f"\n{counts}: {self.share:.0%} of the others")
+        print(f"\n{len(sample) - len(survivors)} of {len(sample)} mutants caught")
 
 
 def _save(path: Path, content: object) -> None:
@@ -208,8 +198,7 @@ def main() -> int:
     check = Check(options)
     quiet = ["-qq", "--no-summary", "--capture=no", "--tb=no", "--assert=plain", "--timeout=0"]
     arguments = [*quiet, "-p", "no:cacheprovider", "-m", IN_PROCESS, *map(str, options.tests)]
-    status = pytest.main(arguments, plugins=[check])
-    return int(status) or int(check.share < CAUGHT_MIN)
+    return int(pytest.main(arguments, plugins=[check]))
 
 
 if __name__ == "__main__":

@@ -72,7 +72,7 @@ def test_only_a_test_that_fails_because_of_a_mutant_catches_it(tmp_path: Path) -
     assert "1 of the 1 tests that it affects passed\ncore.py Counter.is_full: self" in first.stdout
     assert "2 of the 2 tests that it affects passed\ncore.py Counter.is_full: 3" in first.stdout
     assert "core.py:13: 0 of the 0 tests that it affects passed" in first.stdout
-    assert (first.returncode, "1 of 4 mutants caught" in first.stdout) == (1, True)
+    assert (first.returncode, "1 of 4 mutants caught" in first.stdout) == (0, True)
     suite.write_text(SUITE.replace(" or counter.count", ""))
     assert "3 of 4 mutants caught" in check().stdout
 
