@@ -52,7 +52,7 @@ clean: ## delete .venv and corum's build; keeps data and test tools
 
 ##@ Test
 
-PYTEST = $(BIN)/python -m pytest -q --numprocesses=$(WORKERS) --dist=loadfile --durations=15 $(TEST_FLAGS)
+PYTEST = $(BIN)/python -m pytest -q --numprocesses=$(WORKERS) --dist=loadfile $(TEST_FLAGS)
 QUICK := not slow and not process and not compat and not acceptance
 # The profile of `make build`, so that the dependencies are compiled once. Our crate keeps its checks.
 CARGO_FLAGS := --manifest-path rust/Cargo.toml -q --profile quick \
@@ -77,15 +77,17 @@ lint: style site ## format, import rules, the site, types and clippy
 
 test: lint ## lint, the quick tests, a simulator run and the main job; needs no root, Go or Node
 	cargo test $(CARGO_FLAGS)
-	CORUM_INTERPRETED=1 $(PYTEST) -m "interpreted or main_job or ($(QUICK))"
 	$(BIN)/python -m corum.sim --seeds 1-4 --members 3 --jobs $(JOBS)
+	CORUM_INTERPRETED=1 $(PYTEST) -m "interpreted or main_job or ($(QUICK))"
+	@echo "Passed: format, types, the manual's site, Rust's tests, the simulator and the tests above."
+	@echo "To run the rest, with Go installed: sudo tools/install_test_tools.sh && make test-all"
 
 # The quick tests run again here, because compiled modules check types at run time. The transport's
 # run with as many client threads as a member starts on a large machine, and those that `make test`
 # leaves out also with two. Tests of real members often wait, so one more worker keeps the cores busy.
 test-all: WORKERS = $(shell expr $(JOBS) + 1)
 test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long ones, on the optimised build
-	$(PYTEST) -m "not interpreted" --client-threads=4
+	$(PYTEST) -m "not interpreted" --client-threads=4 --durations=15
 	$(PYTEST) -m "not interpreted and not ($(QUICK))" tests/transport
 
 check-macos: ## type-check the Rust extension for macOS, on any system
@@ -97,8 +99,8 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 
 ##@ Test for longer
 
-# The commits of releases 0.1.0 to 0.4.0 (docs/releases.md).
-RELEASES ?= f8ca777 758bc3a 3ecc3da de1b92e
+# The commits of releases 0.1.0 to 0.5.0 (docs/releases.md).
+RELEASES ?= f8ca777 758bc3a 3ecc3da de1b92e 3d75fce
 BUILT_RELEASES = $(RELEASES:%=.build/releases/%/.venv/.built)
 LAST_RELEASE = $(lastword $(RELEASES))
 
@@ -121,7 +123,7 @@ sim: native ## the simulator with one member, with three, and on uneven machines
 planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
 	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs
 
-mutants: dev ## check that the tests catch small random faults in the core; SEED=1 COUNT=200
+mutants: dev ## list small random faults in the core that no test notices; SEED=1 COUNT=200
 	@PYTHONPATH=tests $(BIN)/python -m mutation --jobs $(JOBS) $(SEED:%=--seed=%) $(COUNT:%=--count=%) $(MUTANTS)
 
 .build/releases/%/.venv/.built:

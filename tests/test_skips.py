@@ -8,8 +8,14 @@ import pytest
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(("reason", "status"), [("no nginx", 4), ("with --long", 0)])
-def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int) -> None:
+@pytest.mark.parametrize(
+    ("reason", "status", "line"),
+    [
+        ("no nginx", 4, "MUST NOT SKIP 1 in test_one.py: no nginx"),
+        ("with --long", 0, "skipped 1: long tests (make compat)"),
+    ],
+)
+def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int, line: str) -> None:
     file = tmp_path / "test_one.py"
     file.write_text(f"import pytest\ndef test_one(): pytest.skip({reason!r})")
     command = [
@@ -30,4 +36,4 @@ def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int) -> N
         check=False,
     )
     assert done.returncode == status, done.stdout + done.stderr
-    assert f"1 in test_one.py: {reason}" in done.stdout
+    assert line in done.stdout

@@ -1,4 +1,4 @@
-"""A pytest plugin that lists skipped tests, and can turn unexpected skips into a failure."""
+"""A pytest plugin that counts skipped tests by reason, and can fail on unexpected ones."""
 
 from collections import Counter
 
@@ -25,9 +25,14 @@ class Skips:
             session.exitstatus = pytest.ExitCode.USAGE_ERROR
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        by_reason: Counter[str] = Counter()
         for (reason, file), count in sorted(self._counts.items()):
-            verdict = "MUST NOT SKIP" if self._is_failure(reason) else "skipped"
-            terminalreporter.write_line(f"{verdict} {count} in {file}: {reason}")
+            if self._is_failure(reason):
+                terminalreporter.write_line(f"MUST NOT SKIP {count} in {file}: {reason}")
+            else:
+                by_reason["long tests (make compat)" if "--long" in reason else reason] += count
+        for reason, count in by_reason.most_common():
+            terminalreporter.write_line(f"skipped {count}: {reason}")
 
     def _is_failure(self, reason: str) -> bool:
         return self._is_strict and not any(words in reason for words in EXPECTED)
