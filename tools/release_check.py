@@ -72,7 +72,7 @@ STEPS: Final = {
     ),
     "data": Step(
         "released data",
-        f"{PYTEST} tests/released/test_{{stored,backup_store}}.py",
+        f"{PYTEST} tests/released/test_{{stored,backup_store,home}}.py",
         _only("released"),
     ),
     "upgrades": Step(
@@ -106,7 +106,7 @@ STEPS: Final = {
     # The sdist holds every file.
     "packages": Step("the files in dist/ build", "make dist", lambda folder: True, DIST),
     "installs": Step(
-        "dist/ with pip, uv, pipx, apt, buildah and qemu",
+        "dist/ with pip, uv, pipx, apt, systemd, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
         _only("install"),
         DIST,

@@ -16,7 +16,7 @@ from support.waiting import WAIT_S, until
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(900)]
 WAIT = ("--wait", f"--timeout={2 * WAIT_S:.0f}s")
 AUTH = "--set=auth.rootPasswordSecret=root"
-COMMITS = {"0.3.0": "3ecc3da", "0.4.0": "de1b92e"}
+COMMITS = {"0.3.0": "3ecc3da", "0.4.0": "de1b92e", "0.5.0": "3d75fce"}
 
 
 @dataclass
@@ -173,7 +173,7 @@ def test_helm_upgrades_from_an_earlier_chart_and_rolls_back(
 
 def test_helm_moves_among_three_releases(kube: Kubernetes) -> None:
     """The Job of 0.4.0 changes the strategy of 0.3.0, and then Helm no longer owns that field."""
-    for release in COMMITS:
+    for release in ("0.3.0", "0.4.0"):
         succeeds(kube.upgrade(f"--set=image.tag={release}", *WAIT, chart=kube.chart(release)))
         kube.expect(release, release, release)
     assert ".spec.updateStrategy.type" in kube.upgrade("--set=image.tag=this").stderr

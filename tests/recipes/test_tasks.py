@@ -14,7 +14,7 @@ from corum import Client
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.requests import delete, put, version
 from corum.recipes import NotHeld, RecipeError, Session, SessionExpired, Task, TaskFailed, Tasks
-from support.releases import released
+from support.releases import RELEASES, released
 from support.waiting import WAIT_S, beside, keys, until
 
 
@@ -505,7 +505,7 @@ with corum.Client(sys.argv[1], timeout_s=60) as client, Session(client) as sessi
 
 
 @pytest.mark.long  # it needs builds of the earlier releases
-@pytest.mark.parametrize("commit", ["f8ca777", "758bc3a", "3ecc3da", "de1b92e"])
+@pytest.mark.parametrize("commit", RELEASES)
 def test_an_earlier_release_shares_a_queue(
     client: Client, endpoint: str, name: str, session: Session, commit: str
 ) -> None:

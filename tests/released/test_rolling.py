@@ -1,16 +1,19 @@
 """A cluster moves from an earlier release to this one and back, one member at a time."""
 
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from corum.backend.lmdb_read import check_database
+from corum.client.errors import ClientError
 from support import servers
 from support.clusters import Cluster
+from support.homes import CORUM, Machines, ok, run
 from support.moving import add, same_hash
 from support.releases import RELEASES, released
-from support.waiting import until
+from support.waiting import WAIT_S, until
 from support.writers import Writers
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -33,7 +36,7 @@ def test_members_upgrade_from_the_last_release_and_go_back(
 def test_members_upgrade_from_older_releases_and_go_back(
     cluster: Cluster, our_program: servers.Program, commit: str
 ) -> None:
-    """These releases write and defragment without renewing the checksums."""
+    """The first three write and defragment without renewing the checksums."""
     upgrade_go_back_and_upgrade_again(cluster, released(commit), our_program)
 
 
@@ -73,3 +76,53 @@ def test_a_new_member_gets_the_database_of_the_other_release(
     same_hash(cluster)
     load.check(joined.endpoint)
     assert '"bbolt"' in leader.log()
+
+
+@pytest.mark.timeout(900)
+def test_a_home_and_its_backup_upgrade_from_the_last_release_and_go_back(
+    tmp_path: Path, long: bool
+) -> None:
+    earlier = str(Path(released(RELEASES[-1]).argv[0]).with_name("corum"))
+    names, app, written = ("m1", "m2", "m3"), tmp_path / "app", []
+
+    def old(*words: object, text: str | None = None) -> str:
+        return subprocess.check_output([earlier, *map(str, words)], input=text, text=True)
+
+    def restart(name: str, command: str) -> None:
+        machines.kill(name)
+        machines.start(name, command)
+        machines.settle(name)
+        written.append(f"/app/{len(written)}")
+        with machines.program(app, through=name) as client:
+            until(lambda: client.put(written[-1], name), tolerating=(ClientError,))
+
+    with Machines(tmp_path) as machines:
+        m1 = machines.at("m1")
+        old("init", *machines.place("m1"), *m1, "--backup", tmp_path / "store")
+        machines.start("m1", earlier)
+        for name in names[1:]:
+            old("join", "-", *machines.at(name), text=old("invite", *machines.place(name), *m1))
+            machines.start(name, earlier)
+            machines.settle(name)
+        old("access", "add", "app", "--prefix=/app/", "--output", app, *m1)
+        for name in names[:2]:
+            restart(name, CORUM)
+        ok("access", "add", "new", "--prefix=/new/", "--output", tmp_path / "new", *m1)
+        assert "/new/" in old("access", "list", *machines.at("m3"))
+        restart("m3", CORUM)
+        for command in (earlier, CORUM):
+            for name in names if long else names[:1]:
+                restart(name, command)
+
+        store = ("--store", tmp_path / "store", "--key-file", tmp_path / "m1/backup.key")
+        until(
+            lambda: written[-1] in run("history", "/app/", *store).output,
+            every_s=0.5,
+            timeout_s=2 * WAIT_S,
+        )
+        history = old("history", "/app/", *store)
+        assert [key for key in written if key not in history] == []
+        ok("backup", "verify", *store[1:])
+        for name in names:
+            with machines.program(app, through=name) as client:
+                assert len(client.range("/app/", prefix=True)) == len(written)

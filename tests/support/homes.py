@@ -95,10 +95,10 @@ class Machines:
         ok("join", "-", *self.at(name), text=self.invite(name, *flags, by=by))
         self.start(name)
 
-    def start(self, name: str) -> None:
+    def start(self, name: str, command: str = CORUM) -> None:
         with (self.folder / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(
-                [CORUM, "member", "run", *map(str, self.at(name))],
+                [command, "member", "run", *map(str, self.at(name))],
                 env=self._environment,
                 stdout=log,
                 stderr=log,

@@ -1,0 +1,62 @@
+"""A home of an earlier release serves, and its backup recovers it. Never regenerate the archive.
+
+It holds the home `m1`, its `store`, and the files of the program `app`, whose keys protect nothing
+else. The home names its store as /proc/self/cwd/store, so that it works in any folder.
+"""
+
+import shutil
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum.client import errors
+from support.homes import Machines, ok, run
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+PORT = 9379
+"""Below the ports of the other tests."""
+STORE = ("--store", "store", "--key-file", "backup.key")
+
+
+@pytest.fixture
+def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
+    with tarfile.open(Path(__file__).with_name("3d75fce-home.tar.gz")) as archive:
+        archive.extractall(tmp_path, filter="tar")
+    monkeypatch.chdir(tmp_path)
+    shutil.copy("m1/backup.key", "backup.key")
+    with Machines(tmp_path) as made:
+        made.ports["m1"] = PORT
+        yield made
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_program_finds_its_keys_and_the_backup_goes_on(
+    machines: Machines, is_lost: bool
+) -> None:
+    if is_lost:
+        shutil.rmtree("m1")
+        ok("recover", *machines.place("m1"), *machines.at("m1"), *STORE, "--yes")
+    machines.start("m1")
+    machines.settle("m1")
+    tls = corum.Tls(ca_file="app/ca.crt", cert_file="app/client.crt", key_file="app/client.key")
+    with corum.Client(machines.url("m1"), tls=tls) as app:
+        assert [app.get_text(key) for key in ("/app/early", "/app/late")] == ["1", "2"]
+        with pytest.raises(errors.ClientError, match="permission denied"):
+            app.put("/other", "3")
+
+        def is_backed_up() -> bool:
+            app.put("/app/new", "3")
+            return "/app/new" in run("history", "/app/", *STORE).output
+
+        until(
+            is_backed_up,
+            complaint=lambda: machines.log("m1")[-3_000:],
+            timeout_s=2 * WAIT_S,
+            every_s=0.5,
+        )
+    assert "/app/" in ok("access", "list", *machines.at("m1"))
+    ok("backup", "verify", *STORE[1:])
