@@ -38,7 +38,7 @@ def console(*words: object, variables: Mapping[str, str] | None = None) -> Itera
             yield link
             process.terminate()
             more, notes = process.communicate(timeout=WAIT_S)
-            assert (process.returncode, more, notes.splitlines()[2:]) == (0, "", [])
+            assert (process.returncode, more, notes.splitlines()[2:]) == (0, "", []), notes
         finally:
             process.kill()
 

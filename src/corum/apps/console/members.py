@@ -30,7 +30,7 @@ class Members:
         self._given: dict[str, int] = {}
         """The member behind each endpoint. That may be a tunnel, which no member advertises."""
         self._advertised: dict[int, str] = {}
-        self._identifying: asyncio.Future[list[None]] | None = None
+        self._identifying: asyncio.Task[None] | None = None
         self._sessions = lru_cache(CONNECTIONS_MAX)(self._new_session)  # a dropped one closes
         self._https = lru_cache(CONNECTIONS_MAX)(self._new_http)
 
@@ -57,7 +57,7 @@ class Members:
         if self._identifying is None or self._identifying.done():
             ids = {member.ID for member in listed.members}
             unknown = [one for one in self._options.endpoints if self._given.get(one) not in ids]
-            self._identifying = asyncio.gather(*(self._identify(one, token) for one in unknown))
+            self._identifying = asyncio.create_task(self._identify_all(unknown, token))
         if is_first:
             await asyncio.shield(self._identifying)
 
@@ -67,6 +67,9 @@ class Members:
             [endpoint] = self._endpoints(member)
             self._given.pop(endpoint, None)
             raise Unavailable(f"{endpoint} leads to another member: add this one to --endpoints")
+
+    async def _identify_all(self, endpoints: list[str], token: str | None) -> None:
+        await asyncio.gather(*(self._identify(endpoint, token) for endpoint in endpoints))
 
     async def _identify(self, endpoint: str, token: str | None) -> None:
         with suppress(ClientError):
