@@ -11,7 +11,7 @@ import pytest
 
 from support.clusters import Cluster, call
 from support.moving import encoded, get, id_of, members, put, same_hash
-from support.servers import Program, Server, ServerFailed
+from support.servers import Program, Server, ServerFailed, ours, running
 from support.waiting import until
 from support.writers import Writers
 
@@ -197,3 +197,27 @@ def test_a_directory_in_use_is_not_taken_over(
     assert "is used by another process" in second.log()
     assert sorted((member.data_dir / "member/snap").iterdir()) == before
     assert put(member, "key", "value")
+
+
+KILLED_EXPORT = """
+import os, pathlib, sys
+from corum.datadir import export
+from corum.wal import DataDir
+setattr(export, sys.argv[1], lambda *_: os._exit(9))
+export.export(*(DataDir(pathlib.Path(path)) for path in sys.argv[2:]), with_v2=False)
+"""
+
+
+@pytest.mark.parametrize("step", ["read_log", "write_database"])
+def test_nothing_starts_on_a_killed_export(
+    go_program: Program, newest: Program, tmp_path: Path, step: str
+) -> None:
+    with running(ours(), tmp_path / "source") as source:
+        assert put(source, "key", "value")
+        source.stop()
+    target = tmp_path / "target" / source.data_dir.name
+    argv = [sys.executable, "-c", KILLED_EXPORT, step, source.data_dir, target]
+    assert subprocess.run(argv, check=False).returncode == 9
+    for program in (go_program, newest, ours()):
+        with pytest.raises(ServerFailed), running(program, target.parent):
+            pass

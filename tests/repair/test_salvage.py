@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import shutil
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -252,3 +253,21 @@ def test_a_disk_that_fills_while_the_snapshot_is_written_gives_a_plain_error(
     )
     assert command.run(PROGRAM, ["salvage", str(tmp_path / "saved"), f"--data-dir={data.path}"])
     assert capfd.readouterr().err == "Error: no space left on device\n"
+
+
+@pytest.mark.parametrize("tables", [(), (schema.META, schema.KEY)])
+def test_flipped_bits_in_the_state_and_in_unused_space_lose_nothing(
+    original: Original, data: DataDir, tables: tuple[str, ...]
+) -> None:
+    file = Checksums(data.backend)
+    file.load(file.meta)
+    content = bytearray(data.backend.read_bytes())
+    content[content.index(file.table(SUMS).get(b"state")) + 60] ^= 8
+    for name in tables:
+        root = int.from_bytes(file.trees[name][-8:], sys.byteorder)
+        content[root * PAGE + 500] ^= 8
+    data.backend.write_bytes(content)
+    assert checked(data, original.keys).keys == len(original.keys)
+    markers.DAMAGED.note(data, "a start has failed")
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        assert {pair.key: pair.value for pair in client.range("", prefix=True)} == original.keys

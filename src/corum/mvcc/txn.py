@@ -104,9 +104,13 @@ class RangeComparison:
             results, goes_on = [_compared(compare, decode_kv(kv)) for kv in kvs], not cursor.done
         else:
             assert cursor.rest is not None, "the comparison has ended"
-            rows, cursor.rest = tables.rows(cursor.rest, cursor.end, cursor.at, keys_max)
+            if cursor.at:
+                rows, cursor.rest = tables.rows(cursor.rest, cursor.end, cursor.at, keys_max)
+                records = [record for _, record in rows]
+            else:
+                records, cursor.rest = tables.records(cursor.rest, cursor.end, 0, keys_max)
             start, stop = _FIELDS.get(compare.target, (0, 0))
-            fields = {record[start:stop] for _, record in rows}
+            fields = {record[start:stop] for record in records}
             numbers = [int.from_bytes(field, "big", signed=True) for field in fields]
             results = [_accepts(compare, _order(n, compare.number) if stop else 0) for n in numbers]
             goes_on = cursor.rest is not None

@@ -19,7 +19,7 @@ SCAN_S: Final = 5.0
 USAGE_TIMEOUT_S: Final = 60.0
 SNAPSHOT_BYTES_MAX: Final = 256 * MIB
 PAGE_KEYS: Final = 100
-KEY_OVERHEAD_BYTES: Final = 100
+KEY_OVERHEAD_BYTES: Final = 50
 LIVE_PART_MAX: Final = 0.35
 """If current keys take less than this fraction of a database, history is what fills it.
 
@@ -62,7 +62,7 @@ def _size_at(client: Client, revision: int) -> int:
     end_s, size = time.monotonic() + SCAN_S, 0
     pairs = client.scan(b"\0", b"\0", page=PAGE_KEYS, revision=revision, serializable=True)
     for count, pair in enumerate(pairs, 1):
-        size += 2 * len(pair.key) + len(pair.value) + KEY_OVERHEAD_BYTES
+        size += len(pair.key) + len(pair.value) + KEY_OVERHEAD_BYTES
         if time.monotonic() > end_s:
             total = client.range(b"\0", b"\0", revision=revision, count_only=True).count
             return size * total // count

@@ -56,7 +56,7 @@ def _make_space(cluster: Cluster, shell: Shell, status: Status, limit: int) -> t
     defragment = shell.etcdctl(members[::-1], "defrag", is_slow=True)
     if status.db_size < QUOTA_WARNING * limit:
         return ("# The databases are below their quota. Make sure that no disk is full.", *disarm)
-    if status.db_size_in_use < FREE_PART * status.db_size:
+    if status.db_size_in_use < FREE_PART * min(status.db_size, limit):
         return (defragment, *disarm)
     if live is not None and live.compact_to:
         fact = f"# History fills the database: current keys take {human_bytes(live.size_bytes)}."
