@@ -7,14 +7,12 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import _transport
-from corum.daemon.jobs import Jobs
+from corum.daemon.jobs import Jobs, Poster
 from corum.daemon.log_files import QUICK_NS, RETRY_NS, LogFiles
 from corum.raft import Entry, HardState, Snapshot
 from corum.server.core.ports import RECOVERY
@@ -23,6 +21,7 @@ from corum.telemetry.prometheus import Registry
 from corum.wal import Wal, WalSnapshot, segments
 from corum.wal.replay import replay, segments_from
 from support.lone_node import HandJobs
+from support.stand_ins import stand_in
 
 SEGMENT = 64 * 1024
 
@@ -185,7 +184,7 @@ def test_the_loop_does_not_sync_beside_a_long_job(
     """One slow sync would hold up all reads and renewals."""
     monkeypatch.setattr("corum.daemon.jobs.AFTERMATH_S", aftermath_s)
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=1 << 20)
-    jobs = Jobs(Mock(), "test")
+    jobs = Jobs(stand_in(Poster), "test")
     with closing(LogFiles(wal, Saved(), Writer(), jobs, fatal)) as log, closing(jobs):
         assert log.prompt
         jobs.start_slice(RECOVERY, int, print)
@@ -244,7 +243,7 @@ def test_a_segment_cut_does_not_wait_for_a_slow_commit_of_the_backend(tmp_path: 
     """Otherwise the log would count as stalled, and the leader would hand over."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     posted, committed = SimpleQueue(), threading.Event()
-    jobs = Jobs(SimpleNamespace(post=posted.put), "test")
+    jobs = Jobs(stand_in(Poster, post=posted.put), "test")
     log = LogFiles(wal, Saved(), Writer(), jobs, fatal)
     try:
         jobs.start_urgent(committed.wait, lambda result: None)

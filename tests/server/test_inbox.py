@@ -59,7 +59,7 @@ def test_a_follower_knows_that_it_is_behind_while_it_gets_old_entries() -> None:
         nodes.put(1, bytes(700_000))
     nodes.loses = lambda message: message.to == 3 and bool(message.entries) and message.index > last
     nodes.run(300)
-    assert (state.applied_index > last, state.is_caught_up) == (True, False)
+    assert (state.applied_index > last, state.is_catching_up) == (True, True)
     nodes.cut_off()
     nodes.run(300)
-    assert state.is_caught_up
+    assert not state.is_catching_up

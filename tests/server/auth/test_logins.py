@@ -8,7 +8,6 @@ import re
 from contextlib import closing
 from queue import SimpleQueue
 from threading import Barrier
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,7 +16,7 @@ import corum
 from corum import errors
 from corum.auth.password_cache import PasswordCache
 from corum.common import system
-from corum.daemon.jobs import Jobs
+from corum.daemon.jobs import Jobs, Poster
 from corum.server.auth import logins
 from corum.server.auth.logins import LoginAttempt
 from corum.server.core.ports import Ports
@@ -189,7 +188,7 @@ def test_passwords_are_checked_on_all_cores(monkeypatch: pytest.MonkeyPatch) -> 
     """Go's etcd does so too, and a fleet with a user for each machine logs in at once."""
     monkeypatch.setattr(system, "usable_cpus", lambda: 6)
     posted, together = SimpleQueue(), Barrier(6, timeout=10)
-    with closing(Jobs(SimpleNamespace(post=posted.put), "test")) as jobs:
+    with closing(Jobs(stand_in(Poster, post=posted.put), "test")) as jobs:
         checks = logins.Logins(HandClock(), jobs, stand_in(Ports).logger, PasswordCache(b"key", 0))
         for number in range(6):
             checks.start(LoginAttempt(f"user{number}", "10.0.0.1"), together.wait, print)
@@ -199,6 +198,6 @@ def test_passwords_are_checked_on_all_cores(monkeypatch: pytest.MonkeyPatch) -> 
 def test_passwords_are_checked_at_the_members_own_priority() -> None:
     """At a lower one, logins time out on a busy machine."""
     posted: SimpleQueue[Any] = SimpleQueue()
-    with closing(Jobs(SimpleNamespace(post=posted.put), "test")) as jobs:
+    with closing(Jobs(stand_in(Poster, post=posted.put), "test")) as jobs:
         jobs.start_login(lambda: os.nice(0), print)
         assert posted.get()[1] == os.nice(0)

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import errors
+from corum.backend.memory_backend import MemoryBackend
 from corum.common.steps import complete
 from corum.pb import rpc
 from corum.pb.codec.requests import Delete, Plan, Put
 from corum.server.core import operations as op
+from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.space import GRANT_COST, PUT_COST, Space, cost_of
 from corum.server.writes.apply import InSteps
-from corum.server.writes.guards import with_alarms, with_quota
+from corum.server.writes.guards import with_quota
+from support.stand_ins import stand_in
 
 pytestmark = pytest.mark.interpreted
 PUT, DELETE = Put(b"key", b"value", 0, False, False, False), Delete(b"key", b"", False)
@@ -38,8 +39,9 @@ def test_a_request_costs_its_puts_and_a_transaction_its_larger_branch(
 
 
 def space_of(size: int, quota: int = 1_000, **options: Any) -> tuple[Space, Any]:
-    backend: Any = SimpleNamespace(data_bytes=size)
-    return Space(backend, quota, Mock(), **options), backend
+    backend, requests = MemoryBackend(), stand_in(AlarmRequests)
+    backend.data_bytes = size
+    return Space(backend, quota, requests.raise_no_space, **options), backend
 
 
 @pytest.mark.parametrize("used", [799, 800])
@@ -74,7 +76,3 @@ def test_an_entry_beyond_the_quota_raises_the_alarm_unless_it_failed_anyway(
     is_done = result == b"done"
     assert type(found) is (errors.NO_SPACE if is_done else errors.LEASE_NOT_FOUND)
     assert space.raise_alarm.called == is_done
-
-
-def test_without_an_alarm_nothing_is_refused() -> None:
-    assert with_alarms({op.PUT: print}, Mock(corrupt=False, no_space=False)) == {op.PUT: print}

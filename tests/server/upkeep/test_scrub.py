@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -17,11 +16,14 @@ from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.datadir import markers
+from corum.server.core.context import NodeContext
 from corum.server.core.ports import NodeConfig
+from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, SAVE_NS, Scrub
 from corum.telemetry.metrics import Metrics
 from corum.wal import DataDir, WalError
 from support import servers
+from support.stand_ins import stand_in
 from support.waiting import until
 
 DAY_NS = 86_400 * NS_PER_S
@@ -35,9 +37,9 @@ class Machine:
     def __init__(self, backend: LmdbBackend, interval_ns: int, **more) -> None:
         self.now_ns, self.jobs, self.metrics = 0, self, Metrics()
         self.started_ns: list[int] = []
-        self.damage = SimpleNamespace(in_log=None)
+        self.damage = stand_in(Damage, in_log=None)
         config = NodeConfig(scrub_ns=interval_ns, **more)
-        context = SimpleNamespace(backend=backend, config=config, ports=self)
+        context = stand_in(NodeContext, backend=backend, config=config, ports=self)
         self._scrub = Scrub(context, self.damage)
 
     def clock_ns(self) -> int:
