@@ -102,6 +102,7 @@ def _add_files(root: Path) -> None:
         (SOURCES / "etcd.service", "usr/lib/systemd/system/etcd.service"),
         (SOURCES / "corum.service", "usr/lib/systemd/system/corum.service"),
         (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
+        (SOURCES / "claim-disk", "usr/lib/corum/claim-disk"),
         (SOURCES / "default", "etc/default/etcd"),
         (SOURCES / "logrotate", "etc/logrotate.d/corum"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),

@@ -14,7 +14,7 @@ debian=(
   nginx-light
   strace
 )
-if [ "${1:-}" = --release ]; then debian+=(buildah debootstrap); fi
+if [ "${1:-}" = --release ]; then debian+=(buildah debootstrap openssh-client); fi
 conda=(
   actionlint
   kubernetes-client

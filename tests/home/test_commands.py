@@ -229,7 +229,8 @@ def test_the_service_takes_the_place_of_the_packages_unused_member(
     assert "disable" not in (tmp_path / "calls").read_text()
     (tmp_path / "default").write_text("# nothing\n")
     init()
-    assert (tmp_path / "calls").read_text().splitlines()[-3:] == [
+    calls = (tmp_path / "calls").read_text().splitlines()
+    assert [call for call in calls if not call.startswith("show")][-3:] == [
         "disable --now etcd.service",
         "enable corum.service",
         "start --no-block corum.service",

@@ -24,9 +24,10 @@ def test_an_upgrade_restarts_the_services_and_waits_only_a_while(tmp_path: Path)
         (tmp_path / name).chmod(0o755)
     script = (REPOSITORY / "tools/debian/postinst").read_text()
     script = script.replace("/run/systemd/system", str(tmp_path)).replace("/usr/bin/", "")
+    for folder in ("/etc/systemd/system", "/var/lib/etcd"):
+        script = script.replace(folder, str(tmp_path))
     words = ["/bin/sh", "-c", script, "postinst", "configure", "0.3.0"]
     calls = subprocess.check_output(words, env={"PATH": str(tmp_path)}, text=True).splitlines()
-    restart = calls.index("deb-systemd-invoke try-restart corum-backup.service")
-    assert calls.index("systemctl daemon-reload") < restart
-    for unit in ("restart etcd.service", "try-restart corum.service"):
-        assert f"timeout 90 deb-systemd-invoke {unit}" in calls
+    after_reload = calls[calls.index("systemctl daemon-reload") :]
+    for unit in ("etcd", "corum", "corum-backup"):
+        assert f"timeout 90 deb-systemd-invoke restart {unit}.service" in after_reload

@@ -18,6 +18,9 @@ UNIT: Final = "corum.service"
 PLAIN_UNIT: Final = "etcd.service"
 """The package starts this one at its installation, as a lone member on localhost."""
 PLAIN_SETTINGS: Final = Path("/etc/default/etcd")
+SECOND_NAME: Final = Path("/etc/systemd/system", PLAIN_UNIT)
+"""A link to UNIT, so that `systemctl restart etcd` means the home's member."""
+UNIT_FILE: Final = Path("/usr/lib/systemd/system", UNIT)
 SYSTEMD: Final = Path("/run/systemd/system")
 
 
@@ -31,6 +34,11 @@ class Service:
 
     def start(self) -> None:
         """Raises Refused."""
+        # systemd can lose track of a running unit that is merged with another.
+        states = {self.shows("ActiveState", unit) for unit in (UNIT, PLAIN_UNIT)}
+        if states <= {"inactive", "failed"} and UNIT_FILE.exists():
+            with suppress(OSError):  # such as for a unit of the operator's own
+                SECOND_NAME.symlink_to(UNIT_FILE)
         self._run("enable", UNIT)
         self._run("start", "--no-block", UNIT)
 
@@ -40,6 +48,8 @@ class Service:
 
     def retire_plain_member(self) -> None:
         """Stop the package's own member, unless someone has configured it. Raises Refused."""
+        if self.shows("Id", PLAIN_UNIT) == UNIT:
+            return
         if self.exists and _systemctl("is-active", PLAIN_UNIT).returncode == 0:
             lines = PLAIN_SETTINGS.read_text().splitlines() if PLAIN_SETTINGS.exists() else []
             if any(line.strip() and not line.lstrip().startswith("#") for line in lines):
@@ -49,9 +59,9 @@ class Service:
                 )
         self._run("disable", "--now", PLAIN_UNIT)
 
-    def shows(self, name: str) -> str:
-        """Return a property of the unit."""
-        shown = _systemctl("show", "--value", "-p", name, UNIT).stdout if self.exists else ""
+    def shows(self, name: str, unit: str = UNIT) -> str:
+        """Return a property of a unit."""
+        shown = _systemctl("show", "--value", "-p", name, unit).stdout if self.exists else ""
         return shown.strip()
 
     def has_failed(self) -> bool:

@@ -1,0 +1,176 @@
+"""The Debian package on machines with real systemd and ssh, whose network has no way out.
+
+CORUM_TEST_MACHINES names a folder that keeps their Debian and the last release's package.
+"""
+
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum.common.versions import CORUM_VERSION
+from install.machines import Machines, package_of
+from support.releases import RELEASES, released
+from support.tools import missing, need
+
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
+ALL = (1, 2, 3)
+INIT = "corum init --address 10.0.0.1"
+AS_APP = "set -a; . /shared/site/app/env; ETCDCTL_ENDPOINTS=https://10.0.0.{}:2379 etcdctl"
+NEW_DISK = (
+    'echo "$(mktemp -d /srv/disk.XXXX) /var/lib/etcd none bind" > /etc/fstab; '
+    "chmod 755 /srv/disk.*; systemctl daemon-reload; mount /var/lib/etcd"
+)
+
+
+@pytest.fixture(scope="module")
+def site(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Machines:
+    if os.getuid() != 0 or " cgroup2 rw" not in Path("/proc/mounts").read_text():
+        missing("root, with control groups of version 2")
+    for tool in ("debootstrap", "ip", "ssh"):
+        need(tool)
+    checkout = Path(released(RELEASES[-1]).argv[0]).parents[2]
+    folder = Path(os.environ.get("CORUM_TEST_MACHINES") or tmp_path_factory.mktemp("machines"))
+    made = Machines(folder)
+    made.control("base", timeout_s=1_500)
+    shutil.copy(package, made.shared / "new.deb")
+    if not (old := made.shared / f"{RELEASES[-1]}.deb").exists():
+        package_of(checkout, folder).rename(old)
+    return made
+
+
+@pytest.fixture
+def machines(site: Machines) -> Iterator[Machines]:
+    try:
+        yield site
+    finally:
+        site.control("down")
+        site.control("wipe", *ALL)
+        shutil.rmtree(site.shared / "site", ignore_errors=True)
+
+
+def invite(machines: Machines, machine: int, by: int = 1) -> None:
+    machines.run(by, f"corum invite --address 10.0.0.{machine} | ssh m{machine} corum join -")
+
+
+def pid(machines: Machines, machine: int, unit: str = "corum") -> int:
+    return int(machines.run(machine, f"systemctl show --value --property=MainPID {unit}"))
+
+
+def check_that_etcd_means_the_member(machines: Machines, machine: int) -> None:
+    before = pid(machines, machine)
+    machines.run(machine, "systemctl restart etcd; systemctl is-active etcd")
+    assert pid(machines, machine) not in (0, before)
+    machines.run(machine, "systemctl stop etcd; ! pgrep -u etcd")
+    machines.run(machine, "systemctl start etcd; systemctl is-active corum")
+
+
+@pytest.mark.parametrize("first", [RELEASES[-1], "new"])
+def test_three_machines_live_through_an_upgrade_a_reboot_a_new_disk_and_a_recovery(
+    machines: Machines, first: str
+) -> None:
+    events: list[str] = []
+
+    def survived(event: str) -> None:
+        """All vote, and have each earlier write. The program keeps its first files throughout."""
+        events.append(event)
+        machines.wait(1, f"{AS_APP.format(1)} put /app/{len(events):02} '{event}'")
+        for machine in ALL:
+            machines.wait(machine, f"{AS_APP.format(machine)} get /app/01")
+            read = f"{AS_APP.format(machine)} get --prefix /app/ --print-value-only"
+            assert machines.run(machine, read).splitlines() == events
+
+    machines.control("up", *ALL)
+    for machine in ALL:
+        routes = machines.run(machine, "ip route").splitlines()
+        assert [route.split()[0] for route in routes] == ["10.0.0.0/24"]
+        machines.install(machine, first)
+    machines.run(1, f"install -d -o etcd /shared/site/store; {INIT} --backup /shared/site/store")
+    for machine in ALL[1:]:
+        invite(machines, machine)
+    machines.run(1, "corum access add app --prefix /app/ --output /shared/site/app")
+    machines.run(1, "cp /var/lib/etcd/backup.key /shared/site/")
+    survived("the set-up")
+
+    if first != "new":
+        for machine in ALL:
+            before = pid(machines, machine)
+            machines.install(machine)
+            assert pid(machines, machine) not in (0, before)
+            assert CORUM_VERSION in machines.run(machine, "corum --version")
+            survived(f"the upgrade of m{machine}")
+    check_that_etcd_means_the_member(machines, 2)
+    machines.wait(1, "corum doctor")
+
+    machines.run(3, f"systemctl stop corum; {NEW_DISK}")
+    invite(machines, 3)
+    survived("a new disk")
+
+    machines.reboot(*ALL)
+    survived("a reboot")
+
+    machines.control("cut", 2, 3)
+    machines.run(1, "corum recover --yes")
+    machines.control("up", 2, 3)
+    for machine in ALL[1:]:
+        machines.wait(machine, "ls -d /var/lib/etcd/data/member.replaced-*")
+    survived("a lost quorum")
+
+    store = "--store /shared/site/store --key-file /shared/site/backup.key"
+    survived("a new timeline")
+    machines.wait(1, f"corum history /app/ {store} | grep 'a new timeline'")
+    machines.control("wipe", *ALL)
+    machines.control("up", *ALL)
+    for machine in ALL:
+        machines.install(machine)
+    machines.run(1, f"corum recover --address 10.0.0.1 {store} --yes")
+    for machine in ALL[1:]:
+        invite(machines, machine)
+    survived("the loss of all machines")
+    machines.wait(1, "corum doctor")
+
+
+@pytest.mark.parametrize(
+    "disk", [NEW_DISK, "mv /var/lib/etcd /srv/; ln -s /srv/etcd /var/lib/"], ids=["mount", "link"]
+)
+def test_both_services_start_on_another_disk(machines: Machines, disk: str) -> None:
+    machines.control("up", 1)
+    machines.install(1)
+    machines.run(1, f"systemctl stop etcd; {disk}; systemctl start etcd; etcdctl endpoint health")
+    machines.run(1, "systemctl stop etcd; rm -r /var/lib/etcd/*; chown root: /var/lib/etcd/")
+    machines.run(1, f"{INIT}; corum access list")
+    assert machines.run(1, "stat --format='%U %a' /var/lib/etcd/") == "etcd 700"
+
+
+def test_the_member_runs_again_after_every_kind_of_installation(machines: Machines) -> None:
+    machines.control("up", 1)
+    machines.install(1)
+    assert "/var/tmp" in machines.run(1, f"{INIT} --backup /var/tmp/store", fails=True)
+    machines.run(1, f"{INIT}; corum access add app --prefix /app/ --output app")
+    for removal in ("remove", "purge"):
+        machines.run(1, f"apt-get {removal} -qq corum; ! pgrep -u etcd")
+        machines.run(1, "test ! -L /etc/systemd/system/etcd.service")
+        machines.install(1)
+        assert "/app/" in machines.run(1, "systemctl is-active corum; corum access list")
+    for package in ("new", RELEASES[-1], "new"):
+        machines.install(1, package)
+        assert "/app/" in machines.run(1, "systemctl is-active corum; corum access list")
+    check_that_etcd_means_the_member(machines, 1)
+
+    machines.run(1, "systemctl disable --now corum")
+    assert "systemctl enable --now corum" in machines.install(1)
+    machines.run(1, "! pgrep -u etcd")
+    machines.run(1, "systemctl restart etcd", fails=True)
+
+
+def test_a_unit_of_the_operators_own_stays(machines: Machines) -> None:
+    own = "/etc/systemd/system/etcd.service"
+    machines.control("up", 1)
+    machines.install(1)
+    machines.run(
+        1, f"cp /usr/lib/systemd/system/etcd.service {own}; systemctl daemon-reload; {INIT}"
+    )
+    machines.install(1)
+    machines.run(1, f"systemctl is-active corum; apt-get purge -qq corum; test -f {own}")
