@@ -15,7 +15,9 @@ from support.servers import free_port
 def serving(methods: Mapping[str, grpc.RpcMethodHandler]) -> Iterator[str]:
     """Serve methods with names like "KV/Put", and return the endpoint."""
     services = [
-        grpc.method_handlers_generic_handler(f"etcdserverpb.{service}", {name: handler})
+        grpc.method_handlers_generic_handler(
+            service if "." in service else f"etcdserverpb.{service}", {name: handler}
+        )
         for path, handler in methods.items()
         for service, name in [path.split("/")]
     ]

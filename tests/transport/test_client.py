@@ -247,6 +247,8 @@ def test_closed_channel_ends_its_calls(client: _transport.Transport, target: str
     channel.close()
     assert events(client, 1)[0][:3] == (_transport.RESPONSE_END, call, 1)
     assert channel.state == "closed"
+    for late in (channel.start_unary("/test.Echo/Unary", b""), channel.http_request("GET", "/")):
+        assert events(client, 1)[0][:3] == (_transport.RESPONSE_END, late, 1)
 
 
 def test_http_requests_reuse_a_connection(

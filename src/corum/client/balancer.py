@@ -9,6 +9,7 @@ from __future__ import annotations
 
 REST_MIN_NS = 100_000_000
 REST_MAX_NS = 1_000_000_000
+REST_SILENT_NS = 3_000_000_000  # outlasts the election after a leader has frozen
 RETIRED = 1 << 62  # a backoff deadline that is never reached
 
 
@@ -38,9 +39,19 @@ class Balancer:
         """Record a failure of the endpoint and start its backoff."""
         rest_ns = min(REST_MIN_NS << min(self._failures[index], 10), REST_MAX_NS)
         self._failures[index] += 1
-        if self._rest_until_ns[index] != RETIRED:
-            self._rest_until_ns[index] = now_ns + rest_ns
+        self._rest_until_ns[index] = max(self._rest_until_ns[index], now_ns + rest_ns)
         self.leave(index)
+
+    def silent(self, index: int, now_ns: int) -> None:
+        """Start a longer backoff, because a try at a silent endpoint costs seconds."""
+        self._rest_until_ns[index] = max(self._rest_until_ns[index], now_ns + REST_SILENT_NS)
+
+    def others(self, index: int) -> list[int]:
+        """Return the endpoints that could replace this one, with those that failed lately last."""
+        rests_ns, count = self._rest_until_ns, len(self._rest_until_ns)
+        following = ((self._current + step) % count for step in range(count))
+        usable = (other for other in following if other != index and rests_ns[other] != RETIRED)
+        return sorted(usable, key=rests_ns.__getitem__)
 
     def prefer(self, index: int) -> None:
         """Try this endpoint first."""

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from typing import Final
 
 NO_ANSWER: Final = "no answer in time"
+SILENT: Final = f"{NO_ANSWER}, while another member answers"
 CLOSED: Final = "connection closed by the other side"
 
 _WRAPPED: Final = r'(?s)connection error: (?:desc = )?"?(?:transport: )?(.*?)"?$'

@@ -45,8 +45,19 @@ class StreamState:
     """A streaming call to the endpoint at `index`. Each runtime adds the methods that wait."""
 
     __slots__ = (
-        "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",
-        "is_over", "pending_bytes", "token", "was_answered",
+        "_call",
+        "_channel",
+        "_end",
+        "_mailbox",
+        "_network",
+        "_sink",
+        "_transport",
+        "has_news",
+        "index",
+        "is_over",
+        "pending_bytes",
+        "token",
+        "was_answered",
     )  # fmt: skip
 
     def __init__(
@@ -67,7 +78,8 @@ class StreamState:
         self._end: RpcError | None = None
         self.is_over = False
         self.was_answered = False
-        self.index = 0
+        self.has_news = False  # since `Health` has last looked
+        self.index = -1
         self.token: str | None = None
         self.pending_bytes = 0
 
@@ -95,7 +107,7 @@ class StreamState:
 
     def received(self, message: bytes) -> int:
         """Queue a message and return the number of unread bytes."""
-        self.was_answered = True
+        self.was_answered = self.has_news = True
         if self._sink is not None:
             self._sink.received(self, message)
             return 0

@@ -70,6 +70,8 @@ class WatchState:
         again = type(self._first)()
         again.CopyFrom(self._first)
         again.start_revision = self._next
+        # Otherwise a quiet watch would resume at its last event, which may be compacted by then.
+        again.progress_notify = True
         return again
 
     def received(self, head: rpc.WatchResponse, raw: Sequence[RawEvent]) -> Response | None:
@@ -96,6 +98,8 @@ class WatchState:
             self._next = max(self._next, events.revision + 1)
         elif head.watch_id >= 0:  # stream-wide progress may overtake this watch's events
             self._next = max(self._next, head.header.revision + 1)
+            if not self._first.progress_notify:
+                return None
         return Response(head, events)
 
 

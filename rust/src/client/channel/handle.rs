@@ -62,6 +62,17 @@ impl Handle {
         &self,
         act: impl FnOnce(&Rc<Core>, &Rc<Channel>) + Send + 'static,
     ) -> PyResult<()> {
+        self.run_even_if_closed(move |core, channel| {
+            if let Some(channel) = channel {
+                act(core, channel);
+            }
+        })
+    }
+
+    fn run_even_if_closed(
+        &self,
+        act: impl FnOnce(&Rc<Core>, Option<&Rc<Channel>>) + Send + 'static,
+    ) -> PyResult<()> {
         if self.shared.process.is_forked_child() {
             return Err(errors::forked());
         }
@@ -71,11 +82,17 @@ impl Handle {
         let id = self.id;
         self.shared.run(move |core| {
             let channel = core.channels.borrow().get(&id).cloned();
-            if let Some(Ok(channel)) = channel.map(Rc::downcast) {
-                act(core, &channel);
-            }
+            act(core, channel.and_then(|channel| channel.downcast().ok()).as_ref());
         });
         Ok(())
+    }
+
+    /// Start calls. They fail if another thread has just closed the channel.
+    fn start_all(&self, starts: Vec<Start>) -> PyResult<()> {
+        self.run_even_if_closed(move |core, channel| match channel {
+            Some(channel) => channel.start(core, starts),
+            None => fail_all(core, starts, code::CANCELLED, "the channel is closed"),
+        })
     }
 
     pub(super) fn start(
@@ -89,7 +106,7 @@ impl Handle {
         let call = self.shared.flows.new_client();
         let deadline = deadline(timeout_ms);
         let start = Start { call, path, metadata, message, deadline, sink, refusals: 0 };
-        self.run(move |core, channel| channel.start(core, vec![start]))?;
+        self.start_all(vec![start])?;
         Ok(call)
     }
 }
@@ -166,7 +183,7 @@ impl Handle {
             Ok(())
         })?;
         let calls = starts.iter().map(|start| start.call).collect();
-        self.run(move |core, channel| channel.start(core, starts))?;
+        self.start_all(starts)?;
         Ok(calls)
     }
 
@@ -187,7 +204,10 @@ impl Handle {
         let call = self.shared.flows.new_client();
         let deadline = deadline(timeout_ms);
         let request = Request { call, verb, target, headers, body, deadline };
-        self.run(move |core, channel| channel.request(core, request))?;
+        self.run_even_if_closed(move |core, channel| match channel {
+            Some(channel) => channel.request(core, request),
+            None => request.fail(core, code::CANCELLED, "the channel is closed".to_owned()),
+        })?;
         Ok(call)
     }
 

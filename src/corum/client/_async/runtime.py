@@ -161,6 +161,9 @@ class Network:
         """The event loop that the client belongs to, once it has been used."""
         return self._loop
 
+    def streams(self) -> list[Stream]:
+        return list(self._streams.copy().values())
+
     def forget(self, call: int) -> None:
         self._streams.pop(call, None)
 

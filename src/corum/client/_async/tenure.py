@@ -24,6 +24,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from corum.client import errors
 from corum.client._async.runtime import Background, Guard, Notifier, graced, sleep
+from corum.client.causes import SILENT
 from corum.client.deadline import GRACE_S, Deadline
 from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
@@ -360,7 +361,8 @@ async def events_of(watch: AsyncWatch, deadline: Deadline) -> tuple[Event, ...]:
 async def retrying(work: Callable[[], Awaitable[T]], deadline: Deadline | None = None) -> T:
     """Run `work`, retrying while no member can serve it; it must be idempotent.
 
-    After a silent member, the next one is tried only if the caller has given a longer timeout.
+    After a timeout, the next member is tried only if it is known to answer, or if the caller has
+    given a longer timeout.
     """
     for _ in range(REPEAT_TIMES_MAX):
         try:
@@ -369,7 +371,8 @@ async def retrying(work: Callable[[], Awaitable[T]], deadline: Deadline | None =
             left_s = None if deadline is None else deadline.left_s()
             if left_s == 0 or isinstance(error, errors.Unreachable):
                 raise
-            if isinstance(error, DeadlineExceeded) and (left_s is None or left_s <= GRACE_S):
+            is_worth_it = error.detail.endswith(SILENT) if left_s is None else left_s > GRACE_S
+            if isinstance(error, DeadlineExceeded) and not is_worth_it:
                 raise
             await sleep(REPEAT_WAIT_S)
     return await work()

@@ -228,6 +228,9 @@ class Network:
             self._closed = True
             self._transport.close()
 
+    def streams(self) -> list[Stream]:
+        return list(self._streams.copy().values())
+
     def forget(self, call: int) -> None:
         with self._lock:
             self._streams.pop(call, None)

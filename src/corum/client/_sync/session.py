@@ -2,7 +2,8 @@
 """Sends calls to a cluster, with failover, safe retries and authentication.
 
 A session does not interpret the messages; the client and the commands are built on it. The pure
-modules `balancer` and `retry` make the decisions, and this module does the I/O.
+modules `balancer` and `retry` make the decisions, `health` finds silent members, and this module
+does the I/O.
 """
 
 from __future__ import annotations
@@ -11,10 +12,12 @@ import sys
 from time import monotonic_ns
 
 from corum.client import forks, methods, retry
+from corum.client._sync.health import Health
 from corum.client._sync.runtime import Guard, Lock, Network, RpcError, Stream, sleep
 from corum.client.balancer import Balancer
-from corum.client.causes import NO_ANSWER, Causes
+from corum.client.causes import NO_ANSWER, SILENT, Causes
 from corum.client.errors import (
+    CANCELED,
     CLOSED_TEXT,
     DEADLINE_EXCEEDED,
     DEADLINE_TEXT,
@@ -50,6 +53,7 @@ LOOK_AGAIN_NS = 10 * NS_PER_S  # interval between leader lookups
 LOGIN_POLL_S = 0.01
 NEVER_NS = 1 << 62
 HAS_LEADER = ("hasleader", "true")
+HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 AUTH_DISABLED_TEXT = "etcdserver: authentication is not enabled"
 
 
@@ -84,10 +88,11 @@ class Session:
         options = self.options
         self._endpoints = [endpoint for endpoint in self._endpoints if endpoint]
         self._network = Network(options)
-        self._channels: list[Channel | None] = [None] * len(self._endpoints)
+        self._channels: dict[tuple[int, bool], Channel] = {}  # see `_channel`
+        self._health = Health(self)
         self._balancer = Balancer(len(self._endpoints))
         # The endpoint that answered last. Calls use it directly until one fails.
-        self._current: tuple[int, Channel] | None = None
+        self._current: int | None = None
         self._token = options.token
         self._metadata = _metadata(options.token)
         self.reaches_voters = False
@@ -134,6 +139,7 @@ class Session:
             close()
         for network in [*self._downloads.values(), self._network]:
             network.close()
+        self._health.close()
         for start in list(self.starting.values()):
             start(None)
 
@@ -183,11 +189,41 @@ class Session:
             return self._persist(method, request, _end_ns(timeout_s))
         metadata = self._metadata
         try:
-            return self._network.unary(current[1], method.path, request, metadata, timeout_s)
+            return self._unary(current, method, request, metadata, timeout_s)
         except RpcError as error:
             failed = error
         end_ns = 1 << 62 if timeout_s is None else begin_ns + int(timeout_s * NS_PER_S)
-        return self._persist(method, request, end_ns, (current[0], metadata, failed))
+        return self._persist(method, request, end_ns, (current, metadata, failed))
+
+    def _unary(
+        self,
+        index: int,
+        method: Method[T],
+        request: bytes,
+        metadata: Metadata,
+        timeout_s: float | None,
+        moves: int = 0,
+    ) -> bytes:
+        """Make one attempt. `moves` counts the silent members that it has left. Raises RpcError."""
+        if len(self._endpoints) == 1:
+            channel = self._channel(index)
+            return self._network.unary(channel, method.path, request, metadata, timeout_s)
+        channel = self._channel(index, for_reads=method.repeatable)
+        health, call = self._health, object()
+        try:
+            health.calls[call] = index, moves
+            health.start()
+            answer = self._network.unary(channel, method.path, request, metadata, timeout_s)
+        except RpcError as error:
+            if error.code == CANCELED and channel.state == "closed" and not self.is_closed:
+                raise RpcError(UNAVAILABLE, SILENT) from None
+            if error.code == DEADLINE_EXCEEDED and call not in health.calls:
+                raise RpcError(DEADLINE_EXCEEDED, SILENT) from None
+            raise
+        finally:
+            health.calls.pop(call, None)
+        health.heard.add(index)
+        return answer
 
     def _persist(
         self,
@@ -199,26 +235,24 @@ class Session:
         """Retry until success or a final error. `failed` describes a failed first attempt."""
         self._login(end_ns)
         renewable = self.options.user is not None
-        causes = Causes()
+        causes, moves = Causes(), 0
         while True:
             if failed is not None:
                 index, used, error = failed
+                moves += error.text == SILENT
                 if self._recover(index, error, causes, method.repeatable, renewable):
                     renewable = False
                     self.expire(used[0][1] if used else None)
                     self._login(end_ns)
             index = self._endpoint(end_ns, causes)
             metadata = self._metadata
-            channel = self._channel(index)
             try:
-                answer = self._network.unary(
-                    channel, method.path, request, metadata, _left_s(end_ns)
-                )
+                answer = self._unary(index, method, request, metadata, _left_s(end_ns), moves)
             except RpcError as error:
                 failed = index, metadata, error
             else:
                 self.works(index)
-                self._current = index, channel
+                self._current = index
                 return answer
 
     def call_stream(
@@ -314,6 +348,8 @@ class Session:
             for address, endpoint in learnt.items():
                 if address not in known:
                     self._add(endpoint)
+        if len(self._endpoints) > 1 and self.streams():
+            self._health.start()
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -329,7 +365,7 @@ class Session:
         request = rpc.StatusRequest().SerializeToString()
         if self.options.prefer_leader:
             self._look_ns = monotonic_ns() + LOOK_AGAIN_NS
-        first = self._current[0] if self._current else 0
+        first = self._balancer.pick(monotonic_ns())[0] if self._current is None else self._current
         for index in sorted(range(len(self._endpoints)), key=lambda index: index != first):
             if self._endpoints[index] is None:
                 continue
@@ -386,6 +422,8 @@ class Session:
         metadata = (*_metadata(token), HAS_LEADER)
         stream = self._network.stream(self._channel(index), method.path, metadata, sink)
         stream.index, stream.token = index, token
+        if len(self._endpoints) > 1:
+            self._health.start()
         return stream
 
     def stream_ended(self, stream: Stream, error: RpcError) -> ClientError | None:
@@ -413,6 +451,7 @@ class Session:
     def avoid(self, index: int) -> str:
         """Back off from the endpoint at `index`, and return its name."""
         self._balancer.failed(index, monotonic_ns())
+        self._health.doubted.add(index)
         self._current = None
         if self.options.prefer_leader:
             self._look_ns = 0
@@ -423,6 +462,37 @@ class Session:
         self._balancer.succeeded(index)
         self.trouble.clear()
         self.was_reached = True
+
+    # For `Health` ----------------------------------------------------------------------------
+
+    def streams(self) -> list[Stream]:
+        return [stream for stream in self._network.streams() if stream.index >= 0]
+
+    def others(self, index: int) -> list[int]:
+        return self._balancer.others(index)
+
+    def answers(self, index: int, timeout_s: float) -> bool:
+        """Whether a member answers a health check, and has a leader. A refusal is an answer."""
+        try:
+            self._network.unary(self._channel(index), HEALTH_CHECK, b"", (HAS_LEADER,), timeout_s)
+        except RpcError as error:
+            is_unanswered = error.code in (CANCELED, DEADLINE_EXCEEDED, UNAVAILABLE)
+            return not is_unanswered or error.text == retry.LEARNER
+        return True
+
+    def move(self, silent: int, other: int) -> None:
+        """Have reads and streams go on at `other`. A write keeps waiting, and may still succeed."""
+        self._balancer.silent(silent, monotonic_ns())
+        self._balancer.succeeded(other)
+        self._balancer.prefer(other)
+        self.avoid(silent)
+        self._channels.pop((silent, False), None)  # no more writes until it accepts a connection
+        if reads := self._channels.pop((silent, True), None):
+            reads.close()
+        for stream in self.streams():
+            if stream.index == silent:
+                stream.ended(RpcError(UNAVAILABLE, SILENT))
+                stream.cancel()
 
     # Internals -------------------------------------------------------------------------------
 
@@ -462,7 +532,8 @@ class Session:
             raise from_status(error.code, error.text) from None
         self._balancer.leave(index)  # the member may hang, or be cut off from the others
         self._current = None
-        causes.add(self._name(index), NO_ANSWER)
+        self._health.doubted.add(index)
+        causes.add(self._name(index), SILENT if error.text == SILENT else NO_ANSWER)
         raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes)) from None
 
     def _name(self, index: int) -> str:
@@ -472,25 +543,34 @@ class Session:
         index = self._balancer.grow()
         if index == len(self._endpoints):
             self._endpoints.append(endpoint)
-            self._channels.append(None)
         else:
-            self._endpoints[index], self._channels[index] = endpoint, None
+            self._endpoints[index] = endpoint
+            self._drop_channels(index)
 
     def _forget(self, index: int) -> None:
         """Remove an endpoint. Calls that are already running on it may finish."""
-        self._endpoints[index] = self._channels[index] = None
+        self._endpoints[index] = None
+        self._drop_channels(index)
         self._balancer.retire(index)
-        if self._current is not None and self._current[0] == index:
+        if self._current == index:
             self._current = None
 
     def _address(self, index: int) -> str:
         return target(self._name(index), tls=self.options.tls is not None)
 
-    def _channel(self, index: int) -> Channel:
-        channel = self._channels[index]
-        if channel is None:
-            channel = self._channels[index] = self._network.channel(self._address(index))
-        return channel
+    def _channel(self, index: int, *, for_reads: bool = False) -> Channel:
+        """Return an endpoint's channel for writes and streams, or that for reads which can move.
+
+        Only closing a channel wakes the threads that wait in it, and that must not fail a write.
+        """
+        key = index, for_reads
+        return self._channels.get(key) or self._channels.setdefault(
+            key, self._network.channel(self._address(index))
+        )
+
+    def _drop_channels(self, index: int) -> None:
+        for for_reads in (False, True):
+            self._channels.pop((index, for_reads), None)
 
     def _endpoint(self, end_ns: int, causes: Causes) -> int:
         """Pick the endpoint for the next attempt and wait for its backoff to end."""
@@ -534,9 +614,7 @@ class Session:
         while True:
             index = self._endpoint(end_ns, causes)
             try:
-                answer = self._network.unary(
-                    self._channel(index), methods.AUTHENTICATE.path, request, (), _left_s(end_ns)
-                )
+                answer = self._unary(index, methods.AUTHENTICATE, request, (), _left_s(end_ns))
             except RpcError as error:
                 if error.text == AUTH_DISABLED_TEXT:
                     return None

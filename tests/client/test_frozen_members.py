@@ -1,0 +1,147 @@
+"""Reads, watches and locks leave a silent member together. Writes and slow reads stay."""
+
+import asyncio
+import threading
+from collections.abc import Iterator
+
+import grpc
+import pytest
+
+from corum import AsyncClient, Client, LocalCluster
+from corum.client._sync import health
+from corum.pb import rpc
+from support.fake_services import serving
+from support.waiting import WAIT_S, beside, keys, run, until
+
+pytestmark = pytest.mark.slow
+PATIENT = {"timeout_s": 3600, "keepalive_s": 3600}
+"""Neither a timeout nor a ping can end a wait in these tests."""
+
+
+@pytest.fixture(
+    scope="module", params=["our_program", pytest.param("newest", marks=pytest.mark.compat)]
+)
+def cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
+    binary = request.getfixturevalue(request.param).argv
+    with LocalCluster(3, binary=binary, relayed=False) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def follower(cluster: LocalCluster) -> Iterator[str]:
+    cluster.wait_ready()
+    name = cluster.followers()[0]
+    yield name
+    cluster.resume(name)
+
+
+def beginning_with(cluster: LocalCluster, name: str) -> list[str]:
+    return sorted(cluster.endpoints, key=cluster.members[name].endpoint.__ne__)
+
+
+@pytest.mark.process
+def test_reads_watches_and_waiters_move_and_a_write_stays(
+    cluster: LocalCluster, follower: str
+) -> None:
+    endpoints = beginning_with(cluster, follower)
+    with (
+        Client(endpoints, **PATIENT) as calling,
+        Client(endpoints, **PATIENT) as watching,
+        Client(endpoints, **PATIENT) as locking,
+        Client(endpoints[1:], timeout_s=WAIT_S) as other,
+    ):
+        calling.put("colour", "red")
+        calling.get("colour")
+        watch, lock = watching.watch("news"), other.lock("lock", ttl_s=3600)
+        with lock:
+            waiter = beside(locking.lock("lock", ttl_s=3600).acquire)
+            until(lambda: len(keys(other, "lock/")) == 2 and len(locking.session.streams()) == 2)
+            cluster.pause(follower)
+            write, read = beside(calling.put, "once"), beside(calling.get_text, "colour")
+        other.put("news", "good")
+        assert read.result(WAIT_S) == "red"
+        assert watch.receive(WAIT_S)[0].text == "good"
+        assert waiter.result(WAIT_S)
+        cluster.resume(follower)
+        write.result(WAIT_S)
+        assert other.get("once").version == 1
+
+
+@pytest.mark.process
+def test_the_asyncio_client_moves_too(cluster: LocalCluster, follower: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(beginning_with(cluster, follower), **PATIENT) as client:
+            async with client.watch("async") as watch:
+                await client.get("async")
+                cluster.pause(follower)
+                async with asyncio.timeout(WAIT_S):
+                    assert await client.get("async") is None
+                    await client.put("async", "moved")
+                    assert (await anext(watch)).text == "moved"
+        assert len(asyncio.all_tasks()) <= 2, "the health checks end with the client"
+
+    run(main())
+
+
+class Busy:
+    """A member whose reads wait for `go`. Its health checks do too if `stalls`."""
+
+    def __init__(self, go: threading.Event, *, stalls: bool) -> None:
+        self.reads = 0
+        self.checks_s: list[float] = []  # the time that each check was given during a read
+        self._go, self._stalls = go, stalls
+        self._read: grpc.ServicerContext | None = None
+        self.methods = {
+            "KV/Range": grpc.unary_unary_rpc_method_handler(self._range),
+            "grpc.health.v1.Health/Check": grpc.unary_unary_rpc_method_handler(self._check),
+        }
+
+    def _range(self, _: bytes, context: grpc.ServicerContext) -> bytes:
+        self.reads, self._read = self.reads + 1, context
+        until(lambda: self._go.is_set() or not context.is_active())
+        return rpc.RangeResponse(count=7).SerializeToString()
+
+    def _check(self, _: bytes, context: grpc.ServicerContext) -> bytes:
+        if self._read and self._read.is_active():
+            self.checks_s.append(context.time_remaining())
+            until(lambda: not self._stalls or self._go.is_set() or not context.is_active())
+        return b""
+
+
+@pytest.mark.parametrize("stalls", [False, True])
+def test_a_large_read_finishes(patch_io: pytest.MonkeyPatch, stalls: bool) -> None:
+    """It stays at a member that answers checks. If it stalls each member, it gets more time."""
+    patch_io.setattr(health, "ROUND_S", 0.02)
+    patch_io.setattr(health, "ANSWER_S", 0.2 if stalls else WAIT_S)
+    go = threading.Event()
+    first, second = Busy(go, stalls=stalls), Busy(go, stalls=stalls)
+    with (
+        serving(first.methods) as one,
+        serving(second.methods) as two,
+        Client([one, two], dial_timeout_s=WAIT_S, **PATIENT) as client,
+    ):
+        read = beside(client.range, "k")
+        if stalls:
+            until(lambda: max(first.checks_s + second.checks_s, default=0) > 0.5)
+        else:
+            until(lambda: len(first.checks_s) >= 3)
+            assert (first.reads, second.reads) == (1, 0)
+        go.set()
+        assert read.result(WAIT_S).count == 7
+
+
+def test_a_quiet_watch_would_resume_at_a_recent_revision() -> None:
+    """Its last event may be compacted by the time that it moves."""
+    with (
+        LocalCluster(1, flags=["--watch-progress-notify-interval=100ms"]) as cluster,
+        Client(cluster.endpoints, timeout_s=WAIT_S) as client,
+        client.watch("quiet") as watch,
+    ):
+        revision = client.put("other").header.revision
+
+        def has_passed() -> bool:
+            with pytest.raises(TimeoutError):
+                watch.receive(0.05)
+            return watch.next_revision > revision
+
+        until(has_passed)
