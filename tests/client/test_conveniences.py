@@ -386,3 +386,11 @@ def test_a_client_takes_etcdctls_variables(patch_io: pytest.MonkeyPatch) -> None
     options: Options = Client.from_environment(namespace="n/").session.options
     assert (options.endpoints, options.user, options.password) == (("a:1", "b:2"), "u", "p:w")
     assert (options.tls.ca_file, options.timeout_s, options.namespace) == ("ca", 1.5, b"n/")
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored"),
+    [(bytes | str, "user"), (str | bytes, "user"), (list[bytes] | list[str], ["user"])],
+)
+def test_text_that_is_also_base64_is_read_as_text(kind: type, stored: object) -> None:
+    assert codec.from_json(codec.to_json(stored).encode(), kind) == stored

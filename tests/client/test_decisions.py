@@ -152,7 +152,7 @@ def test_an_interrupted_watch_keeps_its_start_revision() -> None:
 
 def test_a_progress_notification_advances_the_watch() -> None:
     """After a progress notice at 50, nothing before 51 is asked for again."""
-    state = WatchState(rpc.WatchCreateRequest(key=b"k"))
+    state = WatchState(rpc.WatchCreateRequest(key=b"k", progress_notify=True))
     _tell(state, _created(7))
     assert _tell(state, rpc.WatchResponse(header=rpc.ResponseHeader(revision=50))) is not None
     assert state.next_revision == 51

@@ -70,14 +70,14 @@ def test_reads_watches_and_waiters_move_and_a_write_stays(
 @pytest.mark.process
 def test_the_asyncio_client_moves_too(cluster: LocalCluster, follower: str) -> None:
     async def main() -> None:
-        async with AsyncClient(beginning_with(cluster, follower), **PATIENT) as client:
-            async with client.watch("async") as watch:
-                await client.get("async")
-                cluster.pause(follower)
-                async with asyncio.timeout(WAIT_S):
-                    assert await client.get("async") is None
-                    await client.put("async", "moved")
-                    assert (await anext(watch)).text == "moved"
+        client = AsyncClient(beginning_with(cluster, follower), **PATIENT)
+        async with client, client.watch("async") as watch:
+            await client.get("async")
+            cluster.pause(follower)
+            async with asyncio.timeout(WAIT_S):
+                assert await client.get("async") is None
+                await client.put("async", "moved")
+                assert (await anext(watch)).text == "moved"
         assert len(asyncio.all_tasks()) <= 2, "the health checks end with the client"
 
     run(main())

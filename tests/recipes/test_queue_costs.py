@@ -106,6 +106,22 @@ def test_a_take_costs_the_same_however_many_tasks_wait(
     assert many.size_bytes < 32 * 30_000
 
 
+def test_a_take_costs_about_the_same_beside_busy_workers(client: Client, name: str) -> None:
+    def bytes_beside(others: int) -> int:
+        tasks = Tasks(client, f"{name}-{others:02}")
+        for number in range(200):
+            tasks.submit("", str(number))
+        with Session(client, 600) as session:
+            busy = [tasks.take(session, 0) for _ in range(others)]
+            with counted(client) as cost:
+                for _ in range(64):
+                    busy.append(tasks.take(session, 0))
+                    busy.pop(0).finish()
+        return cost.size_bytes
+
+    assert bytes_beside(40) < 2 * bytes_beside(0)
+
+
 def test_a_long_task_does_not_make_takes_read_the_pages_after_it(client: Client, name: str) -> None:
     """Their deleted keys would cost the member time, and appear in no count."""
     tasks = Tasks(client, name)

@@ -1,9 +1,13 @@
 """Task queues: attempts, delays, types, lost answers, and earlier releases in the same queue."""
 
+import asyncio
+import signal
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 from typing import Any
@@ -94,6 +98,7 @@ def test_a_task_that_kills_its_workers_has_failed(
         with Session(client) as dying:
             task = tasks.take(dying, 0)
             assert (task.task_id, task.attempt) == ("a", attempt)
+            client.revoke(dying.lease_id)
     assert drain(tasks, session) == ["b"]
     with pytest.raises(TaskFailed, match="attempt 2: the worker's session ended"):
         tasks.wait("a")
@@ -110,6 +115,164 @@ def test_giving_back_uses_no_attempt_and_cannot_block_the_queue(
     with tasks.take(session, 0) as task:
         assert (task.task_id, task.attempt) == ("a", 1)
     assert drain(tasks, session) == ["b", "a"]
+
+
+@pytest.mark.parametrize("attempts", [2, 5])
+def test_a_task_that_kills_its_process_fails_alone(
+    client: Client, name: str, clock: Clock, attempts: int
+) -> None:
+    """Each process takes all that it can, and dies before it finishes any if one is fatal."""
+    tasks, ids = Tasks(client, name, attempts=attempts, backoff_s=100), ["a", "fatal", "b", "c"]
+    for task_id in ids:
+        tasks.submit("", task_id)
+    crashes_ms: list[int] = []
+    for _ in range(30):
+        with Session(client, 60) as process:
+            held: list[Task] = []
+            with suppress(TimeoutError):
+                while True:
+                    held.append(tasks.take(process, 0))
+            if any(task.task_id == "fatal" for task in held):
+                client.revoke(process.lease_id)
+                crashes_ms.append(clock.ms)
+                continue
+            for task in held:
+                task.finish()
+        clock.ms += 0 if held else 200_000
+    assert list(map(tasks.status, ids)) == ["done", "failed", "done", "done"]
+    assert len(crashes_ms) == attempts
+    assert crashes_ms[-1] > crashes_ms[-2], "repeated crashes are backed off"
+
+
+def test_a_worker_of_a_long_queue_finds_the_tasks_of_a_dead_one(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name)
+    for number in range(100):
+        tasks.submit("", str(number))
+    with Session(client) as dying:
+        for _ in range(2):
+            Tasks(client, name).take(dying, 0)
+        for _ in range(70):
+            tasks.take(session, 0).finish()
+        client.revoke(dying.lease_id)
+    assert drain(tasks, session)[:3] == ["0", "1", "72"]
+
+
+@pytest.mark.parametrize(
+    ("error", "runs"),
+    [(SystemExit(2), 2), (SystemExit(0), 7), (asyncio.CancelledError(), 7), (None, 7)],
+)
+def test_repeats_are_bounded_and_backed_off_however_the_block_ends(
+    client: Client,
+    name: str,
+    session: Session,
+    clock: Clock,
+    error: BaseException | None,
+    runs: int,
+) -> None:
+    tasks, times_ms = Tasks(client, name, attempts=2), list[int]()
+    tasks.submit("", "a")
+    for _ in range(20):
+        try:
+            with suppress(SystemExit, asyncio.CancelledError), tasks.take(session, 0):
+                times_ms.append(clock.ms)
+                if error:
+                    raise error
+        except TimeoutError:
+            clock.ms += 600_000
+    assert (tasks.status("a"), len(times_ms)) == ("failed", runs)
+    assert len(set(times_ms)) >= max(runs - 2, 2)
+
+
+def exit_on_signal(number: int, frame: object) -> None:
+    del frame
+    sys.exit(128 + number)
+
+
+@pytest.mark.parametrize(
+    "handler", [signal.default_int_handler, exit_on_signal, partial(lambda *_: sys.exit(1))]
+)
+def test_a_stop_by_a_signal_never_fails_a_task(
+    client: Client, name: str, session: Session, handler: Any
+) -> None:
+    tasks = Tasks(client, name, attempts=1, backoff_s=0)
+    tasks.submit("", "a")
+    before = signal.signal(signal.SIGUSR1, handler)
+    try:
+        for _ in range(8):
+            with pytest.raises((SystemExit, KeyboardInterrupt)), tasks.take(session, WAIT_S):
+                signal.raise_signal(signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert tasks.take(session, WAIT_S).attempt == 1
+
+
+def test_closing_a_session_gives_its_tasks_back(
+    client: Client, name: str, session: Session
+) -> None:
+    tasks = Tasks(client, name, attempts=1)
+    tasks.submit("", "a")
+    with Session(client) as stopping:
+        task = tasks.take(stopping, 0)
+    with pytest.raises(NotHeld):
+        task.finish()
+    assert drain(tasks, session) == ["a"]
+
+
+def test_a_task_has_a_status_and_a_failure_has_its_traceback(
+    client: Client, name: str, session: Session, clock: Clock
+) -> None:
+    tasks = Tasks(client, name, attempts=1)
+    assert (tasks.cancel("a"), tasks.status("a")) == (False, "unknown")
+    tasks.submit("", "a", delay_s=1)
+    assert tasks.status("a") == "delayed"
+    clock.ms += 2000
+    assert tasks.status("a") == "waiting"
+    fail_next(tasks, session)
+    assert (tasks.cancel("a"), tasks.status("a")) == (False, "failed")
+    with pytest.raises(TaskFailed) as caught:
+        tasks.wait("a")
+    assert 'in fail_next\n    raise KeyError("poison")' in caught.value.traceback
+    assert [failed.traceback for failed in tasks.failed()] == [caught.value.traceback]
+    tasks.retry("a")
+    with tasks.take(session, 0) as task:
+        assert (tasks.cancel("a"), tasks.status("a")) == (False, "running")
+        task.finish()
+    assert (tasks.cancel("a"), tasks.status("a")) == (False, "done")
+
+
+@pytest.mark.parametrize("state", ["waiting", "delayed", "pausing"])
+def test_a_cancelled_task_does_not_run_and_frees_its_id(
+    client: Client, name: str, session: Session, clock: Clock, state: str
+) -> None:
+    tasks = Tasks(client, name)
+    tasks.submit("old", "a", delay_s=state == "delayed")
+    if state == "pausing":
+        fail_next(tasks, session)
+    waiting = beside(tasks.wait, "a", WAIT_S)
+    assert [tasks.cancel("a"), tasks.cancel("a"), tasks.status("a")] == [True, True, "cancelled"]
+    with pytest.raises(TaskFailed, match="task a was cancelled"):
+        waiting.result(WAIT_S)
+    assert (tasks.size(), list(tasks.failed())) == ((0, 0), [])
+    assert tasks.submit("new", "a", delay_s=60)
+    clock.ms += 30_000
+    assert (drain(tasks, session), tasks.status("a")) == ([], "delayed")
+    clock.ms += 31_000
+    assert tasks.take(session, 0).content == b"new"
+
+
+def test_busy_workers_remove_the_entry_of_a_cancelled_task(
+    client: Client, name: str, session: Session
+) -> None:
+    """It would keep the head of the index from moving."""
+    tasks = Tasks(client, name)
+    for number in range(20):
+        tasks.submit("", str(number))
+    tasks.cancel("1")
+    for _ in range(5):
+        tasks.take(session, 0).finish()
+    assert len(keys(client, f"{name}/waiting/")) == 14
 
 
 def test_delayed_tasks_join_the_queue_at_their_time(
@@ -223,6 +386,7 @@ def test_order_holds_across_pages_and_past_long_tasks(
             assert task.task_id == task_id
             if number % 50:
                 task.finish()
+        client.revoke(slow.lease_id)
     assert drain(Tasks(client, name), session) == ids[::50]
     assert keys(client, f"{name}/waiting/") == []
 
@@ -524,6 +688,40 @@ def test_an_earlier_release_shares_a_queue(
         (kv.value, 1) for kv in done
     ]
     assert (len(done), tasks.size()) == (121, (0, 0))
+
+
+PREVIOUS = """
+import sys, corum
+from corum.recipes import Session, TaskFailed, Tasks
+with corum.Client(sys.argv[1], timeout_s=60) as client, Session(client) as session:
+    tasks = Tasks(client, sys.argv[2])
+    print([failed.task_id for failed in tasks.failed()])
+    try:
+        tasks.wait("cancelled", 60)
+    except TaskFailed:
+        for _ in range(2):
+            task = tasks.take(session, 60)
+            print(task.task_id, task.attempt)
+"""
+
+
+@pytest.mark.long  # it needs a build of that release
+def test_release_0_5_reads_what_crashes_interruptions_and_cancellations_leave(
+    client: Client, endpoint: str, name: str, session: Session
+) -> None:
+    python, tasks = Path(released("3d75fce").argv[0]).with_name("python"), Tasks(client, name)
+    tasks.submit("", "failed", attempts=1)
+    fail_next(tasks, session)
+    for task_id in ("crashed", "interrupted", "cancelled"):
+        tasks.submit("", task_id)
+    with Session(client) as dying:
+        tasks.take(dying, 0)
+        tasks.take(session, 0).give_back()
+        client.revoke(dying.lease_id)
+    tasks.cancel("cancelled")
+    said = subprocess.check_output([python, "-c", PREVIOUS, endpoint, name], text=True)
+    assert said.splitlines() == ["['failed']", "crashed 2", "interrupted 1"]
+    assert drain(tasks, session) == ["crashed", "interrupted"]
 
 
 @pytest.mark.parametrize("key", ["waiting/ann", "until/today/1", "head", "alarm"])

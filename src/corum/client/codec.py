@@ -156,7 +156,8 @@ def _closest(found: Any, union: Any) -> Any:
             kept = stored
         return len(stored - kept), len(kept - stored)
 
-    best, second = sorted(fitting, key=distance)[:2]
+    # Many words are also valid base64, so text goes before bytes.
+    best, second = sorted(fitting, key=lambda read: (distance(read), count_bytes(read)))[:2]
     are_records = found.__class__ is dict and dict not in (best.__class__, second.__class__)
     if are_records and distance(best) == distance(second) and best != second:
         raise ValueError(
@@ -164,6 +165,20 @@ def _closest(found: Any, union: Any) -> Any:
             'tell them apart with a field such as `kind: Literal["paid"] = "paid"`'
         )
     return best
+
+
+def count_bytes(content: Any) -> int:
+    """Return how many of the values in `content` are bytes."""
+    kind: Any = content.__class__
+    if dataclasses.is_dataclass(kind):
+        return sum(
+            count_bytes(getattr(content, field.name, None)) for field in dataclasses.fields(kind)
+        )
+    if issubclass(kind, Mapping):
+        return sum(map(count_bytes, content.values()))
+    if issubclass(kind, list | tuple | set | frozenset):
+        return sum(map(count_bytes, content))
+    return issubclass(kind, bytes | bytearray | memoryview)
 
 
 def _leaves(found: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:

@@ -26,7 +26,7 @@ from corum.recipes.errors import (
 )
 from corum.recipes.range_state import Change
 from corum.recipes.stm_sets import Isolation
-from corum.recipes.task_values import FailedTask
+from corum.recipes.task_values import FailedTask, TaskStatus
 
 if TYPE_CHECKING:
     from corum.recipes._async.barriers import AsyncBarrier, AsyncDoubleBarrier
@@ -125,6 +125,7 @@ __all__ = [
     "Standing",
     "Task",
     "TaskFailed",
+    "TaskStatus",
     "Tasks",
     "TooMany",
     "Transaction",

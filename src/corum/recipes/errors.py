@@ -20,7 +20,10 @@ class AlreadyThere(RecipeError):
 
 
 class TaskFailed(RecipeError):
-    """The task has used up its attempts, and has no result."""
+    """The task has used up its attempts or was cancelled, and has no result."""
+
+    traceback = ""
+    """The worker's traceback, if an exception ended the last attempt."""
 
 
 class TooMany(RecipeError):

@@ -17,9 +17,10 @@ A take therefore reads none of these ranges, but an index that is cut into small
     workers/<lease>.<n>   one for each concurrent caller of `take`; names the task that it has
     adopted               written with entries for tasks that earlier releases submitted
 
-A delayed task has `delayed/<id>`, and a claim without a lease that keeps earlier releases away. A
-task without attempts left has `failed/<id>` (its content) and `errors/<id>`. These two count only
-while the id is `unused`, because earlier releases submit without looking at them.
+A delayed task has `delayed/<id>` (its time), and a claim without a lease that keeps earlier
+releases away. A task without attempts left has `failed/<id>` (its content) and `errors/<id>`, and a
+cancelled one only the latter. These two count only while the id is `unused`, because earlier
+releases submit without looking at them.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ from corum.client.errors import RecipeError
 from corum.client.requests import Bytes, delete, put, to_bytes, txn, value, version
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from corum.client.requests import Condition, Operation
     from corum.client.results import KeyValue
 
@@ -75,7 +78,9 @@ class TaskKeys:
         try:
             place, ident = kv.key[len(self.all) :].split(b"/", 2)[1:]
             created, attempts, limit = map(int, kv.value.split())
-            return Entry(ident, created or kv.mod_revision, attempts, limit, int(place), kv)
+            is_open = b"+" in kv.value or (kv.version == 2 and attempts > 0)  # claimed by 0.5.0
+            created, interruptions = created or kv.mod_revision, kv.value.count(b"\t")
+            return Entry(ident, created, attempts, limit, int(place), kv, is_open, interruptions)
         except ValueError:
             raise foreign(kv) from None
 
@@ -108,9 +113,26 @@ class Entry(NamedTuple):
     limit: int = 0  # of attempts; 0 leaves it to the worker
     place: int = 0  # the page, or the time in ms
     kv: KeyValue | None = None  # as it was read
+    is_open: bool = False  # the last attempt has not ended: it runs, or its worker has died
+    interruptions: int = 0  # runs that used no attempt
 
     def encoded(self) -> bytes:
-        return b"%d %d %d" % (self.created, self.attempts, self.limit)
+        """Release 0.5.0 accepts only three numbers. It passes over a plus sign, and over tabs."""
+        sign, tabs = b"+" * self.is_open, b"\t" * self.interruptions
+        return b"%d %b%d %d%b" % (self.created, sign, self.attempts, self.limit, tabs)
+
+    @property
+    def is_untouched(self) -> bool:
+        """Whether no worker has claimed the task at this place."""
+        return self.kv is not None and self.kv.version == 1
+
+    def is_suspect(self, workers_limit: int) -> bool:
+        """Whether this unclaimed task may kill its worker, and must not run beside another such.
+
+        Most crashes have other causes, so the first counts only if a single attempt is left.
+        """
+        limit = self.limit or workers_limit
+        return self.is_open and min(2, limit - 1) <= self.attempts < limit
 
     @property
     def order(self) -> tuple[int, int, int]:
@@ -159,7 +181,7 @@ def task_of(worker: KeyValue) -> bytes | None:
 
 
 class Front:
-    """The first entries of a queue and all its workers, at one revision."""
+    """The first entries of a queue and its workers, at one revision."""
 
     def __init__(
         self,
@@ -170,7 +192,10 @@ class Front:
         workers: tuple[KeyValue, ...],
         entries: list[Entry],
         end: int,
+        is_wanted: Callable[[Entry], bool],
     ) -> None:
+        self.is_wanted = is_wanted
+        self.unread: tuple[int, ...] = ()  # held pages
         self.revision = revision
         self.head = Head.decoded(head)
         self.head_revision = head.mod_revision if head else 0
@@ -182,7 +207,9 @@ class Front:
         self.entries = sorted(entries, key=lambda entry: entry.order)
         self.end = end  # the first page that was not read
         taken = set(map(task_of, workers))
-        self.free = [entry for entry in self.entries if entry.ident not in taken]
+        self.free = [
+            entry for entry in self.entries if entry.ident not in taken and is_wanted(entry)
+        ]
         """The entries that seem unclaimed. Workers of earlier releases leave no trace here."""
 
     def rank(self, key: bytes) -> int:
@@ -200,5 +227,7 @@ class Front:
         """Return the head without the pages that have become empty."""
         unclaimed = [entry.place for entry in self.free if entry.place >= self.head.front]
         front = min(self.end, self.tail.page, *unclaimed[:1])
-        held = sorted({entry.place for entry in self.entries if entry.place < front})
+        held = sorted(
+            {entry.place for entry in self.entries if entry.place < front}.union(self.unread)
+        )
         return Head(front, self.head.search_at, tuple(held))

@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from dataclasses import fields, is_dataclass
+import signal
 from datetime import UTC, datetime
-from typing import Any
+from enum import StrEnum, auto
+from itertools import pairwise
+from traceback import format_exception, walk_tb
+from typing import Any, cast
 
 from corum.client.requests import to_bytes
 from corum.common.values import value
 
 ERROR_CHARS_MAX = 2_000
+TRACEBACK_CHARS_MAX = 8_000  # of its end
+
+
+class TaskStatus(StrEnum):
+    """The state of a task. Each member equals its name in lower case."""
+
+    DELAYED = auto()
+    WAITING = auto()
+    RUNNING = auto()
+    DONE = auto()
+    FAILED = auto()
+    CANCELLED = auto()
+    UNKNOWN = auto()
 
 
 @value
@@ -23,30 +38,20 @@ class FailedTask:
     attempts: int
     error: str
     failed_at: datetime
+    traceback: str = ""
 
 
 def encoded(content: Any, kind: Any) -> bytes:
     """Encode a content or a result. Raises TypeError or ValueError if it is no `kind`."""
     if kind is bytes:
         return to_bytes(content)
-    from corum.client.codec import to_json
+    from corum.client.codec import count_bytes, to_json
 
     data = to_bytes(to_json(content))
     read = decoded(data, kind)  # the sender can correct a mistake, and the reader cannot
-    if _count_bytes(read) != _count_bytes(content):  # JSON has only text for both
+    if count_bytes(read) != count_bytes(content):  # JSON has only text for both
         raise ValueError(f"the value has bytes where {kind} has text, or text where it has bytes")
     return data
-
-
-def _count_bytes(content: Any) -> int:
-    kind: Any = content.__class__
-    if is_dataclass(kind):
-        return sum(_count_bytes(getattr(content, field.name)) for field in fields(kind))
-    if issubclass(kind, Mapping):
-        return sum(map(_count_bytes, content.values()))
-    if issubclass(kind, list | tuple | set | frozenset):
-        return sum(map(_count_bytes, content))
-    return issubclass(kind, bytes | bytearray | memoryview)
 
 
 def decoded(data: bytes, kind: Any) -> Any:
@@ -61,9 +66,26 @@ def decoded(data: bytes, kind: Any) -> Any:
 def failure_record(error: BaseException | str, attempts: int, limit: int) -> str:
     text = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
     now = datetime.now(UTC).isoformat(timespec="seconds")
-    return json.dumps(
-        {"attempts": attempts, "error": text[:ERROR_CHARS_MAX], "at": now, "limit": limit}
-    )
+    record = {"attempts": attempts, "error": text[:ERROR_CHARS_MAX], "at": now, "limit": limit}
+    if not isinstance(error, str):
+        record["traceback"] = "".join(format_exception(error))[-TRACEBACK_CHARS_MAX:]
+    return json.dumps(record)
+
+
+def is_stop_signal(error: BaseException) -> bool:
+    """Whether this is Ctrl-C, or a call of `sys.exit` by a signal handler."""
+    if not isinstance(error, SystemExit):
+        return isinstance(error, KeyboardInterrupt)
+    handlers = [getattr(signal.getsignal(number), "__code__", None) for number in signal.Signals]
+    for (outer, _), (inner, _) in pairwise(walk_tb(error.__traceback__)):
+        # A handler that is wrapped, or has replaced itself, is known by its argument `frame`.
+        for local in inner.f_locals.values():
+            arguments = cast("tuple[object, ...]", local if type(local) is tuple else (local,))
+            if any(argument is outer for argument in arguments):
+                return True
+        if inner.f_code in handlers:
+            return True
+    return False
 
 
 def own_limit(record: bytes) -> int:
@@ -74,4 +96,5 @@ def own_limit(record: bytes) -> int:
 def failed_task(ident: bytes, content: bytes, record: bytes) -> FailedTask:
     found = json.loads(record)
     failed_at = datetime.fromisoformat(found["at"])
-    return FailedTask(ident.decode(), content, found["attempts"], found["error"], failed_at)
+    error, traceback = found["error"], found.get("traceback", "")
+    return FailedTask(ident.decode(), content, found["attempts"], error, failed_at, traceback)

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from corum.client._async.keys import AsyncKeys
     from corum.client._async.leases import AsyncLease
+    from corum.client._async.runtime import Work
     from corum.client._async.session import Session
     from corum.client._async.watch import AsyncWatch
     from corum.client.requests import Bytes
@@ -79,6 +80,8 @@ class Tenure:
         self._unfinished: dict[object, Repair] = {}  # see `unless_closed`
         self._shared: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
         self._is_sweeping = False
+        self.before_revoking: dict[object, Work] = {}
+        """Runs in `aclose`, so that others can tell an orderly end from a crash."""
         client.session.part(Tenures).add(self)
         lease.when_abandoned = self.end
         lease.keep_alive(self.end)
@@ -128,10 +131,15 @@ class Tenure:
         """
         await self.end()
         try:
+            for work in list(self.before_revoking.values()):
+                if not (self.lease.lost or self._owed):  # an outage delays the close only once
+                    await work()
             await graced(self.lease.revoke)
         except BaseException:
             self.revoke_later()
             raise
+        finally:
+            self.before_revoking.clear()
 
     def revoke_later(self) -> None:
         """Revoke the lease of a tenure that is over, in the background."""

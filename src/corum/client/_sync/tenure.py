@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
     from corum.client._sync.keys import Keys
     from corum.client._sync.leases import Lease
+    from corum.client._sync.runtime import Work
     from corum.client._sync.session import Session
     from corum.client._sync.watch import Watch
     from corum.client.requests import Bytes
@@ -80,6 +81,8 @@ class Tenure:
         self._unfinished: dict[object, Repair] = {}  # see `unless_closed`
         self._shared: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
         self._is_sweeping = False
+        self.before_revoking: dict[object, Work] = {}
+        """Runs in `close`, so that others can tell an orderly end from a crash."""
         client.session.part(Tenures).add(self)
         lease.when_abandoned = self.end
         lease.keep_alive(self.end)
@@ -127,10 +130,15 @@ class Tenure:
         """
         self.end()
         try:
+            for work in list(self.before_revoking.values()):
+                if not (self.lease.lost or self._owed):  # an outage delays the close only once
+                    work()
             graced(self.lease.revoke)
         except BaseException:
             self.revoke_later()
             raise
+        finally:
+            self.before_revoking.clear()
 
     def revoke_later(self) -> None:
         """Revoke the lease of a tenure that is over, in the background."""

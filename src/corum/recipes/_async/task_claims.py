@@ -14,11 +14,12 @@ from contextlib import suppress
 from itertools import count
 from time import time_ns
 from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from corum.client._async.runtime import graced
 from corum.client._async.tenure import retrying
 from corum.client.errors import SessionExpired
+from corum.client.forks import Guard
 from corum.client.options import DEFAULT
 from corum.client.requests import (
     create_revision,
@@ -38,6 +39,7 @@ from corum.recipes.task_keys import Entry, task_of
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from corum.client._async.runtime import Work
     from corum.client._async.tenure import Tenure
     from corum.client.deadline import Deadline
     from corum.client.requests import Operation
@@ -47,6 +49,9 @@ if TYPE_CHECKING:
 
 CANDIDATES_MAX = 24  # each is a nested transaction, which uses 4 of etcd's 128 operations
 _in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
+_quarantine: WeakSet[AsyncClaim] = WeakSet()
+"""The claim on the one suspect task that this process may run (`Entry.is_suspect`)."""
+_quarantine_guard = Guard()
 
 
 class AsyncClaim:
@@ -56,7 +61,7 @@ class AsyncClaim:
         is_alike = own.session.options.namespace == index.client.session.options.namespace
         self.client = own if is_alike else index.client
         self._tenure = tenure = session.tenure
-        self._keys = keys
+        self._keys, self._index = keys, index
         self._mark = b"%x/%d" % (tenure.lease.lease_id, time_ns())
         self._in_use, self._token = _in_use.setdefault(tenure, {}), object()
         names = (b"%b%x.%d" % (keys.workers, tenure.lease.lease_id, n) for n in count())
@@ -72,7 +77,29 @@ class AsyncClaim:
     def close(self) -> None:
         """Free the worker's key for another claim, unless this one still needs it."""
         if not (self.fence or self._is_leaving) and self._in_use.get(self.worker) is self._token:
-            del self._in_use[self.worker]
+            self._tenure.before_revoking.pop(self, None)
+            self.leave_quarantine()
+            self._in_use.pop(self.worker, None)
+
+    def before_session_closes(self, leave: Work) -> None:
+        self._tenure.before_revoking[self] = leave
+
+    @property
+    def is_quarantine_taken(self) -> bool:
+        with _quarantine_guard:
+            return any(not claim._tenure.is_over for claim in list(_quarantine))
+
+    def enter_quarantine(self) -> bool:
+        with _quarantine_guard:
+            if not self.is_quarantine_taken:
+                _quarantine.add(self)
+            return self in _quarantine
+
+    def leave_quarantine(self) -> None:
+        if self in _quarantine:
+            with _quarantine_guard:
+                _quarantine.discard(self)
+            self._index.glances_until_s = 0  # the next suspect may wait in a held page
 
     async def announce(self, deadline: Deadline) -> None:
         """Create the worker's key, which gives it a rank among the idle workers."""
@@ -122,7 +149,8 @@ class AsyncClaim:
         changes.append(self._note(self._mark + b" " + entry.ident))
         if entry.kv:  # the attempt is counted now, because it may kill the worker
             is_free.append(mod_revision(entry.kv.key) == entry.kv.mod_revision)
-            changes.append(put(entry.kv.key, entry._replace(attempts=entry.attempts + 1).encoded()))
+            begun = entry._replace(attempts=entry.attempts + 1, is_open=True)
+            changes.append(put(entry.kv.key, begun.encoded()))
         return txn(is_free, changes, otherwise)
 
     def _note(self, state: bytes) -> Operation:
@@ -136,7 +164,7 @@ class AsyncClaim:
             raise SessionExpired("the session has ended") from None
 
     def _recognise(self, worker: KeyValue | None, entries: Sequence[Entry]) -> int:
-        """If the worker's key shows this claim, note its entry and return its revision."""
+        """Set `entry` to the candidate that was claimed. Returns the claim's revision, or 0."""
         if worker is None or not worker.value.startswith(self._mark + b" "):
             return 0
         # Of two entries with one id, the older belongs to a task that has ended.
@@ -199,7 +227,8 @@ class AsyncClaim:
         entry = self.entry
         if entry.kv is None:
             return []
-        if entry.kv.version == 1:
+        if entry.is_untouched:
+            self._index.glances_until_s = 0
             return [put(entry.kv.key, entry.encoded())]
         return self.out_of_line() + self._keys.postpone(entry, now_ms())
 

@@ -13,7 +13,7 @@ from corum.client.results import RangeResult
 from corum.recipes.task_keys import PAGE_APPENDS, Entry, Front, Head, Tail, TaskKeys
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from corum.client._sync.client import Client
     from corum.client.deadline import Deadline
@@ -26,10 +26,12 @@ READS_MAX = 96
 SMALL_ENTRIES = 4  # a larger addition ends its page
 DUE_ENTRIES_MAX = 1_024  # moved to the line by one take
 SOON_MS = 10_000
-TAIL_FRESH_S = 1.0  # an older guess is checked by a read, because a wrong one costs a write
+TAIL_FRESH_S = 1.0  # read the queue's tail again after this time: a wrong guess costs a write
 SEARCH_PAGE_KEYS = 10_000
 SEARCH_PAUSE_PAGES = 4
 SHORT_ENTRIES = 256
+GLANCES_S = 5.0  # how long busy workers go without a look at the tasks that others have
+RIVALS_DECAY = 0.9
 
 
 def now_ms() -> int:
@@ -59,12 +61,18 @@ class TaskIndex:
         self._tail = Tail(0, 0)
         self._tail_fresh_until_s = 0.0
         self._get_tail = [get(keys.appends), get(keys.batches)]
-        self._get_state = [get(keys.head), get(keys.alarm), get(keys.workers, prefix=True)]
+        self._get_state = [*self._get_tail, get(keys.head), get(keys.alarm)]
         self.is_misleading = False
         """Whether claims have to be read one by one, since the workers' keys do not show all."""
         self.next_search_s = 0.0
         """When an idle worker may search for tasks without an entry again."""
         self._searched_revision = 0
+        self.glances_until_s = 0.0
+        """Until when `glance` may stand in for `front`."""
+        self.rivals = 0.0
+        """The most entries that other workers have lately taken between a read and its claim."""
+        self._workers = 0
+        self._passed: tuple[Entry | None, int] = None, 0  # a refused candidate, and the revision
 
     def read(self, reads: Sequence[Operation], deadline: Deadline) -> list[RangeResult]:
         found: list[RangeResult] = []
@@ -74,24 +82,79 @@ class TaskIndex:
 
     # The front -------------------------------------------------------------------------------
 
-    def front(self, deadline: Deadline) -> Front:
+    def glance(
+        self, worker: bytes, wanted: int, is_wanted: Callable[[Entry], bool], deadline: Deadline
+    ) -> Front | None:
+        """Read `wanted` free entries of a long queue, at a cost that other workers do not raise.
+
+        It misses abandoned tasks, and has no ranks. Returns None if `front` is needed for those.
+        """
+
+        def is_free(entry: Entry) -> bool:
+            return (entry.is_untouched or not entry.attempts) and is_wanted(entry)
+
+        keys = self.keys
+        while monotonic() < self.glances_until_s and not self.is_misleading:
+            first = self._head.front
+            end = first + 2 + (self.rivals > 2)  # they may have moved the head
+            reads = [*self._get_state, get(keys.workers, prefix=True, count_only=True)]
+            reads += [get(worker), get(keys.page(first), keys.page(end))]
+            done = send(self.client, reads, deadline)
+            appends, batches, head, alarm, workers, own, found = ranges(done)
+            tail, revision = self._note_tail(appends, batches), done.header.revision
+            entries = [keys.entry(kv) for kv in found]
+            front = Front(revision, only(head), only(alarm), tail, own.kvs, entries, end, is_free)
+            front.unread = tuple(page for page in front.head.held if page < first)
+            self._note_front(front)
+            is_due = front.alarm is not None and int(front.alarm.value) <= now_ms()
+            has_chores = is_due or self.is_misleading or front.head.front >= front.head.search_at
+            if has_chores or workers.count < self._workers:  # one may have died with a task
+                break
+            self._workers = workers.count
+            if first <= front.head.front < end and len(front.free) >= wanted:
+                return front
+            if front.head.front == first:
+                break
+        return None
+
+    def note_claim(self, refused: Sequence[Entry], revision: int) -> None:
+        """Learn from the candidates that a claim has found taken."""
+        self.rivals = max(len(refused), self.rivals * RIVALS_DECAY)
+        if refused and revision:
+            self._passed = refused[0], revision
+
+    def _note_front(self, front: Front) -> None:
+        self._head, (passed, revision) = front.head, self._passed
+        if front.revision >= revision and passed in front.free[:1]:  # such as a cancelled task
+            self.is_misleading = True
+
+    def front(self, is_wanted: Callable[[Entry], bool], deadline: Deadline) -> Front:
         """Read enough pages to have a free entry for every worker, or all pages."""
         keys, pages = self.keys, 2
         while True:
             guess = self._head
             end, step = guess.front + pages, len(guess.held) // (READS_MAX - 6) + 1
             groups = [guess.held[at : at + step] for at in range(0, len(guess.held), step)]
-            reads = [*self._get_tail, *self._get_state, get(keys.page(guess.front), keys.page(end))]
+            reads = [*self._get_state, get(keys.workers, prefix=True)]
+            reads.append(get(keys.page(guess.front), keys.page(end)))
             reads += [get(keys.page(group[0]), keys.page(group[-1] + 1)) for group in groups]
             done = send(self.client, reads, deadline)
             appends, batches, head, alarm, workers, *found = ranges(done)
             entries = [keys.entry(kv) for page in found for kv in page]
             tail, revision = self._note_tail(appends, batches), done.header.revision
-            front = Front(revision, only(head), only(alarm), tail, workers.kvs, entries, end)
-            self._head = front.head
+            front = Front(
+                revision, only(head), only(alarm), tail, workers.kvs, entries, end, is_wanted
+            )
+            self._note_front(front)
             if front.head.front != guess.front or not set(front.head.held) <= set(guess.held):
                 continue
             if end > tail.page or len(front.free) > len(front.workers):
+                is_long = len(front.free) > len(front.workers) + 1
+                is_plain = all(
+                    entry.is_untouched and entry.place >= guess.front for entry in front.free
+                )
+                self.glances_until_s = monotonic() + GLANCES_S if is_long and is_plain else 0
+                self._workers = len(front.workers)
                 return front
             pages *= 2
 
@@ -111,7 +174,7 @@ class TaskIndex:
         for entry, todo, claim in zip(front.entries, found[::2], found[1::2], strict=True):
             if not todo.kvs or todo.kvs[0].create_revision != entry.created:
                 stale.append(entry)
-            elif not claim.kvs:
+            elif not claim.kvs and front.is_wanted(entry):
                 free.append(entry)
         self.is_misleading = free != front.free
         front.free = free
@@ -198,12 +261,19 @@ class TaskIndex:
             passed = mod_revision(keys.at(begin_ms), end if next_ms is None else keys.at(next_ms))
             is_same = [mod_revision(keys.alarm) == revision, passed < due.header.revision + 1]
             changes = [delete(kv.key) for kv in due.kvs[at:stop]]
-            changes += [keys.end_delay(entry.ident) for entry in entries[at:stop]]
+            current = self._unless_replaced(entries[at:stop], deadline)
+            changes += [keys.end_delay(entry.ident) for entry in current]
             changes += [put(keys.alarm, b"%016d" % next_ms) if next_ms else delete(keys.alarm)]
-            revision = self.append(is_same, changes, entries[at:stop], deadline)
+            revision = self.append(is_same, changes, current, deadline)
             if not revision or next_ms is None or deadline.left_s() == 0:
                 return
             begin_ms = next_ms
+
+    def _unless_replaced(self, entries: list[Entry], deadline: Deadline) -> list[Entry]:
+        """Leave out entries of cancelled tasks whose ids are in use again."""
+        reads = [get(self.keys.todo + entry.ident, keys_only=True) for entry in entries]
+        pairs = zip(entries, map(only, self.read(reads, deadline)), strict=True)
+        return [entry for entry, todo in pairs if not todo or todo.create_revision == entry.created]
 
     def search_in_turn(self, front: Front, deadline: Deadline) -> None:
         """Search once for each pass through the line, which adds a constant cost to a task."""

@@ -25,15 +25,19 @@ if TYPE_CHECKING:
     from corum.client.results import Event
     from corum.recipes._sync.session import Session
     from corum.recipes._sync.task_index import TaskIndex
-    from corum.recipes.task_keys import Front
+    from corum.recipes.task_keys import Entry, Front
 
 PATIENCE_S = 0.05  # for each worker of a better rank
 PATIENCE_MAX_S = 2.0
+GLANCES_MAX = 3  # claims in vain, before a take reads the other workers
 CLAIMS_POLL_S = 1.0  # the watch misses the end of a claim that has no key below `workers/`
 
 
 class Taking:
-    def __init__(self, index: TaskIndex, session: Session, deadline: Deadline) -> None:
+    def __init__(
+        self, index: TaskIndex, session: Session, attempts: int, deadline: Deadline
+    ) -> None:
+        self._attempts = attempts
         self._index = index
         self._keys = index.keys
         self._session = session
@@ -73,13 +77,21 @@ class Taking:
     def _step(self) -> None:
         index, deadline = self._index, self._deadline
         is_last = deadline.left_s() == 0
-        front = index.front(deadline)
+        if self._watch is None and self._misses < GLANCES_MAX:
+            wanted = self._wanted(0)
+            if front := index.glance(self._claim.worker, wanted, self._is_wanted, deadline):
+                self._acquire(front, front.free[:wanted])
+                return
+        front = index.front(self._is_wanted, deadline)
         self._rank, self._wake_s = 0 if is_last else front.rank(self._claim.worker), inf
         if retrying(lambda: self._tidy(front), deadline):
             return
         free = front.free
         if len(free) > self._rank or (free and self._is_turn("claim", free[0])):
-            self._acquire(front)
+            wanted = self._wanted(sum(task_of(worker) is None for worker in front.workers))
+            skipped = self._rank // CANDIDATES_MAX * CANDIDATES_MAX  # for workers of better ranks
+            if not self._acquire(front, free[skipped : skipped + wanted] or free[:wanted]):
+                index.is_misleading = True
         elif free or not retrying(lambda: self._search(front, is_last=is_last), deadline):
             if is_last:
                 raise deadline.passed()
@@ -128,15 +140,28 @@ class Taking:
                 return True
         return False
 
-    def _acquire(self, front: Front) -> None:
-        # Each other worker may take a candidate first. Those beyond one list's length skip a list.
-        wanted = min((len(front.workers) + 1) << self._misses, CANDIDATES_MAX)
-        skipped = self._rank // CANDIDATES_MAX * CANDIDATES_MAX
-        entries = front.free[skipped : skipped + wanted] or front.free[:wanted]
-        seen, advance = front.revision_of(self._claim.worker), self._index.advance(front)
-        if not self._claim.acquire(entries, seen, advance, self._deadline):
+    def _is_wanted(self, entry: Entry) -> bool:
+        return not (entry.is_suspect(self._attempts) and self._claim.is_quarantine_taken)
+
+    def _wanted(self, idle_workers: int) -> int:
+        """Return how many candidates a claim needs, since others may take some of them first."""
+        rivals = max(idle_workers, round(1.25 * self._index.rivals))
+        return min((rivals + 1) << self._misses, CANDIDATES_MAX)
+
+    def _acquire(self, front: Front, entries: list[Entry]) -> bool:
+        claim, index = self._claim, self._index
+        plain = [entry for entry in entries if not entry.is_suspect(self._attempts)]
+        if len(plain) < len(entries) and not claim.enter_quarantine():
+            entries = plain
+        seen = front.revision_of(claim.worker)
+        if claim.acquire(entries, seen, index.advance(front), self._deadline):
+            entries = entries[: entries.index(claim.entry)]
+        else:
             self._misses = min(self._misses + 1, 5)
-            self._index.is_misleading = True
+        if not (claim.fence and claim.entry.is_suspect(self._attempts)):
+            claim.leave_quarantine()
+        index.note_claim(entries, claim.fence)
+        return bool(claim.fence)
 
     def _search(self, front: Front, *, is_last: bool) -> bool:
         """Look once for tasks that earlier releases submitted before the watch began."""

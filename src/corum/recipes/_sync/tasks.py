@@ -8,6 +8,7 @@ and `task_claims` holds it.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from math import ceil, isfinite
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, overload
@@ -16,26 +17,37 @@ from corum.client._sync.tenure import retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.options import seconds
-from corum.client.requests import create_revision, delete, get, mod_revision, put, to_bytes, version
+from corum.client.requests import (
+    create_revision,
+    delete,
+    get,
+    mod_revision,
+    put,
+    to_bytes,
+    txn,
+    version,
+)
 from corum.common.values import Seconds
 from corum.errors import LEASE_NOT_FOUND
 from corum.recipes._sync.task_claims import Claim
-from corum.recipes._sync.task_index import TaskIndex, now_ms, only
+from corum.recipes._sync.task_index import TaskIndex, now_ms, only, ranges
 from corum.recipes._sync.task_taking import Taking
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.errors import NotHeld, TaskFailed
 from corum.recipes.task_keys import DELAYED, Entry, TaskKeys
 from corum.recipes.task_values import (
     FailedTask,
+    TaskStatus,
     decoded,
     encoded,
     failed_task,
     failure_record,
+    is_stop_signal,
     own_limit,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from typing_extensions import TypeForm, TypeVar
 
@@ -52,6 +64,8 @@ else:  # `typing` has defaults from Python 3.13 on
     C, R = TypeVar("C"), TypeVar("R")
 
 FINISH_S = 20  # how long `finish` tries other members, since giving up repeats the work
+INTERRUPTIONS_MAX = 5  # further ones use attempts, because the task itself may cause them
+INTERRUPTIONS_UNPAUSED = 2
 WAIT_MAX_S = 100 * 365 * 86_400
 
 
@@ -66,6 +80,18 @@ def _attempts(given: int) -> int:
     if given < 1:
         raise ValueError(f"attempts must be at least 1, not {given}")
     return given
+
+
+def _error_of(failed: FailedTask) -> TaskFailed:
+    if not failed.attempts:
+        return TaskFailed(f"task {failed.task_id} was cancelled")
+    error = TaskFailed(
+        f"task {failed.task_id} has failed in attempt {failed.attempts}: {failed.error}"
+    )
+    if failed.traceback:
+        error.traceback = failed.traceback
+        error.add_note(f"In the worker:\n{failed.traceback}")
+    return error
 
 
 class Tasks(Generic[C, R]):
@@ -131,8 +157,9 @@ class Tasks(Generic[C, R]):
         absent = [*keys.unused(ident), version(keys.failed + ident) == 0]
         changes = [put(keys.todo + ident, encoded(content, self._content))]
         if delay_ms := ceil(1000 * _duration_s("delay_s", delay_s)):
-            changes += [put(keys.claims + ident, DELAYED), put(keys.delayed + ident)]
-            changes += keys.postpone(entry, now_ms() + 1 + delay_ms)
+            due_ms = now_ms() + 1 + delay_ms
+            changes += [put(keys.claims + ident, DELAYED), put(keys.delayed + ident, str(due_ms))]
+            changes += keys.postpone(entry, due_ms)
             return (self.client.txn(absent, changes)).succeeded
         if not any(index.tail(deadline)):  # tasks of an earlier release go first
             with suppress(Compacted):
@@ -155,33 +182,80 @@ class Tasks(Generic[C, R]):
             if done.kvs:
                 return decoded(done.kvs[0].value, self._result)
             if errors.kvs and not todo.count:
-                failed = failed_task(ident, b"", errors.kvs[0].value)
-                raise TaskFailed(
-                    f"task {task_id} has failed in attempt {failed.attempts}: {failed.error}"
-                )
+                raise _error_of(failed_task(ident, b"", errors.kvs[0].value))
             after = revision or done.header.revision
             ends = wait_change(self.client, keys.todo + ident, after, deadline, puts=False)
             revision = ends[0].kv.mod_revision if ends else 0  # the result may be gone by now
 
+    def status(self, task_id: str) -> TaskStatus:
+        """Return the state of a task. In the pause after a failure, it is "waiting"."""
+        keys, ident = self._keys, to_bytes(task_id)
+        prefixes = keys.todo, keys.done, keys.failed, keys.errors
+        reads = [get(keys.claims + ident), get(keys.delayed + ident)]
+        reads += [get(prefix + ident, count_only=True) for prefix in prefixes]
+        claim, delayed, todo, done, failed, errors = self._index.read(reads, Deadline(None))
+        if todo.count and claim.kvs:
+            if claim.kvs[0].value != DELAYED:
+                return TaskStatus.RUNNING
+            is_due = any(kv.value.isdigit() and int(kv.value) <= now_ms() for kv in delayed)
+            return TaskStatus.WAITING if is_due else TaskStatus.DELAYED
+        if todo.count or done.count:
+            return TaskStatus.WAITING if todo.count else TaskStatus.DONE
+        if errors.count:
+            return TaskStatus.FAILED if failed.count else TaskStatus.CANCELLED
+        return TaskStatus.UNKNOWN
+
+    def cancel(self, task_id: str) -> bool:
+        """Remove a task that no worker has. Returns whether it is cancelled, also from before.
+
+        `wait` then raises TaskFailed, and the id may be used again.
+        """
+        keys, ident = self._keys, to_bytes(task_id)
+        claim, delayed = self.client.get_many([keys.claims + ident, keys.delayed + ident])
+        delay_revision = claim.mod_revision if claim and claim.value == DELAYED else 0
+        is_free = version(keys.claims + ident) == 0
+        is_delayed = mod_revision(keys.claims + ident) == delay_revision
+        changes = [delete(keys.todo + ident), delete(keys.failed + ident), keys.end_delay(ident)]
+        if delayed and delayed.value.isdigit():  # workers remove any other entry
+            changes.append(delete(keys.at(int(delayed.value)) + ident))
+
+        def write(lease: int) -> bool:
+            ending = [
+                *changes,
+                put(keys.errors + ident, failure_record("cancelled", 0, 0), lease=lease),
+            ]
+            either = txn([is_free], ending, [txn([is_delayed], ending)])
+            exists = get(keys.todo + ident, count_only=True)
+            done = self.client.txn([version(keys.todo + ident) > 0], [either, exists])
+            return not ranges(done)[0].count if done else self.status(task_id) == "cancelled"
+
+        return self._with_result_lease(write, Deadline(None))
+
     def forget(self, task_id: str) -> None:
-        """Delete a result or a failed task; the id may then be used again."""
+        """Delete a result, or a failed or cancelled task; the id may then be used again."""
         keys, ident = self._keys, to_bytes(task_id)
         self.client.txn([], [delete(keys.done + ident), *keys.forget_failure(ident)])
 
     def take(self, session: Session, timeout_s: Seconds | None = None) -> Task[C, R]:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
-        Use the task as a context manager. An exception in the block is a failed attempt, and
-        leaving it otherwise without `finish` gives the task back.
+        Use the task as a context manager. An exception in the block is a failed attempt. Leaving
+        it otherwise without `finish` gives the task back, five times at most.
         """
         deadline = Deadline(timeout_s, f"a task of {shown(self._keys.all)}")
         while True:
             session.check()
-            claim = Taking(self._index, session, deadline).run()
+            claim = Taking(self._index, session, self._attempts, deadline).run()
             if claim.entry.attempts >= (claim.entry.limit or self._attempts):
                 error = "the worker's session ended before the task did"
                 self._fail(claim, error, claim.entry.attempts, is_final=True)
                 continue
+            if claim.entry.is_suspect(self._attempts) and not claim.entry.is_untouched:
+                # The crash was about a session's TTL ago.
+                pause_s = self._pause_s(claim.entry.attempts) - session.ttl_s
+                if pause_s > 0:
+                    self._postpone(claim, claim.entry, pause_s)
+                    continue
             try:
                 return Task(self, session, claim)
             except Exception as error:
@@ -216,11 +290,18 @@ class Tasks(Generic[C, R]):
     def _finish(self, claim: Claim, result: bytes) -> bool:
         keys, ident, deadline = self._keys, claim.entry.ident, Deadline(FINISH_S)
         changes = [*claim.out_of_line(), delete(keys.todo + ident), *keys.forget_failure(ident)]
+
+        def write(lease: int) -> bool:
+            store = put(keys.done + ident, result, lease=lease)
+            return claim.settle([*changes, store], deadline)
+
+        return self._with_result_lease(write, deadline)
+
+    def _with_result_lease(self, write: Callable[[int], bool], deadline: Deadline) -> bool:
         while True:
             lease = retrying(self._result_lease, deadline)
-            store = put(keys.done + ident, result, lease=lease)
             try:
-                return claim.settle([*changes, store], deadline)
+                return write(lease)
             except LEASE_NOT_FOUND:
                 if not lease:
                     raise
@@ -245,11 +326,31 @@ class Tasks(Generic[C, R]):
             record = failure_record(error, attempts, entry.limit)
             changes.append(put(keys.errors + entry.ident, record))
             changes.append(put(keys.failed + entry.ident, claim.content))
+            claim.leave(changes)
         else:
-            pause_s = min(self._backoff_s * 2 ** min(attempts - 1, 64), self._backoff_max_s)
-            due_ms = now_ms() + ceil(1000 * pause_s)
-            changes += keys.postpone(entry._replace(attempts=attempts), due_ms)
-        claim.leave(changes)
+            ended = entry._replace(attempts=attempts, is_open=False)
+            self._postpone(claim, ended, self._pause_s(attempts))
+
+    def _interrupt(self, claim: Claim, cause: BaseException | str | None) -> None:
+        """End a run that has neither failed nor finished. Without a `cause`, it never fails."""
+        if not claim.fence:
+            return
+        entry, count = claim.entry, claim.entry.interruptions + 1
+        if cause is not None and count > INTERRUPTIONS_MAX:
+            self._fail(claim, cause, entry.attempts + 1, is_final=False)
+            return
+        claim.entry = entry._replace(interruptions=min(count, INTERRUPTIONS_MAX))
+        if count <= INTERRUPTIONS_UNPAUSED:
+            claim.leave()
+        else:
+            self._postpone(claim, claim.entry, self._pause_s(count - INTERRUPTIONS_UNPAUSED))
+
+    def _pause_s(self, failures: int) -> float:
+        return min(self._backoff_s * 2 ** min(failures - 1, 64), self._backoff_max_s)
+
+    def _postpone(self, claim: Claim, entry: Entry, pause_s: float) -> None:
+        due_ms = now_ms() + ceil(1000 * pause_s)
+        claim.leave(claim.out_of_line() + self._keys.postpone(entry, due_ms))
 
 
 class Task(Generic[C, R]):
@@ -269,6 +370,8 @@ class Task(Generic[C, R]):
         """The number of this attempt, from 1."""
         self._tasks = tasks
         self._entry = entry._replace(kv=None)
+        if claim := self._claim:
+            claim.before_session_closes(partial(tasks._interrupt, claim, "the session was closed"))
 
     @property
     def task_id(self) -> str:
@@ -287,10 +390,13 @@ class Task(Generic[C, R]):
         return self
 
     def __exit__(self, _kind: object = None, error: object = None, *_: object) -> None:
-        if isinstance(error, Exception):
-            self.fail(error)
-        else:  # a cancellation or Ctrl-C is not the task's fault
+        cause = error if isinstance(error, BaseException) else "the block ended without finish()"
+        if isinstance(error, BaseException) and is_stop_signal(error):
             self.give_back()
+        elif isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
+            self.fail(error)
+        elif self._claim:
+            self._tasks._interrupt(self._claim, cause)
 
     @overload
     def finish(self: Task[Any, bytes], result: Bytes = b"") -> None: ...
@@ -317,7 +423,7 @@ class Task(Generic[C, R]):
         Does nothing if the task is finished or the claim is lost.
         """
         if self._claim:
-            self._claim.leave()
+            self._tasks._interrupt(self._claim, None)
 
     def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
