@@ -11,8 +11,9 @@ import os
 from collections.abc import AsyncGenerator
 from dataclasses import asdict, dataclass
 from datetime import timedelta
+from typing import Annotated
 
-from fastapi import FastAPI, HTTPException, Request
+from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
 import corum
@@ -35,10 +36,23 @@ ADDRESS = os.environ.get("SHOP_ADDRESS", "127.0.0.1:8000")  # where others reach
 TTL = timedelta(seconds=int(os.environ.get("SHOP_TTL_S", "10")))  # how long a dead one blocks them
 
 log = logging.getLogger("shop")
-client = corum.AsyncClient.from_environment(namespace="shop/")
-session = AsyncSession(client, TTL)
-config = AsyncConfig(client, "config/")
-instances = AsyncServices(client, "instances")
+
+
+class Shop:
+    """Made at each start of the app, because a client belongs to one event loop."""
+
+    def __init__(self) -> None:
+        self.client = corum.AsyncClient.from_environment(namespace="shop/")
+        self.session = AsyncSession(self.client, TTL)
+        self.config = AsyncConfig(self.client, "config/")
+        self.instances = AsyncServices(self.client, "instances")
+
+
+async def running_shop(request: Request) -> Shop:
+    return request.state.shop
+
+
+RunningShop = Annotated[Shop, Depends(running_shop)]
 
 
 @dataclass
@@ -47,31 +61,34 @@ class Order:
     price: int
 
 
-async def report_while_leading(post: AsyncStanding[AsyncElection]) -> None:
+async def report_while_leading(shop: Shop, post: AsyncStanding[AsyncElection]) -> None:
     """Count the orders regularly, on one instance at a time."""
     while True:
         election = await post.wait()
         try:
-            orders = await client.range("orders/", prefix=True, count_only=True)
-            await client.txn([election.condition()], [put("report", str(orders.count))])
+            orders = await shop.client.range("orders/", prefix=True, count_only=True)
+            await shop.client.txn([election.condition()], [put("report", str(orders.count))])
         except (ClientError, RecipeError) as error:
             log.warning("no report this time: %s", error)
         with contextlib.suppress(TimeoutError):
-            await election.wait_lost(config.get_as("report_every", timedelta, timedelta(seconds=5)))
+            await election.wait_lost(
+                shop.config.get_as("report_every", timedelta, timedelta(seconds=5))
+            )
 
 
 @contextlib.asynccontextmanager
-async def lifespan(_: FastAPI) -> AsyncGenerator[None]:
+async def lifespan(_: FastAPI) -> AsyncGenerator[dict[str, Shop]]:
+    shop = Shop()
     async with (
-        client,
-        session,
-        config,
-        instances,
-        registered_async(client, "instances", ADDRESS, ttl_s=TTL),
-        campaigning_async(client, "leader", ADDRESS, ttl_s=TTL) as post,
+        shop.client,
+        shop.session,
+        shop.config,
+        shop.instances,
+        registered_async(shop.client, "instances", ADDRESS, ttl_s=TTL),
+        campaigning_async(shop.client, "leader", ADDRESS, ttl_s=TTL) as post,
     ):
-        reporting = asyncio.create_task(report_while_leading(post))
-        yield
+        reporting = asyncio.create_task(report_while_leading(shop, post))
+        yield {"shop": shop}
         reporting.cancel()
 
 
@@ -87,33 +104,33 @@ async def unavailable(_: Request, error: Exception) -> JSONResponse:
 
 
 @app.post("/orders/{item}", status_code=201)
-async def order(item: str) -> int:
+async def order(item: str, shop: RunningShop) -> int:
     """Store an order under the next number, and return that number."""
-    price = config.get_as(f"prices/{item}", int, None)
+    price = shop.config.get_as(f"prices/{item}", int, None)
     if price is None:
         raise HTTPException(404, f"{item} is not for sale")
-    async with AsyncMutex(session, "locks/orders").hold(timeout_s=10) as hold:
-        number = (await client.get_json("last", int) or 0) + 1
+    async with AsyncMutex(shop.session, "locks/orders").hold(timeout_s=10) as hold:
+        number = (await shop.client.get_json("last", int) or 0) + 1
         stored = json.dumps(asdict(Order(item, price)))
         changes = [put("last", str(number)), put(f"orders/{number}", stored)]
-        if not await client.txn([hold.condition()], changes):
+        if not await shop.client.txn([hold.condition()], changes):
             raise HTTPException(503, "the lock was lost")
     return number
 
 
 @app.get("/orders/{number}")
-async def show(number: int) -> Order:
-    found = await client.get_json(f"orders/{number}", Order)
+async def show(number: int, shop: RunningShop) -> Order:
+    found = await shop.client.get_json(f"orders/{number}", Order)
     if found is None:
         raise HTTPException(404, "no such order")
     return found
 
 
 @app.get("/status")
-async def status() -> dict[str, object]:
-    leader = await AsyncObserver(client, "leader").leader()
+async def status(shop: RunningShop) -> dict[str, object]:
+    leader = await AsyncObserver(shop.client, "leader").leader()
     return {
-        "instances": [instance.address for instance in instances.instances()],
+        "instances": [instance.address for instance in shop.instances.instances()],
         "leader": leader and leader.text,
-        "report": await client.get_json("report", int),
+        "report": await shop.client.get_json("report", int),
     }

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Generator
@@ -87,3 +88,21 @@ def test_the_shop_survives_the_loss_of_both_leaders() -> None:
         last = client.get_json("shop/last")
         expected = {"instances": [survivor], "leader": survivor, "report": last}
         until(lambda: status(survivor) == expected)
+
+
+def test_the_examples_own_tests_pass() -> None:
+    words = [
+        sys.executable,
+        "-B",
+        "-m",
+        "pytest",
+        "-c",
+        os.devnull,
+        "--rootdir=.",
+        "-pno:cacheprovider",
+    ]
+    variables = plain_environment({})
+    done = subprocess.run(
+        words, cwd=SHOP, env=variables, capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout + done.stderr

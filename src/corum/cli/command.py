@@ -50,7 +50,7 @@ class Command:
     """
 
     __slots__ = (
-        "aliases", "commands", "context", "flags", "long", "name", "run", "short",
+        "advice", "aliases", "commands", "context", "flags", "long", "name", "run", "short",
         "sticky", "usage",
     )  # fmt: skip
 
@@ -67,6 +67,7 @@ class Command:
         sticky: Sequence[Flag] = (),
         commands: Sequence[Command] = (),
         aliases: Sequence[str] = (),
+        advice: str = "",
     ) -> None:
         self.name = name
         self.short = short
@@ -78,6 +79,7 @@ class Command:
         self.sticky = sticky
         self.commands = commands
         self.aliases = aliases
+        self.advice = advice  # "module:function" that comments on words that cannot be parsed
 
     def find(self, word: str) -> Command | None:
         """Return the subcommand that `word` matches by name, alias or unique prefix, or None."""
@@ -148,6 +150,7 @@ def _dispatch(program: Command, words: Sequence[str]) -> int:
     except flagging.FlagError as error:
         print_error(str(error))
         sys.stderr.write(usage_text(path) + "\n")
+        _advise(program, words)
         return EXIT_ERROR
     if values.boolean("help"):
         sys.stdout.write(help_text(path))
@@ -159,7 +162,9 @@ def _dispatch(program: Command, words: Sequence[str]) -> int:
         with imported(command.context)(invocation) as context:
             return imported(command.run)(context) or EXIT_SUCCESS
     if arguments:
-        return _unknown(path, arguments[0])
+        _report_unknown(path, arguments[0])
+        _advise(program, words)
+        return EXIT_ERROR
     if command is program and "version" in values and values.boolean("version"):
         return _dispatch(program, ["version"])
     sys.stdout.write(help_text(path))
@@ -228,7 +233,12 @@ HELP_COMMAND = Command(
 )
 
 
-def _unknown(path: Sequence[Command], word: str) -> int:
+def _advise(program: Command, words: Sequence[str]) -> None:
+    if program.advice:
+        sys.stderr.write(imported(program.advice)(words))
+
+
+def _report_unknown(path: Sequence[Command], word: str) -> None:
     name = " ".join(command.name for command in path)
     lines = [f'unknown command "{word}" for "{name}"']
     near = suggestions(path[-1], word)
@@ -236,7 +246,6 @@ def _unknown(path: Sequence[Command], word: str) -> int:
         lines += ["", "Did you mean this?", *(f"\t{name}" for name in near), ""]
     print_error("\n".join(lines))
     sys.stderr.write(f"Run '{name} --help' for usage.\n")
-    return EXIT_ERROR
 
 
 def suggestions(parent: Command, word: str) -> list[str]:

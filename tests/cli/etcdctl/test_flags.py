@@ -119,6 +119,19 @@ def test_an_unknown_command_gets_a_suggestion(words, expected, capfdbinary):
     assert all(part in shown for part in expected)
 
 
+@pytest.mark.parametrize(
+    ("line", "is_v2"),
+    [
+        ("set a b", True), ("ls / --recursive", True), ("-C host cluster-health", True),
+        ("get a --quorum", True), ("--ca-file=ca member list", True),
+        ("gte a", False), ("get ls --mistyped", False), ("member ls", False),
+    ],
+)  # fmt: skip
+def test_a_command_of_the_v2_api_is_named_as_such(line, is_v2, capfdbinary):
+    assert run(PROGRAM, line.split()) == 1
+    assert (b"ETCDCTL_API=2" in capfdbinary.readouterr().err) == is_v2
+
+
 @pytest.mark.parametrize("program", [PROGRAM, ETCDUTL])
 def test_version_is_a_flag_and_a_command(program, capfdbinary):
     shown = []

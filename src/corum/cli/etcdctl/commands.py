@@ -351,4 +351,5 @@ PROGRAM = Command(
     flags=(VERSION,),
     sticky=GLOBAL_FLAGS,
     commands=(*KEYS, *CLUSTER, *CONCURRENCY, *AUTH, *OTHERS, HELP_COMMAND),
+    advice="corum.cli.etcdctl.v2_advice:advice",
 )
