@@ -186,6 +186,11 @@ def test_the_public_key_is_derived_from_a_private_key_or_certificate() -> None:
     assert JwtTokens("ES256", certificate(private), private, 300).identify(token, 0) is not None
 
 
+def test_a_token_with_a_deeply_nested_header_is_invalid() -> None:
+    header = "W1tb" * 5_000  # "[[[" in base64
+    assert JwtTokens("ES256", *keys(), 300).identify(f"{header}.e30.e30", 0) is None
+
+
 def test_invalid_keys_are_refused() -> None:
     """The member refuses to start, instead of failing at the first login."""
     public, private = keys()
@@ -194,6 +199,7 @@ def test_invalid_keys_are_refused() -> None:
         ("ES256", public, b"nonsense"),
         ("ES256", private.replace(b"PRIVATE KEY", b"CERTIFICATE"), None),
         ("RS256", public, None),
+        ("ES384", public, None),
         ("EdDSA", b"", private),
         ("HS256", public, None),
         ("HS256", b"", b""),

@@ -210,7 +210,22 @@ def _keys(sign_method: str, public: bytes, private: bytes | None) -> tuple[Any, 
         raise TokenOptionsError(f"auth: no key for {sign_method}: {error}") from error
     if not checking:
         raise TokenOptionsError("auth: missing key data")
+    if not (_suits(sign_method, checking) and _suits(sign_method, signing or checking)):
+        raise TokenOptionsError(f"auth: no key for {sign_method}: the key is of another kind")
     return signing, checking
+
+
+def _suits(sign_method: str, key: Any) -> bool:
+    """Whether a key's type and curve fit the method. Older releases of PyJWT do not check that."""
+    from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
+
+    public = key.public_key() if hasattr(key, "public_key") else key
+    if sign_method.startswith("ES"):
+        curve = f"secp{sign_method[2:].replace('512', '521')}r1"
+        return isinstance(public, ec.EllipticCurvePublicKey) and public.curve.name == curve
+    if sign_method == "EdDSA":
+        return isinstance(public, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey)
+    return sign_method.startswith("HS") or isinstance(public, rsa.RSAPublicKey)
 
 
 def _whole_number(claim: Any) -> int:
@@ -281,7 +296,14 @@ class JwtTokens:
             claims: Any = json.loads(payload)
             user, revision = claims["username"], _whole_number(claims["revision"])
             begins_s, ends_s = (_whole_number(claims.get(name, 0)) for name in ("nbf", "exp"))
-        except (jwt.InvalidTokenError, KeyError, TypeError, ValueError, OverflowError):
+        except (
+            jwt.InvalidTokenError,
+            KeyError,
+            TypeError,
+            ValueError,
+            OverflowError,
+            RecursionError,
+        ):
             return None
         if not isinstance(user, str):
             return None
