@@ -44,7 +44,7 @@ timeline_option = click.option(
 )
 
 
-class _Duration(click.ParamType):
+class _Duration(click.ParamType):  # pyright: ignore[reportMissingTypeArgument] - click 8.1
     """Parses a duration into seconds. Of a typed one, it prints what it has understood."""
 
     name = "duration"

@@ -18,6 +18,7 @@ from corum.apps.backup import points, retention
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.stores import Directory
 from corum.apps.backup.verify import missing_files, verify
+from corum.common import progress
 from support.backups import add_snapshot, agent_thread, command, restore, wait_saved
 from support.servers import Server
 from support.waiting import WAIT_S
@@ -85,7 +86,8 @@ def test_files_that_expire_during_verify_are_not_reported_as_damage(
             log.append(replace(head, sequence=head.sequence + 1, oldest=head.snapshot.sequence))
             retention.delete_before(log, head.snapshot, ())
 
-    assert not list(verify(log, spans, expire))
+    with progress.reported_to(expire):
+        assert not list(verify(log, spans))
     assert not list(missing_files(log, spans))
     log.store.delete([lost := log_name(head.sequence)])
     assert {error.name for error in verify(log, spans)} == {lost}
