@@ -15,6 +15,7 @@ from corum import errors
 from corum.config.aliases import ALIASES, IGNORED
 from corum.config.model import FLAGS, Flag
 from corum.config.yamlfile import MAPS
+from corum.home.monitor import HomeMetrics
 from corum.telemetry.metrics import UNMEASURED, Metrics
 from corum.telemetry.prometheus import Family
 
@@ -108,7 +109,7 @@ def metrics_page() -> str:
         "There are also `grpc_server_*` for each method and code, `process_*`, and equivalents\n"
     )
     parts.append("of some `go_*` metrics (threads and resident memory).\n\n")
-    declared = sorted(Metrics().registry.declared().items())
+    declared = sorted((Metrics().registry.declared() | HomeMetrics().registry.declared()).items())
     parts.append(_table("metric", "kind", "labels", "meaning"))
     for name, (kind, meaning, metric) in declared:
         labels = ", ".join(metric.label_names) if isinstance(metric, Family) else ""

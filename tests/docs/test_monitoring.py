@@ -14,6 +14,7 @@ import yaml
 
 from corum import Client
 from corum.errors import NO_SPACE
+from corum.home.monitor import HomeMetrics
 from support.clusters import Cluster
 from support.tools import need
 from support.waiting import fill_quota, until
@@ -69,6 +70,7 @@ def test_every_referenced_metric_exists(
         fill_quota(client)
     wanted = {name for expression in expressions() for name in NAME.findall(expression)}
     wanted = {name for name in wanted if not name.startswith("corum_backup_")}  # the agent's
+    wanted -= HomeMetrics().registry.declared().keys()
     if program.name != "corum":
         wanted = {name for name in wanted if not name.startswith("corum_")}
     assert len(wanted) > 20

@@ -20,7 +20,7 @@ from corum.apps.doctor.pages import Page
 from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
 from corum.common.retry import Blocked
-from corum.home import admissions, certificates, checkup, contents, keys, layout, steps
+from corum.home import admissions, certificates, checkup, contents, keys, layout, promises, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import verified
 from corum.home.roster import KEY, Issued, Place, Program, Roster, request_key, signed
@@ -267,13 +267,25 @@ def test_a_home_joins_no_other_cluster_and_keeps_its_data_unless_it_was_removed(
     machine.files[layout.DATA] = b"data"
     with pytest.raises(Refused, match="another cluster"):
         other.join(machine, other.invite())
-    with pytest.raises(Refused, match="is the home of the voter m2"):
+    with pytest.raises(Refused, match="is the home of m2"):
         cluster.join(machine, cluster.invite(Place("m3", "10.0.0.3")))
     cluster.join(machine, cluster.invite())
     assert machine.files[layout.DATA] == b"data"
     del cluster.roster.machines[1]
     cluster.join(machine, cluster.invite())
     assert (machine.read(layout.DATA), machine.read("data.removed")) == (None, b"data")
+
+
+def test_a_removed_machine_joins_at_another_address_and_keeps_its_settings() -> None:
+    cluster, machine = Cluster(), Machine()
+    cluster.join(machine, cluster.invite())
+    machine.files[layout.DATA] = b"data"
+    machine.files[layout.SETTINGS] += b"# ours\nETCD_LOG_LEVEL=warn"
+    cluster.roster.dismiss(cluster.roster.machines[1:])
+    cluster.join(machine, cluster.invite(Place("m2", "10.0.0.50")))
+    assert b"10.0.0.2" not in machine.files[layout.SETTINGS]
+    assert machine.files[layout.SETTINGS].endswith(b"# ours\nETCD_LOG_LEVEL=warn")
+    assert machine.read("data.removed") == b"data"
 
 
 def test_a_forged_or_older_or_foreign_roster_is_not_accepted() -> None:
@@ -318,20 +330,34 @@ def test_a_wrong_clock_never_leaves_a_certificate_that_is_not_valid_yet() -> Non
     assert contents.install(machine, roster, NOW_S) == []
 
 
+def examined(found: list[Finding], cluster: Cluster) -> list[Finding]:
+    """Return what doctor says at the founder's home while no member serves."""
+    site = promises.Site(cluster.founder, cluster.roster, None, NOW_S)
+    return checkup.merged(found, promises.evaluate(site))
+
+
+def test_doctor_names_the_checks_that_cannot_run() -> None:
+    found = examined([], Cluster(steps.Backup("s3://b/p", {"AWS_SESSION_TOKEN": "x"})))
+    assert "credentials are temporary" in found[0].fact
+    for claim in ("authentication is on", "the users are", "each voter can save", "every machine"):
+        assert f"could not check that {claim}" in str(found)
+
+
 def test_doctor_names_expiring_programs_and_unfinished_rotations() -> None:
-    roster = Cluster().roster
+    cluster = Cluster()
+    roster = cluster.roster
     authority = certificates.fingerprint(roster.trust["clients"].current)
     for name, days in (("fine", 200), ("soon", 20), ("over", -1)):
         issued = Issued(1, NOW_S + days * certificates.DAY_S, authority)
         roster.programs[name] = Program(name, 1, [issued])
     roster.programs["removed"] = Program("", 1, [])
-    roster.trust["members"].step = 2
+    roster.trust["members"].step = 3
     by_hand = Finding("note", "data", "m1", "", "", (REJOIN,))
-    found = checkup.examine([by_hand], roster, (), NOW_S)
+    found = examined([by_hand], cluster)
     assert [(one.severity, one.next_steps[0]) for one in found[:3]] == [
         ("critical", "corum access add over"),
-        ("warning", "corum access add soon"),
         ("warning", "corum authority rotate members"),
+        ("warning", "corum access add soon"),
     ]
     assert [step for one in found[3:] for step in one.next_steps if "--home" in step]
 
@@ -344,19 +370,35 @@ def test_doctor_gives_no_advice_that_a_home_refuses() -> None:
     status = Status(Header(1, 1, 77, 2), "3.7.3", 0, 0, 0, 10, 2, 10, (), False)
     survivor = facts.Answer("url", status, (), Page(Samples(""), (), 0.0), has_quorum=False)
     found = rules.examine(facts.Cluster(members, (survivor,)), Shell({}, ()))
-    at_home = checkup.examine(found, Cluster().roster, members, NOW_S)
+    at_home = examined(found, Cluster())
     assert "corum recover" in str(at_home)
     for refused in ("--force-new-cluster", "--initial-cluster", "ITS-FLAGS"):
         assert (refused in str(found), refused in str(at_home)) == (True, False)
 
 
-def test_doctor_names_a_machine_that_has_not_returned_after_a_recovery() -> None:
+def test_a_members_certificate_stays_within_825_days_in_an_old_cluster() -> None:
+    machine = Cluster().founder
+    for year in range(1, 6):
+        contents.install(machine, contents.own_roster(machine), NOW_S + year * 365 * 86_400)
+        made = x509.load_pem_x509_certificate(machine.files["tls/client-port.crt"])
+        assert (made.not_valid_after_utc - made.not_valid_before_utc).days < 825
+
+
+def test_only_further_names_need_the_rosters_second_format() -> None:
     cluster = Cluster()
-    cluster.join(Machine(), cluster.invite())
-    cluster.votes(2)
-    (found,) = checkup.examine([], cluster.roster, cluster.members, NOW_S)
-    assert (found.severity, found.member) == ("warning", "m1")
-    assert found.next_steps[-1].endswith("corum member remove m1")
+    for names, number in ((["lb.example.com"], 2), ([], 1)):
+        cluster.roster.names = names
+        cluster.publish()
+        stored = json.loads(cluster.keys[KEY])["roster"]
+        assert (stored["format"], "names" in stored) == (number, bool(names))
+        assert Roster.decode(cluster.keys[KEY]) == cluster.roster
+
+
+def test_members_listen_on_loopback_if_it_is_one_of_their_names() -> None:
+    machine = Machine()
+    steps.init(machine, machine, M1, {}, names=["127.0.0.1"])
+    found = contents.start_settings(machine, contents.own_roster(machine))
+    assert found["ETCD_LISTEN_CLIENT_URLS"] == "https://10.0.0.1:2379,https://127.0.0.1:2379"
 
 
 def test_the_logins_of_ended_invitations_and_machines_are_revoked() -> None:

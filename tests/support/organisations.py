@@ -24,3 +24,17 @@ def intermediate(folder: Path, name: str, network: str = "") -> tuple[Path, Path
     chain = folder / f"{name}.crt"
     chain.write_text(chain.read_text() + (folder / "root.crt").read_text())
     return chain, folder / f"{name}.key"
+
+
+def authority(folder: Path, name: str, above: str = "", *extensions: str) -> tuple[Path, Path]:
+    """Return the chain and the key of an authority that may sign others. NAME.pem has it alone."""
+    words = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+    words += ["-nodes", "-days", "900", "-subj", f"/CN={name}"]
+    words += ["-keyout", f"{name}.key", "-out", f"{name}.pem"]
+    words += ["-CA", f"{above}.pem", "-CAkey", f"{above}.key"] * bool(above)
+    for extension in ("keyUsage=critical,keyCertSign,cRLSign", *extensions):
+        words += ["-addext", extension]
+    subprocess.run(words, cwd=folder, check=True, capture_output=True)
+    chain, issuers = folder / f"{name}.crt", (folder / f"{above}.crt").read_text() if above else ""
+    chain.write_text((folder / f"{name}.pem").read_text() + issuers)
+    return chain, folder / f"{name}.key"

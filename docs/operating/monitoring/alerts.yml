@@ -32,7 +32,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not answer."
-          action: "Look at its log. Replace it with `corum member replace` if it is lost."
+          action: "Look at its log. If it is lost, `corum doctor` says how to replace it."
 
       - alert: EtcdMemberMissing
         expr: etcd:members:count - (etcd:targets:count or 0 * etcd:members:count) > 0
@@ -236,3 +236,57 @@ groups:
         annotations:
           summary: "Backup {{ $labels.job }} began a new timeline. Some revisions before it may not be saved."
           action: "`corum backup list` shows the reason. After a compaction, raise --auto-compaction-retention."
+
+      - alert: EtcdDiskFull
+        expr: corum_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, so it stores no writes."
+          action: "Free space on that disk. The member returns by itself."
+
+      - alert: EtcdPromiseBroken
+        expr: max by (job, namespace, promise) (corum_home_promise_breaches{severity="critical"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.job }} has an urgent problem with its {{ $labels.promise }}."
+          action: "Run `sudo corum doctor` on a voter, which prints the commands."
+
+      - alert: EtcdPromiseAtRisk
+        expr: max by (job, namespace, promise) (corum_home_promise_breaches{severity="warning"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.job }} has a problem with its {{ $labels.promise }}."
+          action: "Run `sudo corum doctor` on a voter, which prints the commands."
+
+      - alert: EtcdPromiseUnchecked
+        expr: min by (job, namespace, promise) (corum_home_promise_unchecked) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No machine of {{ $labels.job }} can check its {{ $labels.promise }}."
+          action: "Run `sudo corum doctor` on a voter, which prints the commands."
+
+      - alert: EtcdStewardSilent
+        expr: time() - corum_home_checked_timestamp_seconds > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has not checked its home for {{ $value | humanizeDuration }}."
+          action: "Look for `steward` in its log, and at the free space of its home."
+
+      - alert: EtcdCertificateExpires
+        expr: min by (job, namespace, kind, name) (corum_home_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of the {{ $labels.kind }} {{ $labels.name }} expires within 30 days, or has expired."
+          action: "Run `sudo corum doctor` on a voter, which prints the commands."

@@ -81,7 +81,7 @@ def add(
     has_files = common_name is None or output is not None
     permissions = programs.Permissions.of(prefix, read_prefix, admin)
     folder, until_s = Path(os.path.abspath(output or name)), time.time() + days * DAY_S
-    with managing(home) as manager:
+    with managing(home, limits_access=True) as manager:
         if has_files:
             add = partial(programs.add, manager, name, permissions, until_s, folder, common_name)
             means = f"the settings in {folder / 'env'}"
@@ -147,7 +147,7 @@ def remove(name: str, expiring: bool, home: Home) -> None:
     """
     from corum.home import access as programs
 
-    with managing(home) as manager:
+    with managing(home, limits_access=True) as manager:
         if expiring:
             count = manager.repeat(partial(manager.change, partial(programs.revoke_expiring, name)))
             click.echo(f"Revoked {count} of the certificates of {name}.")
@@ -198,3 +198,18 @@ def rotate(
                 click.echo(f"  corum access add {name}")
             raise click.exceptions.Exit(EXIT_PAUSED)
         click.echo(f"The {side}' authority is replaced.")
+
+
+@authority.command()
+@click.option("--add", "added", metavar="HOST", multiple=True, help="add this name or IP address")
+@click.option("--remove", "removed", metavar="HOST", multiple=True, help="remove this one")
+@home_option
+def names(added: tuple[str, ...], removed: tuple[str, ...], home: Home) -> None:
+    """Show or change the further names in the members' certificates, such as a balancer's.
+
+    A change needs no restart. With 127.0.0.1, the members also listen there from their next start.
+    """
+    from corum.home.changes import change_names
+
+    with managing(home) as manager:
+        click.echo("\n".join(change_names(manager, added, removed)) or "No further names.")

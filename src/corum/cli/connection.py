@@ -153,6 +153,7 @@ def _home_login() -> dict[str, str | None]:
     if given & {"cert", "key"}:
         given |= {"cert", "key"}
     login = home_variables(home, layout.LOGIN)
+    layout.bypass_proxy(login.get("ETCDCTL_ENDPOINTS", "").split(","))
     found = {name: login.get(f"ETCDCTL_{name.upper()}") for name in names if name not in given}
     for name in filter(found.get, found):  # doctor's advice repeats the typed flags
         context.set_parameter_source(name, ParameterSource.COMMANDLINE)

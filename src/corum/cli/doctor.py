@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import os
 import sys
-import time
+from collections.abc import Generator
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -13,7 +14,13 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.backup import STORE_VARIABLE, key_file_option, opened_log
-from corum.cli.connection import cluster_options, connection_of, home_backup, login_home
+from corum.cli.connection import (
+    chosen_home,
+    cluster_options,
+    connection_of,
+    home_backup,
+    login_home,
+)
 from corum.cli.homes import plain_errors
 from corum.cli.moving import swap_report
 from corum.common.versions import BUILD_VERSION
@@ -23,7 +30,6 @@ if TYPE_CHECKING:
 
     from corum.apps.doctor.facts import Backup, Cluster
     from corum.apps.doctor.findings import Finding
-    from corum.home.layout import Home
     from corum.moving.swap import Report
 
 EXIT_WARNING: Final = 3
@@ -65,33 +71,54 @@ def doctor(
     """Examine a cluster of corum or etcd members and print problems.
 
     One endpoint is enough: the command finds the other members by their advertised client URLs.
-    On a machine of `corum init` or `corum join` it needs no flags, and checks programs'
-    certificates too.
+    On a machine of `corum init` or `corum join` it needs no flags, and also checks all that such
+    a cluster promises.
 
     Exit status: 0 no problems, or only notes; 3 warnings; 4 critical problems.
     """
-    from corum.apps.doctor.data_rules import details
     from corum.apps.doctor.facts import collect
     from corum.apps.doctor.findings import Shell
-    from corum.apps.doctor.rules import examine, verdict
+    from corum.apps.doctor.rules import examine
+    from corum.home import checkup, layout
 
     if move:
         _print_swap(swap_report(settings, options, _typed_options(options)), as_json)
     if settings:
         raise click.UsageError("--settings needs --move")
-    if home := login_home():
+    shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
+    with _usage_errors():
+        connection = connection_of(options)
+    context = click.get_current_context()
+    if home := login_home() or checkup.home_of(connection, chosen_home()):
+        context.meta[layout.VARIABLE] = home  # for the key of its backup
         peer_cacert = peer_cacert or home.file("tls/members-ca.crt")
         store = store or home_backup().get(STORE_VARIABLE)
-    shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
     backup = _read_backup(store, key_file) if store else None  # first: it must not be the newer
-    try:
-        cluster = collect(connection_of(options), metrics_port, peer_cacert)
-    except (ValueError, click.ClickException) as error:
-        raise click.UsageError(str(error)) from None
-    cluster = replace(cluster, backup=backup)
+    with _usage_errors():
+        cluster = replace(collect(connection, metrics_port, peer_cacert), backup=backup)
     findings = examine(cluster, shell)
     if home:
-        findings = _with_roster(findings, home, cluster)
+        with plain_errors():
+            findings = checkup.examine(findings, home, cluster)
+    else:
+        has_endpoints = context.get_parameter_source("endpoints") is not ParameterSource.DEFAULT
+        findings = checkup.without_home(findings, cluster, has_endpoints=has_endpoints)
+    _print_report(cluster, findings, as_json)
+    _exit(findings)
+
+
+@contextmanager
+def _usage_errors() -> Generator[None]:
+    try:
+        yield
+    except (ValueError, click.ClickException) as error:
+        raise click.UsageError(str(error)) from None
+
+
+def _print_report(cluster: Cluster, findings: list[Finding], as_json: bool) -> None:
+    from corum.apps.doctor.data_rules import details
+    from corum.apps.doctor.rules import verdict
+
     judged = verdict(cluster, findings)
     if as_json:
         found = {
@@ -110,7 +137,6 @@ def doctor(
         if judged:
             click.secho(judged.text, bold=True)
         _print(findings)
-    _exit(findings)
 
 
 def _print_swap(report: Report, as_json: bool) -> NoReturn:
@@ -130,13 +156,6 @@ def _print_swap(report: Report, as_json: bool) -> NoReturn:
 def _exit(findings: list[Finding]) -> NoReturn:
     worst = findings[0].severity if findings else ""
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
-
-
-def _with_roster(findings: list[Finding], home: Home, cluster: Cluster) -> list[Finding]:
-    from corum.home import checkup, contents
-
-    with plain_errors():
-        return checkup.examine(findings, contents.own_roster(home), cluster.members, time.time())
 
 
 def _read_backup(store: str, key_file: Path | None) -> Backup:
@@ -168,9 +187,8 @@ def _typed_options(options: dict[str, object]) -> dict[str, str]:
 def _print(findings: list[Finding]) -> None:
     explained: set[str] = set()
     for finding in findings:
-        subject = f"{finding.member} " if finding.member else ""
         severity = click.style(finding.severity.upper(), fg=_COLORS[finding.severity], bold=True)
-        click.echo(f"{severity} {finding.topic}: {subject}{finding.fact}")
+        click.echo(f"{severity} {finding.topic}: {finding.summary}")
         if finding.meaning not in explained or finding.next_steps:
             click.echo(f"    {finding.meaning}")
         explained.add(finding.meaning)

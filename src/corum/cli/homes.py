@@ -70,12 +70,14 @@ def note(text: str) -> None:
 
 
 @contextmanager
-def managing(home: Home) -> Generator[Manager]:
-    """Connect to a voter's cluster. Raises ClickException."""
+def managing(home: Home, *, limits_access: bool = False) -> Generator[Manager]:
+    """Connect to a voter's cluster, and evaluate its promises at the end. Raises ClickException."""
     from corum.home.manager import manager_of
+    from corum.home.results import conclude
 
     with plain_errors(), manager_of(home, note) as manager:
         yield manager
+        conclude(home, manager.client, note, limits_access=limits_access)
 
 
 def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Authority | None:
@@ -136,7 +138,7 @@ def init(
         click.echo(f"Founded a cluster with the member {place.name} at {place.client_url}.")
         if backup:
             _name_backup_key(home)
-        _finish(home)
+        _finish(home, has_new_store=bool(backup))
 
 
 def _name_backup_key(home: Home) -> None:
@@ -144,14 +146,15 @@ def _name_backup_key(home: Home) -> None:
     click.echo(f"Copy {path} to a safe place: without it the backup cannot be restored.")
 
 
-def _finish(home: Home) -> None:
+def _finish(home: Home, *, has_new_store: bool = False) -> None:
     """Wait until the service's member serves, or say how to start the member."""
     from corum.home import setting_up
     from corum.home.service import Service
 
-    if setting_up.finish(home, note):
+    if setting_up.finish(home, note, has_new_store=has_new_store):
         click.echo("The member runs as the service corum.")
     else:
+        click.echo("Once the member runs, check it and any backup with `corum doctor`.")
         click.echo(f"Start the member with: {Service(home).command}")
 
 
@@ -176,7 +179,8 @@ def invite(
     with plain_errors():
         place = Place.checked(name, address, port, is_replica=replica)
     with managing(home) as manager:
-        click.echo(changes.invite(manager, place, ttl, is_named=bool(name)).encode())
+        invitation = changes.invite(manager, place, ttl, is_named=bool(name))
+    click.echo(invitation.encode())
 
 
 @click.command()
@@ -251,8 +255,10 @@ def use_store(store: str, home: Home) -> None:
     Another store must be empty, and gets a new key. With the same store, the command only replaces
     the AWS_* variables by those of this shell.
     """
-    from corum.home import changes
+    from corum.home import changes, results
 
     with managing(home) as manager:
         changes.use_store(manager, store)
         _name_backup_key(home)
+        results.await_backup(manager, is_new=True)
+        click.echo("The store has a snapshot that can be read back.")

@@ -31,6 +31,8 @@ class Observed:
     peers: tuple[str, ...] = ()
     """The ids of the members that it is connected to; empty if that is unknown."""
     alarms: tuple[str, ...] = ()
+    is_full: bool = False
+    """Whether its disk has no space, which makes it stop following the leader."""
 
     @property
     def is_catching_up(self) -> bool:
@@ -117,8 +119,9 @@ def _problems(members: Sequence[Observed]) -> tuple[list[str], list[str]]:
             "unreachable",
             'Start {}. A member that has lost its data needs "corum member run".',
         ),
+        ([one for one in members if one.is_full], "out of disk space", "Free space on {}."),
         (
-            [one for one in members if one.is_cut_off],
+            [one for one in members if one.is_cut_off and not one.is_full],
             "cut off from the leader",
             "Check the peer URLs, firewall and disk of {}.",
         ),

@@ -266,6 +266,8 @@ class Config:
     force_new_cluster: bool = _unsafe(False, BOOL, "Remove all other members from the cluster, and continue as its only member with the existing data. It acts again only after a start without it.")
 
     audit_log: str = _own("", TEXT, "File to which a JSON line is appended for each change, login and refused request.")
+    extra_metrics_file: str = _own("", TEXT, "File in Prometheus's text format whose lines are added to /metrics. A home uses it for its promises.")
+    peer_local_address: str = _own("", TEXT, "IP address from which this member connects to the others. A home with a host name sets it.")
     enable_client_metrics: bool = _own(True, BOOL, "Serve /metrics and /debug/ on the client ports, not only on --listen-metrics-urls.")
     metrics_client_cert_auth: bool = _own(False, BOOL, "Demand a client certificate signed by --trusted-ca-file on https URLs of --listen-metrics-urls.")
     refuse_unknown_users: bool = _own(False, BOOL, "While authentication is on, refuse a certificate whose common name is no user even the calls that need no permission. It is on in a home.")

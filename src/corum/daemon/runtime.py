@@ -39,6 +39,7 @@ from corum.server.node import Node
 from corum.server.services.interface import Services
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
+from corum.telemetry.metrics_file import MetricsFile
 from corum.wal import SnapshotFiles
 
 if TYPE_CHECKING:
@@ -86,6 +87,10 @@ class Runtime(Host[_transport.Transport]):
             self._descriptors = descriptors.Watch(sockets.transport, logger)
             jobs, metrics = Jobs(sockets.transport, settings.node.name), Metrics()
             self._cleanup.callback(jobs.close)
+            if path := self._flags.extra_metrics_file:
+                extra = MetricsFile(path)
+                self._cleanup.callback(extra.close)
+                metrics.registry.collect(extra.lines)
             # Query the other members before listening. Any member that accepts a connection has
             # then finished its own queries, so members that start together cannot deadlock.
             is_restart = self._data is not None and self._data.has_wal()

@@ -55,6 +55,8 @@ class Settings:
 
         With SetMemberLocalAddr, it is the first routable IP address in the peer URLs.
         """
+        if self.flags.peer_local_address:
+            return self.flags.peer_local_address
         if self.flags.features.get("SetMemberLocalAddr"):
             for url in self.flags.initial_advertise_peer_urls:
                 with suppress(ValueError):

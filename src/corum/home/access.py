@@ -11,17 +11,18 @@ from pathlib import Path
 from typing import Final, Literal
 
 from corum import Client, errors
+from corum.apps.doctor.findings import CERTIFICATE_WARNING_DAYS
 from corum.client.requests import key_range
 from corum.common.files import make_directories, replacing
 from corum.common.values import value
-from corum.home import certificates, contents, keys
+from corum.home import certificates, contents, env_files, keys
 from corum.home.layout import Refused, lines_of
 from corum.home.manager import Manager
 from corum.home.roster import ADOPTED_ROLE, NAME, Issued, Program, Roster, Secrets
 
 FILES: Final = ("client.crt", "client.key", "ca.crt", "env")
 """In the order of writing: the certificate shows that the others are this command's."""
-EXPIRING_S: Final = 30 * certificates.DAY_S
+EXPIRING_S: Final = CERTIFICATE_WARNING_DAYS * certificates.DAY_S
 
 
 @value
@@ -135,9 +136,8 @@ def add(
         "ETCDCTL_CERT": str(output / "client.crt"),
         "ETCDCTL_KEY": str(output / "client.key"),
     }
-    lines = _text(output / "env").splitlines(keepends=True)
-    added = (line for line in lines if line.partition("=")[0] not in variables)
-    texts["env"] = os.fsdecode(lines_of(variables)) + "".join(added)
+    added = env_files.without(_text(output / "env"), variables)
+    texts["env"] = os.fsdecode(lines_of(variables)) + added
     for file in FILES:
         _write(output / file, os.fsencode(texts[file]))
     return user

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from corum import errors
+from corum.apps.doctor.pages import read_page
 from corum.common.retry import Blocked
 from corum.home import admissions, contents, stores
 from corum.home.certificates import DAY_S
 from corum.home.layout import Refused
 from corum.home.manager import Manager
-from corum.home.roster import Invited, Machine, Place, Roster, Secrets
+from corum.home.roster import Invited, Machine, Place, Roster, Secrets, checked_host, saving_key
+from corum.home.rotation import require_usable
 from corum.home.steps import Invitation
 
 INVITATION_LIFE_MAX_S: Final = 7 * DAY_S
@@ -61,7 +64,42 @@ def _remove_member(manager: Manager, place: Place) -> None:
 def use_store(manager: Manager, location: str) -> None:
     """Make this the cluster's store, and wait until the home has its key. Raises OSError, too."""
     roster = manager.repeat(manager.roster)
-    backup = stores.checked_backup(manager.home, location, roster.store)
-    manager.repeat(partial(manager.change, backup.record))
     own = contents.own_machine(manager.home, roster)
+    manager.repeat(partial(_require_upgraded, manager, [own]))
+    backup = stores.checked_backup(manager.home, location, roster.store)
+
+    def edit(roster: Roster, secrets: Secrets) -> None:
+        backup.record(roster, secrets)
+        roster.generation += 1  # even for the same settings, the voters try the store again
+
+    manager.repeat(partial(manager.client.delete, saving_key(""), prefix=True))
+    manager.repeat(partial(manager.change, edit))
     manager.repeat(lambda: manager.require_applied(manager.roster(), [own.user]))
+
+
+def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str]) -> list[str]:
+    """Change the further names in all members' certificates, and return them."""
+    new, old = set(map(checked_host, added)), set(map(checked_host, removed))
+
+    def edit(roster: Roster, secrets: Secrets) -> list[str]:
+        if new and not roster.names:
+            _require_upgraded(manager, roster.machines)
+        if new:
+            require_usable(secrets.authority(roster.trust["clients"].current), new)
+        roster.names = sorted(set(roster.names) - old | new)
+        admissions.tend(roster, secrets, (), (), time.time())
+        return roster.names
+
+    if not new and not old:
+        return manager.repeat(manager.roster).names
+    names = manager.repeat(partial(manager.change, edit))
+    manager.repeat(lambda: manager.require_applied(manager.roster()))
+    return names
+
+
+def _require_upgraded(manager: Manager, machines: Sequence[Machine]) -> None:
+    """A steward of 0.5.0 neither reads a roster with names nor reports on the store."""
+    for place in (machine.place for machine in machines):
+        page = read_page(place.client_url, manager.home.connection().tls, place.port + 2)
+        if not page.metrics or "corum_home_checked_timestamp_seconds" not in page.metrics:
+            raise Blocked(f"{place.name} must run corum 0.6.0 or later: upgrade and restart it")

@@ -1,31 +1,37 @@
-"""Adds the roster's findings to those of `corum doctor`, and fits its advice to a home."""
+"""Adds a home's promises to the findings of `corum doctor`, and fits its advice to a home."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import os
+import time
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
-from math import ceil
+from pathlib import Path
 from typing import Final
 
+from corum import Client
+from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding
 from corum.apps.doctor.machine_rules import (
-    CERTIFICATE_CRITICAL_DAYS,
-    CERTIFICATE_WARNING_DAYS,
     RENEWALS,
 )
 from corum.apps.doctor.member_rules import AFTER_FORCE, FORCE, REPLACE, START_ADDED
-from corum.client.results import Member
-from corum.home.admissions import member_at
-from corum.home.certificates import DAY_S, fingerprint
-from corum.home.roster import Roster
+from corum.apps.doctor.rules import worst_first
+from corum.client.options import Options
+from corum.common.addresses import parse
+from corum.common.plain_text import printable
+from corum.home import contents, layout, promises
+from corum.home.layout import Home, Refused
+from corum.home.manager import connection
 
 _RENEW: Final = (
     "# Start that member with corum member run --home, and look for `steward` in its log."
 )
-_ROTATE: Final = "# Replace it: corum authority rotate members, or corum authority rotate clients"
+_BREACHES: Final = "corum_home_promise_breaches"
 _START: Final = "systemctl start corum, or corum member run --home DIR"
 _AT_HOME: Final = {
-    **{text: _ROTATE if use == "authority" else _RENEW for use, text in RENEWALS.items()},
+    **dict.fromkeys(RENEWALS.values(), _RENEW),
     "On each new machine: corum member run --endpoints=THESE -- ITS-FLAGS": (
         "For each new machine: corum invite --address ADDRESS | ssh ADDRESS corum join -"
     ),
@@ -36,16 +42,28 @@ _AT_HOME: Final = {
 """Advice for clusters that were set up by hand, and what to do instead."""
 
 
-def examine(
-    found: Sequence[Finding], roster: Roster, members: Sequence[Member], now_s: float
-) -> list[Finding]:
-    """Add the roster's findings to doctor's, and fit their advice to a home. The worst is first.
+def examine(found: Sequence[Finding], home: Home, cluster: Cluster) -> list[Finding]:
+    """Return doctor's findings with those of the promises. Raises Refused, OSError."""
+    roster = contents.own_roster(home)
+    login = connection(home, roster)
+    serving = [answer.endpoint for answer in cluster.serving if answer.endpoint in login.endpoints]
+    with Client.from_options(login.replace(endpoints=serving or login.endpoints)) as client:
+        site = promises.Site(home, roster, client if cluster.serving else None, time.time())
+        return merged(found, promises.evaluate(site))
 
-    `members` is empty if the member list is unknown.
-    """
-    order = ("critical", "warning", "note")
-    own = [*_programs(roster, now_s), *_rotations(roster), *_absent(roster, members)]
-    return sorted([*map(_fitted, found), *own], key=lambda finding: order.index(finding.severity))
+
+def merged(found: Sequence[Finding], outcomes: Sequence[promises.Outcome]) -> list[Finding]:
+    """Name each problem once, with advice that fits a home."""
+    kept = [_fitted(old) for old in found if not old.fact.startswith("the authority certificate")]
+    named = {(old.topic, old.member.partition(" at ")[0]) for old in kept if old.severity != "note"}
+    for outcome in outcomes:
+        kept += [
+            new for new in outcome.findings if not (new.member and (new.topic, new.member) in named)
+        ]
+        if outcome.unchecked:
+            meaning = "That promise may be broken."
+            kept.append(Finding("note", "promises", "", outcome.unchecked, meaning, ()))
+    return worst_first(kept)
 
 
 def _fitted(finding: Finding) -> Finding:
@@ -60,39 +78,35 @@ def _at_home(step: str) -> str:
     return step
 
 
-def _programs(roster: Roster, now_s: float) -> Iterator[Finding]:
-    trusted = set(map(fingerprint, roster.trust["clients"].trusted))
-    for name, program in sorted(roster.programs.items()):
-        ends_s = [one.expires_s for one in program.issued if one.authority in trusted]
-        days = (max(ends_s, default=0) - now_s) / DAY_S
-        if program.user and days < CERTIFICATE_WARNING_DAYS:
-            end = f"expires within {ceil(days)} days" if days > 0 else "is no longer valid"
-            yield Finding(
-                "critical" if days < CERTIFICATE_CRITICAL_DAYS else "warning", "certificate", "",
-                f"the newest certificate of the program {name} {end}",
-                "The program cannot open connections without a valid one.",
-                (f"corum access add {name}", f"# If it is not needed: corum access remove {name}"),
-            )  # fmt: skip
+def without_home(found: list[Finding], cluster: Cluster, *, has_endpoints: bool) -> list[Finding]:
+    """Say so if doctor has not checked the promises of what is, or may be, a home's cluster."""
+    steps = ("# On a voter's machine: sudo corum doctor",)
+    is_closed = layout.DEFAULT.is_dir() and not os.access(layout.DEFAULT, os.X_OK)
+    if is_closed and not has_endpoints and not cluster.statuses:
+        fact = f"this user may not read {layout.DEFAULT}, and no member answers without its files"
+        meaning = "The cluster was not examined, and may be healthy."
+        return [Finding("critical", "login", "", fact, meaning, ("sudo corum doctor",))]
+    pages = [answer.metrics for answer in cluster.answers if _BREACHES in answer.metrics]
+    if not pages:
+        return found
+    fact = "could not check the promises of this cluster of `corum init`"
+    own = [Finding("note", "promises", "", fact, "That needs a home's files.", steps)]
+    for severity in ("critical", "warning"):
+        counts = (page.where("severity", severity).by_label(_BREACHES, "promise") for page in pages)
+        if names := sorted({name for count in counts for name in count if count[name]}):
+            fact = f"the members report problems with: {printable(', '.join(names))}"
+            own.append(Finding(severity, "promises", "", fact, "They check each minute.", steps))
+    return worst_first([*found, *own])
 
 
-def _rotations(roster: Roster) -> Iterator[Finding]:
-    for side, trust in roster.trust.items():
-        if trust.step:
-            yield Finding(
-                "warning", "certificate", "",
-                f"the rotation of the {side}' authority is in step {trust.step} of 3",
-                "Until it is finished, certificates of the old authority may be accepted.",
-                (f"corum authority rotate {side}",),
-            )  # fmt: skip
-
-
-def _absent(roster: Roster, members: Sequence[Member]) -> Iterator[Finding]:
-    """A recovery drops the other members, but their machines may return until they are removed."""
-    for place in (machine.place for machine in roster.machines):
-        if members and not member_at(members, place):
-            yield Finding(
-                "warning", "members", place.name, "has keys of this cluster, but is no member",
-                "Its disk can still log in, and no authority can be rotated without it.",
-                ("# If it has just joined, start it. Otherwise stop it, and invite it again.",
-                 f"# If it is gone for good: corum member remove {place.name}"),
-            )  # fmt: skip
+def home_of(options: Options, default: Home | None) -> Home | None:
+    """Return the home of these endpoints: the one with their login, or the machine's own."""
+    login = Path((options.tls and options.tls.cert_file) or "")
+    homes = [Home(login.parent.parent)] * login.match("tls/login.crt")
+    for home in filter(None, [*homes, default]):
+        with suppress(Refused, OSError):
+            machines = contents.own_roster(home).machines
+            known = {(machine.place.host, machine.place.port) for machine in machines}
+            if home in homes or any(parse(url)[1:] in known for url in options.endpoints):
+                return home
+    return None

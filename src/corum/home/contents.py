@@ -5,19 +5,23 @@ A machine's keys never change, so a renewal replaces one file and is atomic.
 
 from __future__ import annotations
 
+import os
+import socket
 from base64 import b64decode
 from contextlib import suppress
+from ipaddress import ip_address
 from typing import Final
 
 from corum.common.values import GIB
-from corum.home import certificates, keys, layout
+from corum.home import certificates, env_files, keys, layout
 from corum.home.certificates import AUTHORITY_LIFE_S, DAY_S
 from corum.home.layout import Home, Refused, lines_of
-from corum.home.roster import LOOPBACK, SIDES, Machine, Place, Roster, Secrets, Side
+from corum.home.roster import LOOPBACK, LOOPBACK_IPS, SIDES, Machine, Place, Roster, Secrets, Side
 
 LIFE_S: Final = 90 * DAY_S
 RENEW_AFTER_S: Final = 30 * DAY_S
 LEARNERS_MAX: Final = 16
+PEER_URL: Final = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 SIGNERS: Final[dict[str, Side]] = {"peer": "members", "client-port": "clients", "login": "clients"}
 """A machine's certificates, and the authority of each."""
 
@@ -110,7 +114,8 @@ def _hosts(name: str, machine: Machine, roster: Roster) -> list[str]:
     if name == "login":
         return []
     authority = roster.trust[SIGNERS[name]].current
-    further = [*LOOPBACK, *(roster.names if name == "client-port" else ())]
+    # A peer is also recognised by a reverse lookup, and any address can claim to be localhost.
+    further = [*LOOPBACK, *roster.names] if name == "client-port" else LOOPBACK_IPS
     permitted = (host for host in further if certificates.permits(authority, host))
     return list(dict.fromkeys([*machine.place.hosts, *permitted]))
 
@@ -224,17 +229,44 @@ def settings(home: Home, roster: Roster, place: Place) -> dict[str, str]:
     return {f"ETCD_{name}": text for name, text in found.items()}
 
 
+def move_settings(home: Home, roster: Roster, place: Place) -> None:
+    """Give `etcd.env` a new name and address, and keep its other lines. Raises Refused, OSError."""
+    old, new = home.variables(layout.SETTINGS), settings(home, roster, place)
+    if any(old.get(name) != new[name] for name in ("ETCD_NAME", PEER_URL)):
+        names = [name for name in new if name.endswith(("_NAME", "_URLS", "_CLUSTER"))]
+        kept = env_files.without(os.fsdecode(home.read(layout.SETTINGS) or b""), names)
+        home.write(layout.SETTINGS, lines_of({n: new[n] for n in names}) + os.fsencode(kept))
+
+
 def start_settings(home: Home, roster: Roster) -> dict[str, str]:
     """Return the settings that the member runs with. Raises Refused.
 
     Those that `etcd.env` need not hold are added here, so that an older home gets them too.
     """
     place = own_machine(home, roster).place
-    found = {"ETCD_GATEWAY_CERT_AUTH": "true"} | home.settings()
-    found.setdefault("ETCD_REFUSE_UNKNOWN_USERS", "true")  # a supplied CA has signed for others
+    found = {
+        "ETCD_GATEWAY_CERT_AUTH": "true",
+        "ETCD_REFUSE_UNKNOWN_USERS": "true",
+        "ETCD_EXTRA_METRICS_FILE": home.file(layout.METRICS),
+    }
+    if place.host != place.listen_host and (address := _own_address(place.host)):
+        found["ETCD_PEER_LOCAL_ADDRESS"] = address
+    found |= home.settings()
     found["ETCD_INITIAL_CLUSTER"] = initial_cluster(roster, place)
     found["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     is_unchanged = found.get("ETCD_LISTEN_CLIENT_URLS") == place.client_url
     if is_unchanged and set(roster.names) & set(LOOPBACK) and "127.0.0.1" not in place.hosts:
         found["ETCD_LISTEN_CLIENT_URLS"] += f",{place.url('https', 0, '127.0.0.1')}"
     return found
+
+
+def _own_address(host: str) -> str:
+    """Return this machine's address that its name leads to: peers accept it from no other."""
+    with suppress(OSError):
+        for family, *_, target in sorted(socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)):
+            address = ip_address(target[0])
+            if not (address.is_loopback or address.is_link_local):
+                with suppress(OSError), socket.socket(family) as trial:
+                    trial.bind(target)
+                    return str(address)
+    return ""

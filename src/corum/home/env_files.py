@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import Final
 
 _PART: Final = re.compile(
@@ -37,6 +38,12 @@ def parse(text: str) -> dict[str, str]:
             )
         at = end.end()
     return found
+
+
+def without(text: str, names: Container[str]) -> str:
+    """Return the text without the lines that set these variables."""
+    lines = re.findall(r"(?:\\\n|.)*\n?", text.removeprefix("\ufeff"))
+    return "".join(line for line in lines if not ((name := _NAME.match(line)) and name[1] in names))
 
 
 def _value(text: str, at: int) -> tuple[str, int]:

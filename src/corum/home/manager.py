@@ -52,7 +52,7 @@ def retry(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: fl
             quiet_s=4,
         )
     except TEMPORARY as error:
-        raise Refused(f"{error}. Run the command again when that is solved") from None
+        raise Refused(f"{error}. Run the command again when that is solved") from error
 
 
 @contextmanager

@@ -21,7 +21,8 @@ from corum.home.layout import Refused
 
 FORMAT: Final = 2
 """Format 2 adds `names`. A roster without any is written as format 1, which 0.5.0 reads."""
-LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+LOOPBACK_IPS: Final = ("127.0.0.1", "::1")
+LOOPBACK: Final = ("localhost", *LOOPBACK_IPS)
 PREFIX: Final = "_corum/"
 KEY: Final = f"{PREFIX}roster"
 PORT: Final = 2379

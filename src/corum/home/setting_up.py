@@ -16,7 +16,7 @@ from corum.client.errors import Unavailable
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error, handshake, reason
 from corum.common.retry import Blocked
-from corum.home import contents, layout, steps, stores
+from corum.home import contents, layout, results, steps, stores
 from corum.home.certificates import Authority
 from corum.home.layout import Home, Refused
 from corum.home.machine import ThisMachine
@@ -24,6 +24,7 @@ from corum.home.manager import (
     TEMPORARY,
     WAIT_S,
     ClientMailbox,
+    Manager,
     Report,
     connection,
     retry,
@@ -98,10 +99,14 @@ def _require_trusted(url: str, tls: Tls) -> None:
         return
 
 
-def finish(home: Home, report: Report) -> bool:
-    """Wait until the service's member does its job. Return False if there is no service."""
+def finish(home: Home, report: Report, *, has_new_store: bool = False) -> bool:
+    """Wait until the service's member does its job, and evaluate the promises.
+
+    Return False if there is no service.
+    """
     service = Service(home)
     if not service.exists:
+        results.conclude(home, None, report)
         return False
     roster = contents.own_roster(home)
     place = contents.own_machine(home, roster).place
@@ -110,9 +115,12 @@ def finish(home: Home, report: Report) -> bool:
         retry(partial(_require_serving, home, service, own), report, START_S)
     except Refused as error:
         raise Refused(
-            f"the home is complete, but its member does not serve: {error}\n"
+            f"the home is complete, but its member does not serve: {error.__cause__ or error}\n"
             "The service keeps trying: see `journalctl -u corum`"
         ) from None
+    with Client.from_options(own) as client:
+        results.await_backup(Manager(home, client, report), is_new=has_new_store)
+        results.conclude(home, client, report)
     return True
 
 

@@ -150,8 +150,10 @@ def complete(home: Home, document: bytes, now_s: float) -> None:
     home.write(layout.ROSTER, document)
     roster = contents.own_roster(home)
     contents.install(home, roster, now_s)
-    if not home.has(layout.SETTINGS):
-        place = contents.own_machine(home, roster).place
+    place = contents.own_machine(home, roster).place
+    if home.has(layout.SETTINGS):
+        contents.move_settings(home, roster, place)
+    else:
         home.write(layout.SETTINGS, lines_of(contents.settings(home, roster, place)))
 
 
@@ -244,17 +246,17 @@ class Join:
         self._asked = False
 
     def _is_used(self) -> bool:
+        """Whether the home is set up for the invited place. A removed machine may get another."""
         if not self._home.has(layout.SETTINGS):
             return False
-        own, place = self._home.variables(layout.SETTINGS), self._invitation.place
-        found = (own.get("ETCD_NAME"), own.get("ETCD_INITIAL_ADVERTISE_PEER_URLS"))
+        own, place = self._home.settings(), self._invitation.place
         is_replica = own.get("ETCD_READ_REPLICA") == "true"
-        if found != (place.name, place.peer_url) or is_replica != place.is_replica:
+        if is_replica != place.is_replica:
             raise Refused(
-                f"{self._home.path} is the home of the {'replica' if is_replica else 'voter'} "
-                f"{found[0]} at {found[1]}: move it aside, or give --home"
+                f"{self._home.path} is the home of a {'replica' if is_replica else 'voter'}: move "
+                "it aside, or give --home"
             )
-        return True
+        return (own.get("ETCD_NAME"), own.get(contents.PEER_URL)) == (place.name, place.peer_url)
 
     def attempt(self) -> None:
         """Finish the home if the cluster has admitted it. Raises Blocked, Refused, ClientError."""
@@ -290,6 +292,12 @@ class Join:
             return document
         if not any(one.user == invitation.user and not one.is_used for one in roster.invited):
             raise Refused(SPENT)
+        for other in (machine.place for machine in roster.machines if machine.keys == self._keys):
+            if other != invitation.place:
+                raise Refused(
+                    f"{self._home.path} is the home of {other.name} at {other.client_url}: give "
+                    f"--home, or to change its address, first run `corum member remove {other.name}`"
+                )
         key = request_key(invitation.user)
         found = mailbox.get(key)
         if self._asked and found and found.startswith(REFUSAL):

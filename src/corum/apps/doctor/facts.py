@@ -34,6 +34,7 @@ QUOTA_WARNING: Final = 0.80
 QUOTA: Final = "etcd_server_quota_backend_bytes"
 COMPACTED: Final = "etcd_debugging_mvcc_compact_revision"
 STARTED: Final = "process_start_time_seconds"
+DISK_FULL: Final = "corum_disk_full"
 UNKNOWN_LEADER: Final = -1
 _NO_METRICS: Final = Samples("")
 

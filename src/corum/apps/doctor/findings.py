@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Mapping, Sequence
-from typing import Literal
+from typing import TYPE_CHECKING, Final, Literal
 
-from corum.apps.doctor.facts import Answer
 from corum.common.values import value
+
+if TYPE_CHECKING:
+    from corum.apps.doctor.facts import Answer
+
+CERTIFICATE_WARNING_DAYS: Final = 30
+CERTIFICATE_CRITICAL_DAYS: Final = 7
 
 Severity = Literal["note", "warning", "critical"]
 
@@ -22,6 +27,10 @@ class Finding:
     meaning: str
     next_steps: tuple[str, ...]
     """Shell lines: commands to run, and comments that describe steps on the members' machines."""
+
+    @property
+    def summary(self) -> str:
+        return f"{self.member} {self.fact}".lstrip()
 
 
 @value

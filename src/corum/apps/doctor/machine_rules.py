@@ -7,8 +7,13 @@ from collections.abc import Iterator
 from math import ceil
 from typing import Final
 
-from corum.apps.doctor.facts import STARTED, Answer, Cluster
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.facts import DISK_FULL, STARTED, Answer, Cluster
+from corum.apps.doctor.findings import (
+    CERTIFICATE_CRITICAL_DAYS,
+    CERTIFICATE_WARNING_DAYS,
+    Finding,
+    Shell,
+)
 from corum.apps.doctor.samples import Samples
 from corum.config import FLAGS
 
@@ -22,8 +27,6 @@ OBSERVATIONS_MIN: Final = 100
 ten times over the limit."""
 LEADER_CHANGES_MIN: Final = 4
 LEADER_CHANGES_PER_HOUR: Final = 1
-CERTIFICATE_WARNING_DAYS: Final = 30
-CERTIFICATE_CRITICAL_DAYS: Final = 7
 CLOCKS_APART_S: Final = 3.0
 """The tolerated clock difference. Clocks are only read to the nearest second."""
 DESCRIPTORS_USED: Final = 0.80
@@ -45,8 +48,14 @@ RENEWALS: Final = {
 
 
 def disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Report writes to the log or the database that hang or are slow."""
+    """Report writes to the log or the database that hang, are slow or find no space."""
     for _, name, metrics in _measured(cluster):
+        if metrics.total(DISK_FULL):
+            yield Finding(
+                "critical", "disk", name, "has a full disk",
+                "The member cannot store writes, so it adds nothing to the quorum.",
+                ("# On its machine, free space beside its data (df -h). It returns by itself.",),
+            )  # fmt: skip
         for disk, what, histogram, limit_s in DISKS:
             own = metrics.where("disk", disk)
             pending = own.by_label("corum_disk_write_pending_seconds", "path")

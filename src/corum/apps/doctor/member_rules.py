@@ -171,6 +171,8 @@ def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report members that run but do not serve, or lack contact to one of the others."""
     running = [observed(cluster, answer) for answer, _ in cluster.statuses]
     for member in running if cluster.serving else ():
+        if member.is_full:  # `disks` reports it
+            continue
         if member.is_catching_up:
             yield Finding(
                 "critical", "lag", member.name, "has received entries that it has not applied",

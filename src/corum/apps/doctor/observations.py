@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.doctor.facts import DISK_FULL, Answer, Cluster
 from corum.client.results import Member
 from corum.common.addresses import parse
 from corum.common.plain_text import printable
@@ -26,6 +26,7 @@ def observed(cluster: Cluster, answer: Answer) -> Observed:
         has_backlog=status.raft_applied_index < status.raft_index,
         peers=tuple(f"{peer:x}" for peer in answer.page.active_peers),
         alarms=tuple(re.findall(r"alarm:(\w+)", " ".join(status.errors))),
+        is_full=answer.metrics.total(DISK_FULL) > 0,
     )
 
 

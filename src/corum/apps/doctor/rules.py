@@ -33,8 +33,12 @@ def examine(cluster: Cluster, shell: Shell) -> list[Finding]:
     found = list(members.split_brain(cluster, shell))
     rules = ALWAYS if found else ALWAYS + FOR_ONE_CLUSTER
     found += [finding for rule in rules for finding in rule(cluster, shell)]
+    return _advised_once(worst_first(found))
+
+
+def worst_first(findings: list[Finding]) -> list[Finding]:
     order = ("critical", "warning", "note")
-    return _advised_once(sorted(found, key=lambda finding: order.index(finding.severity)))
+    return sorted(findings, key=lambda finding: order.index(finding.severity))
 
 
 def _advised_once(findings: list[Finding]) -> list[Finding]:

@@ -1,0 +1,117 @@
+"""Evaluates the promises beside the steward, for the member's metrics and log."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from threading import Thread
+from typing import Final
+
+from corum import Client
+from corum.client.errors import ClientError
+from corum.common.retry import Blocked
+from corum.home import contents, layout, promises
+from corum.home.layout import Home, Refused
+from corum.home.manager import Manager, connection
+from corum.home.promises import Outcome, Site
+from corum.home.saving import Reporter
+from corum.telemetry import logs
+from corum.telemetry.prometheus import Registry
+
+LOOK_S: Final = 2.0
+CHECK_S: Final = 60.0
+QUIET_S: Final = 30.0
+"""Joins and restarts cause shorter breaches, which are not worth a log line."""
+_FAILURES: Final = (Blocked, Refused, ClientError, OSError, ValueError)
+
+_log = logs.get("steward")
+
+
+class HomeMetrics:
+    """`corum_home_*`. The member serves them from a file."""
+
+    def __init__(self) -> None:
+        self.registry = r = Registry()
+        p = "corum_home_"
+        self._breaches = r.gauges(
+            p + "promise_breaches", "Findings against a promise of a home.", "promise", "severity"
+        )
+        self._unchecked = r.gauges(
+            p + "promise_unchecked", "1 if a promise's check could not run.", "promise"
+        )
+        self._checked = r.gauge(p + "checked_timestamp_seconds", "Time of the last checks.")
+        self._expiry = r.gauges(
+            p + "certificate_expiry_timestamp_seconds",
+            "When the next certificate of an authority, a program or this machine ends.",
+            "kind",
+            "name",
+        )
+
+    def text(self, site: Site, outcomes: Sequence[Outcome]) -> str:
+        self._checked.set(int(site.now_s))
+        for outcome in outcomes:
+            name = outcome.promise.name
+            self._unchecked.labels(name).set(int(bool(outcome.obstacle)))
+            for severity in ("warning", "critical"):
+                count = sum(finding.severity == severity for finding in outcome.findings)
+                self._breaches.labels(name, severity).set(count)
+        with suppress(*_FAILURES):  # the certificates then count as unchecked
+            for expiry in promises.expiries(site.home, site.roster, site.now_s):
+                self._expiry.labels(expiry.kind, expiry.name).set(expiry.time_s)
+        return self.registry.text()
+
+
+class Monitor:
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._reporter = Reporter()
+        self._due_s: dict[str, float] = {}
+        """When to log each current breach."""
+
+    def run(self) -> None:
+        """Check each minute, and more often while things settle after a change of the roster."""
+        seen_ns, changed_s, next_s = 0, 0.0, 0.0
+        while True:
+            time.sleep(LOOK_S)
+            now_s = time.monotonic()
+            try:
+                if (written_ns := os.stat(self._home.file(layout.ROSTER)).st_mtime_ns) != seen_ns:
+                    seen_ns, changed_s, next_s = written_ns, now_s, now_s
+                if now_s >= next_s:
+                    next_s = now_s + CHECK_S
+                    if not self._check():
+                        next_s = now_s + min(CHECK_S, (now_s - changed_s) / 3)
+            except _FAILURES as error:
+                self._report({f"the promises cannot be checked: {error}": "run corum doctor"})
+
+    def _check(self) -> bool:
+        """Return whether nothing was found."""
+        home, roster = self._home, contents.own_roster(self._home)
+        with Client.from_options(connection(home, roster)) as client:
+            serving = None
+            with suppress(*_FAILURES):
+                client.members()
+                serving = client
+                self._reporter.update(Manager(home, client), roster)
+            site = Site(home, roster, serving, time.time())
+            outcomes = promises.evaluate(site)
+        home.write(layout.METRICS, HomeMetrics().text(site, outcomes).encode())
+        breaches = (breach for outcome in outcomes for breach in outcome.breaches)
+        self._report({breach.summary: " ".join(breach.next_steps) for breach in breaches})
+        return not any(outcome.findings or outcome.obstacle for outcome in outcomes)
+
+    def _report(self, remedies: dict[str, str]) -> None:
+        """Log each breach once, if it lasts."""
+        now_s = time.monotonic()
+        self._due_s = {text: self._due_s.get(text, now_s + QUIET_S) for text in remedies}
+        for text, remedy in remedies.items():
+            if now_s >= self._due_s[text]:
+                self._due_s[text] = float("inf")
+                _log.warn("a promise of this cluster is broken", reason=text, remedy=remedy)
+
+
+def start(home: Home) -> None:
+    """Check on a thread of its own, so that a slow store does not hold up the steward."""
+    Thread(target=Monitor(home).run, name="promises", daemon=True).start()

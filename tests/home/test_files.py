@@ -1,0 +1,196 @@
+"""A home's settings and certificates, without a running member."""
+
+import os
+import pty
+import shutil
+import subprocess
+import time
+import zlib
+from base64 import urlsafe_b64encode
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from corum.home import contents, env_files, layout, promises, service, steps, stores
+from corum.home.certificates import Authority
+from corum.home.layout import Home
+from corum.home.machine import ThisMachine
+from corum.home.roster import Place
+from support import buckets
+from support.homes import CORUM, Machines, free_ports, ok, refused
+from support.organisations import authority
+from support.waiting import WAIT_S
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "export A=1",
+        "A=1 # the operator's note",
+        "A=x#y",
+        "A= # nothing",
+        "A='$x  y'\"\\$ \\n\"z\\ ",
+        "A=one,\\\ntwo",
+        "A='one\ntwo'",
+    ],
+)
+def test_settings_mean_what_they_mean_to_a_shell(line: str) -> None:
+    expected = subprocess.check_output(["sh", "-c", f'{line}\nprintf %s "$A"'], text=True)
+    assert env_files.parse(line) == {"A": expected}
+
+
+@pytest.mark.parametrize("line", ["A=$B", 'A="${B}"', "A=~/x", "A=1 B=2", "A=1;", "A='", "set -a"])
+def test_a_line_that_could_be_misread_is_refused(line: str) -> None:
+    with pytest.raises(ValueError, match=r"^2: expected one NAME=value"):
+        env_files.parse(f"# first\n{line}\n")
+
+
+def test_settings_may_be_written_as_for_systemd() -> None:
+    assert env_files.parse("\ufeff; note\r\nA = --retention 30d \r\n") == {"A": "--retention 30d"}
+
+
+@given(st.text("a '\"\\$`#;~=\né"))
+def test_written_settings_are_read_back(text: str) -> None:
+    assert env_files.parse(layout.lines_of({"A": text}).decode()) == {"A": text}
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Home:
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"), "--backup", tmp_path / "m1-store")
+    return machines.home("m1")
+
+
+def extend(home: Home, line: str) -> None:
+    home.write(layout.SETTINGS, home.read(layout.SETTINGS) + f"{line}\n".encode())
+
+
+def test_a_copy_of_a_home_names_only_its_own_files(home: Home, tmp_path: Path) -> None:
+    copy = Home(shutil.copytree(home.path, tmp_path / "copy"))
+    for name in (layout.SETTINGS, layout.LOGIN, layout.BACKUP_SETTINGS):
+        assert f"{home.path}/" not in str(copy.variables(name))
+    assert copy.settings()["ETCD_DATA_DIR"] == copy.file("data")
+    assert copy.variables(layout.BACKUP_SETTINGS)["CORUM_BACKUP_STORE"] == f"{home.path}-store"
+
+
+def test_a_copy_never_uses_its_originals_other_disk(home: Home, tmp_path: Path) -> None:
+    extend(home, f"ETCD_DATA_DIR={tmp_path}/ssd")
+    copy = Home(shutil.copytree(home.path, tmp_path / "copy"))
+    assert "is a copy of" in refused("recover", "--yes", "--home", copy.path)
+    shutil.rmtree(home.path)
+    assert copy.settings()["ETCD_DATA_DIR"] == f"{tmp_path}/ssd"
+
+
+def test_data_on_other_disks_is_set_aside_there(home: Home, tmp_path: Path) -> None:
+    (home.path / "data").rename(tmp_path / "ssd")
+    (tmp_path / "ssd/member/wal").rename(tmp_path / "wal")
+    extend(home, f"ETCD_DATA_DIR={tmp_path}/ssd\nETCD_WAL_DIR={tmp_path}/wal")
+    machine = ThisMachine(home)
+    assert machine.has_data()
+    machine.set_data_aside()
+    assert not machine.has_data()
+    assert list(tmp_path.glob("ssd/member.removed-*/snap"))
+    assert list(tmp_path.glob("wal.removed-*/*.wal"))
+
+
+def supplying(side: str, files: tuple[Path, Path]) -> tuple[object, ...]:
+    return f"--{side}-ca", files[0], f"--{side}-ca-key", files[1]
+
+
+def test_certificates_pass_a_strict_verifier_under_name_constraints(tmp_path: Path) -> None:
+    authority(tmp_path, "root")
+    limits = "nameConstraints=critical,permitted;DNS:example.com,permitted;IP:127.0.0.0/255.0.0.0"
+    init = ("init", "--address", "127.0.0.1", "--port", free_ports(), "--home", tmp_path / "m1")
+    init += supplying("clients", authority(tmp_path, "own", "root", limits))
+    assert "cannot sign for" in refused(*init, "--client-name", "lb.example.org")
+    ok(*init)
+    verify = ["openssl", "verify", "-x509_strict", "-CAfile", "own.crt"]
+    subprocess.run(
+        [*verify, "m1/tls/client-port.crt", "m1/tls/login.crt"], cwd=tmp_path, check=True
+    )
+
+
+def test_neither_authority_may_be_above_the_other(tmp_path: Path) -> None:
+    top, middle = authority(tmp_path, "top"), authority(tmp_path, "middle", "top")
+    low, sibling = authority(tmp_path, "low", "middle"), authority(tmp_path, "sibling", "top")
+    machines = Machines(tmp_path)
+    init = ("init", *machines.place("m1"), *machines.at("m1"))
+    for members, clients in ((top, middle), (top, low), (low, top)):
+        pair = *supplying("members", members), *supplying("clients", clients)
+        assert "neither has signed the other" in refused(*init, *pair)
+    cut_short = supplying("clients", (tmp_path / "low.pem", low[1]))
+    assert "up to the root" in refused(*init, *supplying("members", top), *cut_short)
+    ok(*init, *supplying("members", sibling), *supplying("clients", low))
+
+    home = machines.home("m1")  # an earlier release has accepted such a pair
+    roster = contents.own_roster(home)
+    roster.trust["members"].current = Authority.read(*top, time.time()).chain
+    assert "opens the peer port" in str(promises.evaluate(promises.Site(home, roster, None, 0)))
+
+
+def test_oversize_input_is_refused_in_a_sentence(tmp_path: Path) -> None:
+    at = ("--home", tmp_path / "home")
+    for content in (b"[" * 500_000, b" " * 5_000_000, b'{"place": 1}'):
+        text = steps.INVITATION + urlsafe_b64encode(zlib.compress(content)).decode()
+        assert "damaged" in refused("join", "-", *at, text=text)
+    large = tmp_path / "large"
+    large.write_bytes(bytes(100_000))
+    flags = supplying("clients", (large, large))
+    assert "larger than" in refused("init", "--address", "127.0.0.1", *at, *flags)
+
+
+@pytest.mark.process
+def test_join_asks_on_a_terminal_and_reads_a_long_invitation(home: Home) -> None:
+    place, padding = Place("m2", "127.0.0.1"), os.urandom(8_000).hex()
+    pems = [home.read(f"tls/{n}").decode() for n in ("clients-ca.crt", "login.crt", "login.key")]
+    urls = list(home.connection().endpoints)
+    invitation = steps.Invitation("other", place, padding, 0, urls, [], *pems)
+    keyboard, terminal = pty.openpty()
+    words = [CORUM, "join", "-", "--home", home.path]
+    with (
+        subprocess.Popen(words, stdin=terminal, stderr=subprocess.PIPE, text=True) as join,
+        open(keyboard, "w") as keys,
+    ):
+        os.close(terminal)
+        assert "Paste" in join.stderr.readline()
+        print(invitation.encode(), file=keys, flush=True)
+        assert "belongs to another cluster" in join.communicate(timeout=WAIT_S)[1]
+
+
+@pytest.mark.slow
+def test_the_agent_gets_the_shells_files_by_absolute_paths(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    for name in filter(buckets.is_s3_setting, list(os.environ)):
+        patch_io.delenv(name)
+    patch_io.chdir(tmp_path)
+    bundle, _ = authority(tmp_path, "bundle")
+    with buckets.serving(tmp_path / "bucket") as bucket:
+        for name, text in (bucket.environment | {"AWS_CA_BUNDLE": bundle.name}).items():
+            patch_io.setenv(name, text)
+        backup = stores.checked_backup(Home(tmp_path / "home"), buckets.STORE)
+    assert backup.variables["AWS_CA_BUNDLE"] == str(bundle)
+
+
+@pytest.mark.process
+def test_init_shows_why_the_service_cannot_work(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    """Scripts answer as systemd does for a unit that keeps failing."""
+    scripts = {
+        "systemctl": "case $4 in SubState) echo auto-restart;; *) echo yes;; esac",
+        "journalctl": """echo '{"level":"fatal","msg":"failed","error":"read-only disk"}'""",
+    }
+    for name, text in scripts.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    patch_io.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    patch_io.setattr(layout, "DEFAULT", tmp_path / "m1")
+    patch_io.setattr(service, "SYSTEMD", tmp_path)
+    patch_io.setattr(service, "PLAIN_SETTINGS", tmp_path / "default")
+    machines = Machines(tmp_path)
+    init = ("init", *machines.place("m1"), *machines.at("m1"))
+    assert "deleted when it stops" in refused(*init, "--backup", "/var/tmp/corum-test-store")
+    assert "failed: read-only disk" in refused(*init)
