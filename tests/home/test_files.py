@@ -78,7 +78,8 @@ def test_a_copy_of_a_home_names_only_its_own_files(home: Home, tmp_path: Path) -
 def test_a_copy_never_uses_its_originals_other_disk(home: Home, tmp_path: Path) -> None:
     extend(home, f"ETCD_DATA_DIR={tmp_path}/ssd")
     copy = Home(shutil.copytree(home.path, tmp_path / "copy"))
-    assert "is a copy of" in refused("recover", "--yes", "--home", copy.path)
+    with pytest.raises(layout.Refused, match="is a copy of"):
+        contents.start_settings(copy, contents.own_roster(copy))
     shutil.rmtree(home.path)
     assert copy.settings()["ETCD_DATA_DIR"] == f"{tmp_path}/ssd"
 

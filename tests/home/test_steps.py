@@ -281,7 +281,7 @@ def test_a_removed_machine_joins_at_another_address_and_keeps_its_settings() -> 
     cluster.join(machine, cluster.invite())
     machine.files[layout.DATA] = b"data"
     machine.files[layout.SETTINGS] += b"# ours\nETCD_LOG_LEVEL=warn"
-    cluster.roster.dismiss(cluster.roster.machines[1:])
+    cluster.roster.dismiss([*cluster.roster.invited, cluster.roster.machines[1]])
     cluster.join(machine, cluster.invite(Place("m2", "10.0.0.50")))
     assert b"10.0.0.2" not in machine.files[layout.SETTINGS]
     assert machine.files[layout.SETTINGS].endswith(b"# ours\nETCD_LOG_LEVEL=warn")

@@ -18,7 +18,7 @@ from queue import SimpleQueue
 from threading import Thread, get_ident
 from typing import Final, NoReturn
 
-from corum.home import layout, steward
+from corum.home import layout, monitor, steward
 from corum.home.companions import AGAIN, RESTART_S, AgentCommand, agent_command
 from corum.home.layout import Home, Refused
 from corum.telemetry import logs
@@ -42,6 +42,9 @@ class _Companions:
         self._exit_at_signals()
         Thread(target=self._watch, daemon=True).start()
         Thread(target=_keep, args=("steward", self._steward), daemon=True).start()
+        # On a thread of its own, so that a slow store does not hold up the steward.
+        checks = monitor.Monitor(self._home).run
+        Thread(target=_keep, args=("check of the promises", checks), daemon=True).start()
         command = self._first.get()
         os.environ.update(command.variables)
         _keep("backup agent", lambda: self._agent(command))

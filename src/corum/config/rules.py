@@ -42,6 +42,8 @@ def check(config: Config) -> None:
         raise ConfigError(f"--enable-v2 and --v2-deprecation={stage} are mutually exclusive")
     if config.read_replica and config.auto_promote:
         raise ConfigError("--read-replica and --auto-promote are mutually exclusive")
+    if config.peer_local_address and not urls.is_ip(config.peer_local_address):
+        raise ConfigError("--peer-local-address takes an IP address of this machine")
     _features(config)
     _tls(config)
 

@@ -14,7 +14,7 @@ from corum import Client, errors
 from corum.apps.doctor.findings import CERTIFICATE_WARNING_DAYS
 from corum.client.requests import key_range
 from corum.common.files import make_directories, replacing
-from corum.common.values import value
+from corum.common.values import MIB, value
 from corum.home import certificates, contents, env_files, keys
 from corum.home.layout import Refused, lines_of
 from corum.home.manager import Manager
@@ -164,9 +164,11 @@ def _require_own_files(output: Path, name: str, roster: Roster) -> None:
 
 
 def _text(path: Path) -> str:
-    with suppress(ValueError):
-        return certificates.read_pem(path) if path.is_file() else ""
-    return ""
+    """Follow no link: root would copy any file to the folder's owner."""
+    if path.is_symlink() or not path.is_file():
+        return ""
+    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+        return os.fsdecode(file.read(MIB))
 
 
 def _write(path: Path, content: bytes) -> None:

@@ -57,7 +57,7 @@ class Authority:
     @staticmethod
     def read(chain: Path, key: Path, now_s: float) -> Authority:
         """Read and check the files of an organisation's authority. Raises ValueError, OSError."""
-        return Authority.supplied(read_pem(chain), read_pem(key), now_s)
+        return Authority.supplied(_read_pem(chain), _read_pem(key), now_s)
 
     @staticmethod
     def supplied(chain: str, key: str, now_s: float) -> Authority:
@@ -233,7 +233,7 @@ def _extensions(links: Iterable[x509.Certificate], kind: type[E]) -> list[E]:
     return [found for found in values if isinstance(found, kind)]
 
 
-def read_pem(path: Path) -> str:
+def _read_pem(path: Path) -> str:
     with path.open("rb") as file:
         content = file.read(PEM_BYTES_MAX + 1)
     if len(content) > PEM_BYTES_MAX:

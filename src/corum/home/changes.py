@@ -101,5 +101,7 @@ def _require_upgraded(manager: Manager, machines: Sequence[Machine]) -> None:
     """A steward of 0.5.0 neither reads a roster with names nor reports on the store."""
     for place in (machine.place for machine in machines):
         page = read_page(place.client_url, manager.home.connection().tls, place.port + 2)
-        if not page.metrics or "corum_home_checked_timestamp_seconds" not in page.metrics:
-            raise Blocked(f"{place.name} must run corum 0.6.0 or later: upgrade and restart it")
+        if not page.metrics:
+            raise Blocked(f"{place.name} does not answer: start it, or `corum member remove` it")
+        if "corum_home_checked_timestamp_seconds" not in page.metrics:
+            raise Blocked(f"{place.name} is starting, or runs corum 0.5.0 and needs an upgrade")

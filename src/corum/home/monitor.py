@@ -6,11 +6,11 @@ import os
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from threading import Thread
 from typing import Final
 
 from corum import Client
 from corum.client.errors import ClientError
+from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.home import contents, layout, promises
 from corum.home.layout import Home, Refused
@@ -97,7 +97,8 @@ class Monitor:
                 self._reporter.update(Manager(home, client), roster)
             site = Site(home, roster, serving, time.time())
             outcomes = promises.evaluate(site)
-        home.write(layout.METRICS, HomeMetrics().text(site, outcomes).encode())
+        # `Home.write` may change the process's user for a moment, also for the other threads.
+        write_file(home.path / layout.METRICS, [HomeMetrics().text(site, outcomes).encode()])
         breaches = (breach for outcome in outcomes for breach in outcome.breaches)
         self._report({breach.summary: " ".join(breach.next_steps) for breach in breaches})
         return not any(outcome.findings or outcome.obstacle for outcome in outcomes)
@@ -110,8 +111,3 @@ class Monitor:
             if now_s >= self._due_s[text]:
                 self._due_s[text] = float("inf")
                 _log.warn("a promise of this cluster is broken", reason=text, remedy=remedy)
-
-
-def start(home: Home) -> None:
-    """Check on a thread of its own, so that a slow store does not hold up the steward."""
-    Thread(target=Monitor(home).run, name="promises", daemon=True).start()

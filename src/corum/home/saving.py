@@ -62,6 +62,8 @@ class Reporter:
     """Keeps this voter's report up to date. It writes only when the report changes."""
 
     def __init__(self) -> None:
+        self._environment = dict(os.environ)
+        """The service's own, before an agent in this process adds a store's variables."""
         self._settings = ""
         self._probe_s = 0.0
         self._failing_since_s = math.inf
@@ -87,7 +89,7 @@ class Reporter:
         is_lasting = now_s - self._failing_since_s > AGENT_GRACE_S
         is_closed = "://" not in store and not os.access(store, os.W_OK)
         if is_lasting or is_closed or now_s >= self._probe_s:
-            refusal = _probe(home)
+            refusal = _probe(home, self._environment)
             self._probe_s = 0.0 if refusal else now_s + PROBE_EVERY_S
             if refusal:
                 return Report(self._settings, refusal[:PROBLEM_CHARS_MAX], is_refused=True)
@@ -103,12 +105,13 @@ def _agent_problem(place: Place) -> str:
     return "" if answer.status == 200 else f"its agent reports: {text}"
 
 
-def _probe(home: Home) -> str:
+def _probe(home: Home, environment: dict[str, str]) -> str:
     """A process of its own can be ended when a store hangs, and gives its memory back."""
     command = [sys.executable, "-P", "-m", "corum.home.stores", str(home.path)]
     try:
         done = subprocess.run(
             command,
+            env=environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             errors="replace",

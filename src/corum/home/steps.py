@@ -296,7 +296,7 @@ class Join:
             if other != invitation.place:
                 raise Refused(
                     f"{self._home.path} is the home of {other.name} at {other.client_url}: give "
-                    f"--home, or to change its address, first run `corum member remove {other.name}`"
+                    f"--home, or to move it here, first run `corum member remove {other.name}`"
                 )
         key = request_key(invitation.user)
         found = mailbox.get(key)

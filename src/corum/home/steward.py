@@ -19,7 +19,7 @@ from corum.client.options import Options
 from corum.client.results import KeyValue
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
-from corum.home import admissions, certificates, contents, keys, layout, monitor
+from corum.home import admissions, certificates, contents, keys, layout
 from corum.home.layout import Home, Refused
 from corum.home.manager import (
     ClientMailbox,
@@ -247,7 +247,6 @@ def _revisions(found: Iterable[KeyValue]) -> list[object]:
 
 def main(home: Home) -> None:
     """Make rounds as long as the parent process lives."""
-    monitor.start(home)
     steward, parent, report_s = Steward(home), os.getppid(), time.monotonic() + QUIET_S
     while os.getppid() == parent:
         try:
