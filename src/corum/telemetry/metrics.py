@@ -191,6 +191,7 @@ class Disk:
         self.write_pending_seconds = r.gauges(
             "corum_disk_write_pending_seconds", "Age of the unfinished write.", "disk", "path"
         )
+        self.full = r.gauge("corum_disk_full", "1 while the log or the database finds no space.")
         self.stalled = r.gauges("corum_disk_stalled", "1 if a write is stalled.", "disk", "path")
         self.leader_transfers_total = r.counters(
             "corum_disk_leader_transfers_total",

@@ -61,6 +61,7 @@ def export_consensus(
     server.is_learner.set(context.members.is_learner)
     server.is_read_replica.set(context.is_replica())
     server.replica_behind.set(state.is_behind)
+    context.ports.metrics.disk.full.set(state.log_full or state.backend_full)
     server.learners.set(len(state.conf_state.learners))
     server.learners_max.set(context.members.learners_max)
     server.leader_changes_seen_total.value = leadership.changes_total
