@@ -16,8 +16,9 @@ from corum.backend.lmdb_read import LmdbFile
 from corum.backend.saved import index_in
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
-from corum.daemon.received_databases import Received, consistent_index, taken_over_index
+from corum.daemon.received_databases import Received, consistent_index
 from corum.datadir.database import defragment_lmdb, repair_index
+from corum.datadir.stopped import taken_over_index
 from corum.wal import DataDir
 from support import servers
 from support.go_files import golden

@@ -17,7 +17,8 @@ from corum.common import system
 from corum.common.steps import complete
 from corum.common.values import ClusterId, LeaseId, MemberId
 from corum.daemon.boot import join, restart
-from corum.daemon.received_databases import Received, consistent_index, take_over, whole_of
+from corum.daemon.received_databases import Received, consistent_index, take_over
+from corum.datadir.stopped import whole_of
 from corum.membership.bootstrap import FirstList
 from corum.mvcc.index import LAYOUT_KEY
 from corum.mvcc.rebuild import needs_index

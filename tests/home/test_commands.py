@@ -18,7 +18,7 @@ from corum.common.retry import Blocked
 from corum.home import contents, layout, machine, service, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, remember
-from corum.home.recovering import new_voter
+from corum.home.recovering import Change, Given
 from corum.home.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
@@ -164,8 +164,8 @@ def test_a_replica_that_was_off_becomes_a_voter_with_the_backups_newer_roster(
     replica.write(layout.ROSTER, roster.sign_next(secrets))
     replica.write(layout.SETTINGS, layout.lines_of(contents.settings(replica, roster, place)))
     roster.dismiss(roster.machines[:1])
-    backups = SimpleNamespace(newest_value=lambda *_: roster.sign_next(secrets))
-    new_voter(replica, None, backups, founder.path / layout.BACKUP_KEY).set_up()
+    backups = SimpleNamespace(store=roster.store, newest_value=lambda *_: roster.sign_next(secrets))
+    Change(replica, Given("", backups, founder.path / layout.BACKUP_KEY)).set_up()
     assert [one.place.name for one in contents.own_roster(replica).machines] == ["r1"]
 
 

@@ -307,19 +307,6 @@ def test_of_two_rosters_of_one_generation_both_signers_keep_the_first() -> None:
     assert verified(documents[0], second)
 
 
-def test_the_backups_key_rebuilds_a_home_with_the_same_authorities() -> None:
-    cluster, fresh = Cluster(steps.Backup("s3://b/p", {"AWS_REGION": "x"})), Machine()
-    saved, key = cluster.keys[KEY], cluster.founder.files[layout.BACKUP_KEY]
-    with pytest.raises(Refused, match="another key"):
-        steps.rebuild(fresh, saved, b"0" * 64, M2, NOW_S)
-    steps.rebuild(fresh, saved, key, M2, NOW_S)
-    for name in ("tls/clients-ca.crt", "tls/clients-ca.key", "tls/members-ca.key", "backup.key"):
-        assert fresh.files[name] == cluster.founder.files[name]
-    assert fresh.variables(layout.BACKUP_SETTINGS)["AWS_REGION"] == "x"
-    assert verified(fresh.files[layout.ROSTER], cluster.roster)
-    assert not fresh.has(layout.DATA)
-
-
 def test_a_wrong_clock_never_leaves_a_certificate_that_is_not_valid_yet() -> None:
     machine = Cluster().founder
     roster = contents.own_roster(machine)

@@ -14,16 +14,17 @@ import corum
 from corum import config
 from corum.apps.backup.points import BUMP
 from corum.backend import schema
+from corum.backend.saved import open_saved
 from corum.common.retry import Blocked
 from corum.common.values import ClusterId
 from corum.daemon.joining import Running
-from corum.datadir.stopped import open_backend
+from corum.datadir.stopped import members_of
+from corum.membership.copies import Copy
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
 from corum.repair.beacon import Waiting
-from corum.repair.founding import Founding
+from corum.repair.facts import Flags, Request
 from corum.repair.local_data import LocalData
-from corum.repair.restoring import Request, Restoring
 from corum.repair.start import Start
 from corum.wal import DataDir
 from support.waiting import until
@@ -39,17 +40,21 @@ class Killed(BaseException):
 class Machine:
     """One `corum member run`. It is also that command's network and beacon."""
 
-    given = callers = ()
+    given = called_by = ()
+    process = "process"
     is_caller_running = True
     repair_only = False
 
     def __init__(self, folder: Path, name: str, every: list[Machine], *more: str) -> None:
         listed = ",".join(map("=".join, URLS.items()))
         flags = [f"--name={name}", f"--initial-advertise-peer-urls={URLS[name]}"]
-        self.config = config.parse([*flags, f"--initial-cluster={listed}", *more], {})
+        self.config = config.parse(
+            [*flags, f"--data-dir={folder / name}", f"--initial-cluster={listed}", *more], {}
+        )
         self.data = LocalData(DataDir(folder / name), self._log)
         self.request: Request | None = None
         self.start: Start | None = None
+        self.announced: tuple[Waiting, Copy] | None = None
         self.cluster = 0
         """The id of the cluster in which it runs."""
         self.members: list[Member] = []
@@ -66,13 +71,9 @@ class Machine:
             if self.start is None:
                 data.dir.create()
                 data.dir.lock()
-                parts = (self.config, data, self._log)
-                founding = Restoring(*parts, self.request) if self.request else Founding(*parts)
-                self.start = Start(self.config, data, me, founding, self._log)
-                if not self.start.is_ready(repair_only=self.repair_only):
-                    return
-            else:
-                self.start.attempt(me)
+                flags = Flags(self.config, (), self.request, repair_only=self.repair_only)
+                self.start = Start(flags, data, me, me, self._log)
+            self.start.attempt()
             data.forget_agreements()
             self.cluster = data.examine().cluster_id or LEFT_TO_ETCD
         except Blocked as error:
@@ -81,18 +82,40 @@ class Machine:
             self.stop()
 
     def stop(self) -> None:
-        self.start, self.cluster = None, 0
+        self.start, self.announced, self.cluster = None, None, 0
         self.data.dir.unlock()
 
     def ask(self, urls: Sequence[str]) -> dict[str, Running | Waiting]:
         answers: dict[str, Running | Waiting] = {}
         for url, other in zip(URLS.values(), self._every, strict=True):
             if url in urls and other.cluster:
-                answers[url] = Running(ClusterId(other.cluster), other.members)
-            elif url in urls and other.start is not None:
-                state, cluster, offer = other.start.announcement()
-                answers[url] = Waiting(state, f"{cluster:x}", "", offer)
+                answers[url] = Running(
+                    ClusterId(other.cluster), other.members or members_of(other.data.dir)
+                )
+            elif url in urls and other.announced:
+                answers[url] = Waiting.decode(other.announced[0].encode())
         return answers
+
+    def standings(self, urls: Sequence[str]) -> dict[str, Copy]:
+        others = zip(URLS.values(), self._every, strict=True)
+        return {
+            url: one.data.copy(one.config.name) if one.cluster else one.announced[1]
+            for url, one in others
+            if url in urls and (one.cluster or one.announced)
+        }
+
+    copies = standings
+
+    def with_quorum(self, urls: object) -> str:
+        return ""
+
+    led_endpoint = with_quorum
+
+    def announce(self, waiting: Waiting, own: Copy) -> None:
+        self.announced = waiting, own
+
+    def close(self) -> None:
+        self.announced = None
 
     def view(self, endpoints: Sequence[str]) -> None:
         raise Blocked("no quorum can be reached")
@@ -100,15 +123,15 @@ class Machine:
     def connect_error(self, url: str) -> str:
         return "connection refused"
 
-    def still_calls(self, caller: str) -> bool:
-        return self.is_caller_running
+    def callers(self, *, recent: bool) -> Sequence[str]:
+        return self.called_by if self.is_caller_running or not recent else ()
 
     def has_listened(self) -> bool:
-        return True
+        return self.announced is not None
 
     def last_revisions(self) -> list[int]:
         """Return the revisions of the last key and of the mark that raises the revision."""
-        with open_backend(self.data.dir) as saved:
+        with open_saved(self.data.dir.backend) as saved:
             (keys,) = (one for one in saved.buckets() if one.name == schema.KEY.encode())
             return [main_of(key) for rows in keys.scan() for key, _ in rows][-2:]
 
@@ -143,7 +166,7 @@ def run_alone(folder: Path, writes: int, name: str = "host") -> int:
 
     def is_in_database() -> bool:
         """A stop does not wait for a slow disk."""
-        if data.known_members() and max(data.newest_revision(), 1) > writes:
+        if data.known_members() and data.copy(name).revision > writes:
             return True
         with member:
             return False
@@ -153,7 +176,9 @@ def run_alone(folder: Path, writes: int, name: str = "host") -> int:
 
 
 def restored_revisions(every: Sequence[Machine]) -> tuple[int, int]:
-    """Return the restored revision and the new cluster's first, which all must have alike."""
-    ((restored, first),) = {tuple(machine.last_revisions()) for machine in every}
+    """Return the restored revision and the new cluster's first. All must have their ids in it."""
+    restored, first = every[0].last_revisions()
+    voters = {one.id for one in every[0].data.known_members() if not one.is_learner}
+    assert voters == {machine.data.examine().member_id for machine in every}
     assert first >= 4 + BUMP
     return restored, first

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from corum.apps.backup.points import BUMP
-from corum.daemon.standing import Standing
+from corum.membership.copies import Copy
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
 from corum.repair.choice import choose
@@ -16,20 +16,20 @@ from corum.repair.survey import Refused, Survey, is_unrelated
 
 NOW_NS = 1_800_000_000 * 10**9
 MEMBERS = tuple(Member(n, [f"http://m{n}"], name=f"m{n}") for n in range(1, 6))
-EMPTY = Standing("m1", "stopped")
+EMPTY = Copy("m1", "stopped")
 
 
-def member(number: int, revision: int, **more: Any) -> Standing:
-    found = Standing(f"m{number}", "running", 0xA, number, revision, members=MEMBERS)
+def member(number: int, revision: int, **more: Any) -> Copy:
+    found = Copy(f"m{number}", "running", 0xA, number, revision, members=MEMBERS)
     return replace(found, **{"term": 5, "index": revision + 10 + more.get("unapplied", 0)} | more)
 
 
-def backup(revision: int, **more: Any) -> Standing:
-    found = Standing("backup", "backup", 0xA, revision=revision, term=5, index=revision + 10)
+def backup(revision: int, **more: Any) -> Copy:
+    found = Copy("backup", "backup", 0xA, revision=revision, term=5, index=revision + 10)
     return replace(found, **{"time_ns": NOW_NS - 60 * 10**9} | more)
 
 
-def survey(local: Standing, *copies: Standing, **more: Any) -> Survey:
+def survey(local: Copy, *copies: Copy, **more: Any) -> Survey:
     others = {one.name: one for one in copies if one.state != "backup"}
     backups = tuple(one for one in copies if one.state == "backup")
     return Survey(local, others, backups=backups, **more)
@@ -86,7 +86,7 @@ def test_it_refuses_rather_than_guess(copies: Any, reason: str) -> None:
 
 def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
     seen = survey(member(1, 50), member(2, 70, fault="a checksum"), backup(40))
-    first, second, _ = choose(seen, "backup", NOW_NS).losses
+    first, second, *_ = choose(seen, "backup", NOW_NS).losses
     assert first == "revisions 41 to 50, which m1 has"
     assert second == "revisions 41 to 70, which m2 has (damaged: a checksum)"
     with pytest.raises(Refused, match="m1, m2, backup"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 import shutil
+import socket
 import urllib.request
 from contextlib import suppress
 from pathlib import Path
@@ -14,16 +15,19 @@ from typing import Any
 import pytest
 
 import corum
+from corum import config
+from corum.client.options import Options
 from corum.common import system
 from corum.datadir import markers
-from corum.datadir.stopped import read_log
+from corum.datadir.stopped import Stopped, read_log
 from corum.membership.lineage import Replaced
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
-from corum.repair import stored
+from corum.repair.network import Network, secured_settings
 from corum.wal import DataDir, Wal
 from support.backups import command
 from support.servers import free_port
+from support.waiting import WAIT_S, beside
 
 pytestmark = pytest.mark.slow
 PEER_URL = f"http://127.0.0.1:{free_port()}"
@@ -94,7 +98,7 @@ def test_a_damaged_database_is_taken_only_when_named(survivor: Path, tmp_path: P
 def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finishes(
     survivor: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_wal_dir: bool
 ) -> None:
-    old = stored.read(DataDir(survivor), "m1").standing
+    old = Stopped(DataDir(survivor)).copy("m1")
     for step in itertools.count(1):
         folder, syncs = tmp_path / "machine", itertools.count(1)
         data = DataDir(Path(shutil.copytree(survivor, folder / "m1")))
@@ -111,7 +115,7 @@ def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finish
         with suppress(Killed):
             recover(data, "--from=m1")
             break
-        found, noted = stored.read(data, "m1").standing, markers.successor(data)
+        found, noted = Stopped(data).copy("m1"), markers.successor(data)
         with suppress(Replaced):
             markers.check_successor(data)
             assert not found.fault
@@ -120,7 +124,7 @@ def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finish
         if noted:
             markers.save_successor(data, noted)
         recover(data, "--from=m1")
-        new = stored.read(data, "m1").standing
+        new = Stopped(data).copy("m1")
         assert (new.fault, new.replaces(old), new.has_v2_keys) == ("", True, True)
         assert any(data.path.glob("member.replaced-*/snap/db.lmdb"))
         shutil.rmtree(folder)
@@ -135,3 +139,41 @@ def test_root_leaves_files_that_the_services_user_owns(survivor: Path) -> None:
             os.chown(path, 4321, 4321)
         recover(data, "--from=m1")
         assert {path.stat().st_uid for path in data.path.rglob("*")} == {4321}
+
+
+def test_replaced_data_is_known_in_a_copy_with_new_times(survivor: Path, tmp_path: Path) -> None:
+    data = DataDir(Path(shutil.copytree(survivor, tmp_path / "m1")))
+    recover(data, "--from=m1")
+    old = DataDir(Path(shutil.copytree(survivor, tmp_path / "copy")))
+    for path in old.path.rglob("*"):
+        os.utime(path)
+    assert Stopped(data).copy().replaces(Stopped(old).copy())
+
+
+def test_a_snapshot_is_recovered_and_then_the_files_that_it_has_replaced(
+    survivor: Path, tmp_path: Path
+) -> None:
+    data = DataDir(Path(shutil.copytree(survivor, tmp_path / "m1")))
+    member = corum.Member(data.path, name="m1", peer_url=PEER_URL)
+    with member, corum.Client(member.endpoint) as client:
+        client.snapshot(tmp_path / "saved.db")
+        client.put("later", "1")
+    assert "revisions 5 to 5, which m1 has" in recover(data, f"--from={tmp_path}/saved.db")
+    with member, corum.Client(member.endpoint) as client:
+        assert (client.get("logged").value, client.get("later")) == (b"1", None)
+    (aside,) = data.path.glob("member.replaced-*")
+    recover(data, f"--from={aside}")
+    with member, corum.Client(member.endpoint) as client:
+        assert client.get("later")
+
+
+def test_a_member_at_its_own_host_name_is_asked_from_that_names_address() -> None:
+    """127.0.257 is a name for 127.0.1.1, as Debian's /etc/hosts makes a machine's own."""
+    with socket.create_server(("127.0.1.1", port := free_port())) as listener:
+        url = f"http://127.0.257:{port}"
+        flags = config.parse([f"--initial-advertise-peer-urls={url}"], {})
+        asking = beside(lambda: Network(secured_settings(flags), Options(), ()).standings([url]))
+        listener.settimeout(WAIT_S)
+        connection, (address, _) = listener.accept()
+        connection.close()
+    assert (address, asking.result(WAIT_S)) == ("127.0.1.1", {})

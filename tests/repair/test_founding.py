@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -15,8 +16,10 @@ from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
 from corum.common import system
 from corum.datadir import markers
-from corum.membership.bootstrap import BootstrapError
-from corum.repair.restoring import Request
+from corum.datadir.restore import write_member
+from corum.membership.bootstrap import BootstrapError, static
+from corum.repair.facts import Request
+from corum.repair.sources import Backups
 from corum.wal import DataDir
 from support.backups import agent_thread, wait_saved
 
@@ -103,7 +106,7 @@ def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
     shutil.rmtree(tmp_path / "m1/member/wal")
     request = backup[0]
     if writes > 3:
-        with pytest.raises(BootstrapError, match=r"ends with revision 4, .* has 5") as refusal:
+        with pytest.raises(BootstrapError, match="lacks revisions 5 to 5") as refusal:
             run(machines(tmp_path, request))
         request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
     (cluster,) = run(machines(tmp_path, request))
@@ -128,8 +131,45 @@ def test_a_log_that_is_newer_than_the_backup_is_replaced_only_when_told(
         client.lease(900)
     DataDir(tmp_path / "m1").backend.write_bytes(b"damaged" * 10_000)
     if is_newer:
-        with pytest.raises(BootstrapError, match="writes that the backup may lack") as refusal:
+        with pytest.raises(BootstrapError, match="lacks newer writes in the log") as refusal:
             run(machines(tmp_path, request))
         request = replace(request, discarded=(int(str(refusal.value).rpartition("=")[2], 16),))
     (cluster,) = run(machines(tmp_path, request))
     assert cluster
+
+
+def test_a_restore_replaces_the_saved_cluster_and_the_discarded_one(
+    tmp_path: Path, backup: Any
+) -> None:
+    (old,) = run(machines(tmp_path))
+    shutil.rmtree(tmp_path / "m1")
+    run(every := machines(tmp_path, replace(backup[0], discarded=(old,))))
+    saved = Backups(backup[0].store).end().cluster
+    assert set(every[0].data.copy("m1").lineage.replaced) == {old, saved}
+
+
+@pytest.mark.parametrize("founders", [0, 1])
+def test_a_restore_that_release_0_5_left_half_done_is_finished(
+    tmp_path: Path, backup: Any, founders: int
+) -> None:
+    """All had agreed. m2 was killed before it wrote its log, and m3 may have finished."""
+    every, urls = machines(tmp_path, backup[0]), {name: [url] for name, url in URLS.items()}
+    for number, (name, machine) in enumerate(zip(URLS, every, strict=True)):
+        data, first = machine.data.dir, static(urls, "plan:hash", name, urls[name])
+        data.create()
+        Backups(backup[0].store).sources()[0].fetch(data.path / "restoring.db")
+        agreed = {
+            "digest": "e3b0c442",
+            "plan": [1, 10**12, 7],
+            "token": "plan:hash",
+            "bump": 10**12,
+        }
+        (data.path / "restoring.json").write_text(json.dumps(agreed))
+        if 1 <= number <= 1 + founders:
+            markers.record_repair(data, "restore", f"{first.cluster:x}")
+            write_member(data, first, data.path / "restoring.db", 10**12)
+    shutil.rmtree(tmp_path / "m2/member/wal")
+    (cluster,) = run(every)
+    assert (cluster == first.cluster) == bool(founders)
+    assert restored_revisions(every[::-1] if founders else every)[0] == 4
+    assert not any(tmp_path.glob("*/restoring.*"))

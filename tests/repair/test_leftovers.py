@@ -22,7 +22,7 @@ from corum.daemon.settings import settings_of
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
 from corum.repair.admin import Admin
-from corum.repair.restoring import Request
+from corum.repair.facts import Request
 from support.certificates import Authority
 
 from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run, run_alone
@@ -125,7 +125,7 @@ def test_a_forgotten_restore_leaves_a_damaged_member_waiting_for_the_others(
 
 
 def test_a_forgotten_discard_does_not_cover_another_cluster(tmp_path: Path, backup: Any) -> None:
-    run_alone(tmp_path / "m1", writes=9)
+    run_alone(tmp_path / "m1", writes=9, name="m1")
     shutil.rmtree(tmp_path / "m1/member/wal")
     with pytest.raises(BootstrapError, match="newer than the backup"):
         run(machines(tmp_path, replace(backup[0], discarded=(0xABC,))))
@@ -142,12 +142,12 @@ def test_a_survivor_says_that_it_is_newer_before_and_when_it_is_discarded(
     every[0].data.known_members = list
     assert 0 not in run(every)
     for said in (survivor.said, every[0].said):
-        assert "newer than the backup: the backup ends with revision 4" in said
+        assert "newer than the backup, which lacks revisions 5 to 10" in said
 
 
 def test_a_restore_waits_for_a_replica_only_while_it_runs(tmp_path: Path, backup: Any) -> None:
     every = machines(tmp_path, backup[0])
-    every[0].callers = (REPLICA,)
+    every[0].called_by = (REPLICA,)
     assert run(every) == {0}
     assert "may be newer than the backup" in every[0].said
     every[0].is_caller_running = False
@@ -158,7 +158,7 @@ def test_a_restore_waits_for_a_replica_only_while_it_runs(tmp_path: Path, backup
 def test_nothing_is_founded_after_a_survivor_has_called(tmp_path: Path, repair_only: bool) -> None:
     every = machines(tmp_path)
     for machine in every:
-        machine.callers, machine.is_caller_running = (REPLICA,), False
+        machine.called_by, machine.is_caller_running = (REPLICA,), False
         machine.repair_only = repair_only
     assert run(every) == {0}
     assert "in --endpoints" in every[0].said
@@ -226,3 +226,17 @@ def test_members_without_data_found_nothing_with_the_force_flag(tmp_path: Path) 
     every = machines(tmp_path, None, "--force-new-cluster")
     assert run(every) == {0}
     assert "--force-new-cluster, but no good data" in every[0].said
+
+
+def test_an_outdated_copy_of_the_store_is_not_restored(tmp_path: Path, backup: Any) -> None:
+    every = machines(tmp_path, backup[0])
+    every[1].request = continued(backup, tmp_path / "store", revision=5)
+    assert run(every) == {0}
+    assert "m2 has a newer backup" in every[0].said
+
+
+def test_faulty_options_are_refused_only_when_a_restore_is_due(tmp_path: Path, backup: Any) -> None:
+    faulty = replace(backup[0], time="09.45", fault="not a time")
+    with pytest.raises(BootstrapError, match="not a time"):
+        run(machines(tmp_path, faulty))
+    assert run(machines(tmp_path)) == run(machines(tmp_path, faulty)) != {0}

@@ -12,13 +12,13 @@ import pytest
 import corum
 from corum.common.values import MemberId
 from corum.daemon import boot
-from corum.datadir import markers
+from corum.datadir import markers, stopped
 from corum.datadir.database import check_files
+from corum.datadir.stopped import Verdict
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.membership.members import Member
 from corum.raft import LogLost
-from corum.repair import stored
-from corum.repair.local_data import Examined, LocalData
+from corum.repair.local_data import LocalData
 from corum.wal import DataDir
 from support import servers
 
@@ -52,7 +52,7 @@ def local(data: DataDir) -> LocalData:
     return LocalData(data, lambda *_, **__: None)
 
 
-def examine(data: DataDir) -> Examined:
+def examine(data: DataDir) -> Verdict:
     return local(data).examine()
 
 
@@ -123,7 +123,7 @@ def test_damage_in_a_database_that_the_start_imports_is_found(data: DataDir) -> 
 def test_a_wrong_size_in_the_header_of_a_large_database_is_damage(
     data: DataDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stored, "ALWAYS_CHECKED_BYTES", 0)
+    monkeypatch.setattr(stopped, "ALWAYS_CHECKED_BYTES", 0)
     for page in (0, 1):
         overwrite(data.backend, page * mmap.PAGESIZE + LAST_PAGE_AT + 4, 1)
     assert "much shorter than it says" in examine(data).reason

@@ -27,12 +27,13 @@ from corum.daemon import standing
 from corum.daemon.host import Host as Daemon
 from corum.daemon.joining import Running
 from corum.daemon.peer_port import local_member
-from corum.daemon.standing import Standing
 from corum.datadir.restore import TERM, _bump, v2_members
+from corum.datadir.stopped import Verdict
 from corum.home import layout
 from corum.home.layout import Home
 from corum.membership import bootstrap
 from corum.membership.bootstrap import AlreadyBootstrapped, FirstList
+from corum.membership.copies import Copy
 from corum.membership.lineage import Replaced, Successor
 from corum.membership.members import Member
 from corum.mvcc.rebuild import rebuild_index
@@ -43,9 +44,8 @@ from corum.raft import ConfState, HardState, LogLost, Snapshot
 from corum.repair.admin import View
 from corum.repair.beacon import Waiting
 from corum.repair.choice import Plan
-from corum.repair.founding import Founding
-from corum.repair.local_data import Examined
-from corum.repair.returning import Recovered, Returning
+from corum.repair.facts import Flags
+from corum.repair.rebuild import Built
 from corum.repair.start import Start
 from corum.repair.survey import Survey
 from corum.server.core.ports import NodeConfig
@@ -78,7 +78,7 @@ class Data:
     created_ns: int
     changed_ns: int
     has_lost_entries: bool = False
-    standing: Standing | None = None
+    standing: Copy | None = None
     """Cached while no member runs on the data."""
 
     def copy(self, world: World) -> Data:
@@ -179,7 +179,7 @@ class Site:
     def __init__(self, world: World, names: Sequence[str]) -> None:
         self.world, self.fabric = world, Fabric(world)
         self.hosts = {url_of(name): Host(self, name, names) for name in names}
-        self.backup: tuple[Standing, Rows] | None = None
+        self.backup: tuple[Copy, Rows] | None = None
 
     def call(self, process: Process, name: str, request: Any) -> Operation | None:
         """Return the call if it has succeeded within two seconds."""
@@ -192,7 +192,7 @@ class Site:
 class Host(Home):
     """One machine, in all the roles that the commands give to files and to the network."""
 
-    given = callers = ()
+    given = ()
 
     def __init__(self, site: Site, name: str, names: Sequence[str]) -> None:
         super().__init__(Path("/var/lib/etcd"))
@@ -242,7 +242,7 @@ class Host(Home):
     def _log(self, level: str, message: str, /, **fields: object) -> None:
         self.world.trace(f"{self.name}: {message}")
 
-    # ---- `corum member run`, as `rejoin.waiting` arranges it
+    # ---- `corum member run`, as `repair.waiting` arranges it
 
     def step(self) -> None:
         self._reap()
@@ -250,18 +250,12 @@ class Host(Home):
             return
         self.files.pop(layout.FOUNDING, None)
         me = cast(Any, self)
-        returning, self._waits = Returning(self.config, me, me, self._log), self._waits + 1
         try:
-            if self._start is None:
-                returning.attempt(has_listened=self._waits > 2)
-                start = Start(self.config, me, me, Founding(self.config, me, self._log), self._log)
-                self._start = None if start.is_ready() else start
-            if self._start is not None:
-                returning.take_recovered_data()
-                self._start.attempt(me)
+            self._start = self._start or Start(Flags(self.config), me, me, me, self._log)
+            self._start.attempt()
         except Blocked as error:
             self.blocked = str(error)
-        except (Recovered, Killed):
+        except Killed:
             self._start, self._waits = None, 0
         else:
             assert self.data is not None
@@ -309,36 +303,44 @@ class Host(Home):
 
     # ---- the data directory
 
-    def _stopped(self) -> Standing:
+    def _stopped(self) -> Copy:
         if self.data is None:
-            return Standing(self.name, "stopped")
+            return Copy(self.name, "stopped")
         if self.data.standing is None:
             self.data.standing = self._read()
         return self.data.standing
 
-    def _read(self) -> Standing:
+    def _read(self) -> Copy:
         process = alone(self.name, self.data)
         if not process.is_up:
             first, own = self.data.first, (self.data.first.local,)
-            return Standing(self.name, "stopped", first.cluster, *own, fault="removed", removed=own)
+            return Copy(self.name, "stopped", first.cluster, *own, fault="removed", removed=own)
         found = standing.of_node(process.node, returns=False)
         fault = "lost entries" * self.data.has_lost_entries
         return replace(found, state="stopped", has_leader=False, fault=fault)
 
-    def standing(self) -> Standing:
+    def standing(self) -> Copy:
         self._reap()
         if self.member:
             return standing.of_node(self.member.node, returns=True)
         state = "waiting" if self.is_on else "stopped"
         return replace(self._stopped(), state=state, successor=self.noted)
 
-    def examine(self) -> Examined:
+    def examine(self) -> Verdict:
         if self.data is None:
-            return Examined("empty")
+            return Verdict("empty")
         found, first = self._stopped(), self.data.first
         if found.fault:
-            return Examined("damaged", found.fault, first.local, first.cluster)
-        return Examined("good", "", first.local, first.cluster, is_blank=not found.index)
+            return Verdict("damaged", found.fault, first.local, first.cluster)
+        return Verdict("good", "", first.local, first.cluster, is_blank=not found.index)
+
+    def copy(self, name: str) -> Copy:
+        return self._stopped()
+
+    def has_files(self) -> bool:
+        return self.data is not None
+
+    has_data = has_files
 
     def cluster_id(self) -> int:
         return self.data.first.cluster if self.data else 0
@@ -365,10 +367,12 @@ class Host(Home):
     def was_damaged(self) -> bool:
         return self.has_damaged_files or self.noted is not None
 
-    def has_recovered_data(self) -> bool:
+    def is_staged(self) -> bool:
         return self.is_staged_ready
 
     def install(self) -> str:
+        if not self.is_staged_ready:
+            return ""
         if self.staged:
             self.set_aside()
             self.effect()
@@ -389,7 +393,20 @@ class Host(Home):
     def rejoins_too_often(self) -> bool:
         return False
 
-    # ---- the network
+    # ---- the beacon and the network
+
+    def announce(self, waiting: Waiting, own: Copy) -> None:
+        assert waiting.state == "joining", "a home offers to found a cluster"
+        self._waits += 1
+
+    def has_listened(self) -> bool:
+        return self._waits >= 2
+
+    def callers(self, *, recent: bool) -> list[str]:
+        return []
+
+    def close(self) -> None:
+        self._waits = 0
 
     def _reached(self, urls: Sequence[str]) -> dict[str, Host]:
         hosts, cut = self.site.hosts, self.site.fabric.cut
@@ -401,11 +418,11 @@ class Host(Home):
 
     def _answer(self) -> Running | Waiting:
         if not self.runs:
-            return Waiting("joining", "0", self.process)
+            return Waiting("joining", 0, self.process)
         node = self.member.node
         return Running(node.members.cluster, list(node.members))
 
-    def standings(self, urls: Sequence[str]) -> dict[str, Standing]:
+    def standings(self, urls: Sequence[str]) -> dict[str, Copy]:
         return {url: one.standing() for url, one in self._reached(urls).items()}
 
     def connect_error(self, url: str) -> str:
@@ -440,6 +457,15 @@ class Host(Home):
 
     # ---- `corum recover`
 
+    def now_ns(self) -> int:
+        return self.world.unix_ns
+
+    def store_end_ns(self) -> int:
+        return self.site.backup[0].time_ns
+
+    def wait_a_second(self) -> None:
+        """No agent runs, unless a test replaces this."""
+
     def survey(self) -> Survey:
         urls = [url for url in self.site.hosts if url != self.url]
         others = self.standings(urls)
@@ -448,7 +474,7 @@ class Host(Home):
         backups = (self.site.backup[0],) if self.site.backup else ()
         return Survey(self.standing(), others, members, backups)
 
-    def build(self, source: Standing, plan: Plan) -> tuple[Successor, int]:
+    def build(self, source: Copy, plan: Plan) -> Built:
         self.effect()
         if source.state == "backup":
             rows, revision = self.site.backup[1], source.revision
@@ -458,9 +484,9 @@ class Host(Home):
             rows, revision = process.rows(), process.node.stores.kv.revision
         first = self._founder()
         self.staged = written(self.world, first, rows, plan)
-        return Successor(first.cluster, plan.lineage, first.members), revision
+        return Built(Successor(first.cluster, plan.lineage, first.members), revision, plan.revision)
 
-    def stop(self, member: Standing, successor: Successor) -> bool:
+    def stop(self, member: Copy, successor: Successor) -> bool:
         self.effect()
         host = self.site.hosts[url_of(member.name)]
         self.world.run_for(self.world.between(0, SECOND_NS))

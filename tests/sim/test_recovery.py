@@ -24,8 +24,8 @@ from corum.home.roster import KEY, Place, request_key
 from corum.membership import bootstrap
 from corum.membership.lineage import Successor
 from corum.pb import rpc
-from corum.repair.act import carry_out, may_be_written, require_idle_store
-from corum.repair.choice import Plan, choose
+from corum.repair.choice import Plan
+from corum.repair.recovery import recover
 from corum.repair.survey import Refused, Survey
 from corum.sim.environment.machines import url_of
 from corum.sim.environment.world import World
@@ -183,25 +183,32 @@ class Operator(Site):
     # ---- `recover`
 
     def recover(self, host: Host, wanted: str = "") -> None:
-        """Run the command as `cli.recover` does, and agree. Raises Refused."""
-        seen = host.survey()
-        if host.is_staged_ready or (seen.is_recovered and not wanted):
-            if host.is_staged_ready:
-                host.install()
-            return
-        plan = choose(seen, wanted, self.world.unix_ns)
-        lost = self._lost_by(plan, seen, host, is_chosen=bool(wanted))
-        assert all(
-            one.revision < plan.revision for one in lost if one.cluster == plan.source.cluster
-        )
+        """Run the command, and agree. Raises Refused."""
+        self._asked, self._agreed = (host, wanted), None
         try:
-            carry_out(host, seen, plan)
+            recover(host, self, wanted)
         finally:
-            if host.is_staged_ready or host.survey().is_recovered:
+            if self._agreed and (host.is_staged_ready or host.survey().is_recovered):
+                plan, lost = self._agreed
                 self.given_up |= lost
                 self.abandoned.update(plan.lineage.replaced)
                 self.may_split |= any("No answer" in text for text in plan.warnings)
                 self.stale.discard(host)
+
+    watching = nullcontext
+
+    def show(self, seen: Survey) -> None: ...
+
+    def say(self, text: str) -> None: ...
+
+    def agrees(self, seen: Survey, plan: Plan) -> bool:
+        host, wanted = self._asked
+        lost = self._lost_by(plan, seen, host, is_chosen=bool(wanted))
+        assert all(
+            one.revision < plan.revision for one in lost if one.cluster == plan.source.cluster
+        )
+        self._agreed = plan, lost
+        return True
 
     def _lost_by(self, plan: Plan, seen: Survey, at: Host, *, is_chosen: bool) -> set[Write]:
         """Return the writes that the plan's words give up, after checking that they are few."""
@@ -377,15 +384,17 @@ def test_a_store_that_is_still_written_shows_a_quorum_out_of_reach(majority_runs
         host.power_off()
     site.run(3)
 
-    def wait(second: int) -> None:
+    seconds = itertools.count(1)
+
+    def wait() -> None:
         site.run(1)
-        if second % 10 == 0:
+        if next(seconds) % 10 == 0:
             site.write()
             site.save()
 
-    assert may_be_written(m1.survey(), site.world.unix_ns)
+    m1.wait_a_second = wait
     with pytest.raises(Refused, match="still being written") if majority_runs else nullcontext():
-        require_idle_store(lambda: site.backup[0].time_ns, wait)
+        site.recover(m1)
 
 
 @pytest.mark.slow

@@ -351,7 +351,8 @@ def restore(
             write_file(v2_output, log.read(state.snapshot.v2_name))
             saved_at = format_time(state.snapshot.time_ns)
             click.echo(f"Wrote {v2_output}: the v2 keys of {saved_at}, for `corum import --v2`")
-        bump = points.unused_revision(spans, time.time_ns()) - state.revision
+        ends = [(span.last.revision, span.last.time_ns) for span in spans]
+        bump = points.unused_revision(ends, time.time_ns()) - state.revision
         click.echo(
             "So that no revision is used twice, give every member the same number:\n"
             f"  etcdutl snapshot restore {shlex.quote(str(output))} "

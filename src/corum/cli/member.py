@@ -14,8 +14,10 @@ from click.core import ParameterSource
 
 from corum.cli.backup import moment
 from corum.cli.connection import (
+    chosen_home,
     cluster_options,
     connection_of,
+    login_home,
     login_options,
     member_home,
 )
@@ -24,7 +26,7 @@ from corum.common.system import rename_process
 
 if TYPE_CHECKING:
     from corum.home.layout import Home
-    from corum.repair.restoring import Request
+    from corum.repair.facts import Request
     from corum.repair.waiting import Connect
 
 
@@ -112,14 +114,18 @@ def _restore_request(options: dict[str, Any]) -> Request | None:
     store, time, ids = options["restore_from"], options["time"], options["discard_cluster"]
     if not (store or time or ids):  # options without a store must not keep a good member down
         return None
-    from corum.repair.restoring import Request
+    from corum.repair.facts import Request
 
     try:
         discarded = tuple(int(text, 16) for text in ids)
     except ValueError:
         raise click.UsageError("--discard-cluster takes a cluster's id in hex") from None
-    time_ns = moment(time) if time else None
-    return Request(store or "", options["key_file"], time or "", time_ns, discarded)
+    time_ns, fault = None, "" if store else "--time and --discard-cluster need --restore-from"
+    try:
+        time_ns = moment(time) if time else None
+    except click.BadParameter as error:
+        fault = f"--time: {error.message}"
+    return Request(store or "", options["key_file"], time or "", time_ns, discarded, fault)
 
 
 def _become_etcd(
@@ -206,6 +212,7 @@ def replace(
     from corum.client.errors import ClientError
     from corum.common.retry import Blocked
     from corum.config.urls import BadUrl, parse_list
+    from corum.home import checkup
     from corum.repair.admin import Admin
     from corum.repair.replacement import Replacement
 
@@ -214,6 +221,12 @@ def replace(
         urls = parse_list(new_peer_url)
     except (ValueError, BadUrl, click.ClickException) as error:
         raise click.UsageError(str(error)) from None
+    if login_home() or checkup.home_of(connection, chosen_home()):
+        raise click.ClickException(
+            "in a cluster of `corum init`, add the new machine with `corum invite --address "
+            "ADDRESS | ssh MACHINE corum join -`, and remove the old one with `corum member remove "
+            "NAME` (first, if it is down)"
+        )
     admin = Admin(connection, connection.endpoints)
     try:
         replacement = Replacement(admin, old, urls, name, timeout_s)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import os
 import shlex
-import time
 from collections.abc import Generator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,15 +16,16 @@ from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option, use_s
 from corum.cli.connection import connection_of, home_backup, login_options, member_home
 from corum.cli.homes import plain_errors
 from corum.cli.progress import progress_bar
-from corum.common import progress
+from corum.client.options import Options
 from corum.common.plain_text import printable, table
+from corum.common.values import value
 from corum.home import layout
 from corum.home.layout import Home
 
 if TYPE_CHECKING:
-    from corum.repair.backups import Backups
+    from corum.home.recovering import Given
+    from corum.membership.copies import Copy
     from corum.repair.choice import Plan
-    from corum.repair.machine import Machine
     from corum.repair.survey import Survey
 
 
@@ -36,11 +36,18 @@ if TYPE_CHECKING:
 )
 @key_file_option
 @time_option
-@click.option("--from", "wanted", metavar="COPY", help="take this copy of the table, not the best")
+@click.option(
+    "--from",
+    "wanted",
+    metavar="COPY",
+    help="take this copy of the table, snapshot file or data directory",
+)
 @click.option("--dry-run", is_flag=True, help="show the table and the plan, but recover nothing")
 @click.option("--yes", is_flag=True, help="do not ask")
-@click.option("--address", metavar="HOST", help="set up a home at this address, from the backup")
-@click.option("--name", help="with --address: name of a new member  [default: its address]")
+@click.option("--address", metavar="HOST", help="this machine's new address, or that of a new home")
+@click.option(
+    "--name", help="with --address: the member's name  [default: its old name, or its address]"
+)
 @click.option("--port", default=2379, show_default=True, help="with --address: the client port")
 @login_options
 def recover(flags: tuple[str, ...], **options: Any) -> None:
@@ -49,7 +56,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
     Run it on one machine, whose member may be running or not. It lists every copy of the data
     that it can reach, proposes the one that loses least, says what is lost, and asks. It refuses
     while the cluster has a quorum, or its backup is still being written. --time takes the backup
-    as of that time.
+    as of that time. To undo a mistake in a cluster that runs, use `corum rollback` instead.
 
     This machine becomes the first member of a cluster with a new id and higher revisions. The
     others join it when `corum member run` starts them. All set their old files aside. After an
@@ -57,25 +64,20 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
     Without a home, give the member's settings as to etcd: ETCD_* variables, or flags after --.
     """
-    from corum.repair.backups import NAME
+    from corum.home.recovering import recover_home
 
     home = member_home(bool(flags)) or (Home(layout.DEFAULT) if options["address"] else None)
-    backups = _backups(options, home)
-    if options["time_ns"] is not None:
-        if backups is None or options["wanted"] not in (None, NAME):
-            raise click.UsageError("--time is a point of the backup: give --store, and no --from")
-        options["wanted"] = NAME
-    with _reported(), ExitStack() as stack:
-        if home is None:
-            machine = stack.enter_context(closing(_by_hand(flags, options, backups)))
-            if agreed := _ask(machine, backups, options, None):
-                _act(machine, *agreed, None)
-        elif flags:
-            raise click.UsageError(
-                f"the settings are in {home.file(layout.SETTINGS)}: give no more"
-            )
+    if home and flags:
+        raise click.UsageError(f"the settings are in {home.file(layout.SETTINGS)}: give no more")
+    with _reported():
+        given = _given(options, home)
+        terminal = _Terminal(given.is_dry_run, options["yes"])
+        if home:
+            local = recover_home(home, given, terminal)
         else:
-            _at_home(home, options, backups, stack)
+            local = _by_hand(flags, connection_of(options), given, terminal)
+        if local:
+            _finish(local, home, flags)
 
 
 @contextmanager
@@ -97,24 +99,42 @@ def _reported() -> Generator[None]:
         raise click.ClickException(str(error)) from None
 
 
-def _backups(options: dict[str, Any], home: Home | None) -> Backups | None:
-    from corum.home.recovering import backup_in_roster
-    from corum.repair.backups import Backups
+def _given(options: dict[str, Any], home: Home | None) -> Given:
+    from corum.home.recovering import Given, backup_in_roster
+    from corum.repair.sources import Backups
+    from corum.repair.survey import BACKUP
 
-    own = home_backup() if home else {}
-    if own and not options["key_file"]:
-        options["key_file"] = Path(own["CORUM_BACKUP_KEY_FILE"])
-    if home and not own and options["key_file"]:
-        with plain_errors():
-            own = backup_in_roster(home, options["key_file"])
+    own, key_file, wanted = home_backup() if home else {}, options["key_file"], options["wanted"]
+    if own:
+        key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
+    elif home and key_file:
+        own = backup_in_roster(home, key_file)
     use_s3_settings(own)
-    store = options["store"] or own.get(STORE_VARIABLE)
-    return Backups(store, options["key_file"], options["time_ns"]) if store else None
+    store, time_ns = options["store"] or own.get(STORE_VARIABLE), options["time_ns"]
+    if time_ns is not None and (not store or wanted not in (None, BACKUP)):
+        raise click.UsageError("--time is a point of the backup: give --store, and no --from")
+    source_of = click.get_current_context().get_parameter_source
+    # The default address may belong to another cluster, and so may a variable's beside a home.
+    ignored = (ParameterSource.DEFAULT, home and ParameterSource.ENVIRONMENT)
+    return Given(
+        BACKUP if time_ns is not None else wanted or "",
+        Backups(store, key_file, time_ns) if store else None,
+        key_file,
+        options["address"],
+        options["name"],
+        None if source_of("port") is ParameterSource.DEFAULT else options["port"],
+        () if source_of("endpoints") in ignored else options["endpoints"].replace(",", " ").split(),
+        options["dry_run"],
+    )
 
 
-def _by_hand(flags: tuple[str, ...], options: dict[str, Any], backups: Backups | None) -> Machine:
+def _by_hand(
+    flags: tuple[str, ...], login: Options, given: Given, terminal: _Terminal
+) -> Copy | None:
     from corum import config as configuration
+    from corum.repair import recovery, sources
     from corum.repair.machine import Machine
+    from corum.repair.network import Network, secured_settings
 
     try:
         config = configuration.parse(flags, os.environ)
@@ -125,116 +145,57 @@ def _by_hand(flags: tuple[str, ...], options: dict[str, Any], backups: Backups |
             "give this machine's --home, or its member's settings: ETCD_* variables, or etcd's "
             "flags after --. On a new machine, give --address, --store and --key-file"
         )
-    source = click.get_current_context().get_parameter_source("endpoints")
-    connection = connection_of(options)
-    # The default address may belong to another cluster.
-    given = () if source is ParameterSource.DEFAULT else connection.endpoints
-    return Machine(config, connection, given, backups)
+    network = Network(secured_settings(config), login, given.endpoints)
+    with (
+        sources.named(given.wanted, given.key_file) as files,
+        closing(Machine(config, network, given.backups, files)) as machine,
+    ):
+        return recovery.recover(machine, terminal, given.wanted, is_dry_run=given.is_dry_run)
 
 
-def _at_home(
-    home: Home, options: dict[str, Any], backups: Backups | None, stack: ExitStack
-) -> None:
-    from corum.home.recovering import machine_of, new_voter
-    from corum.home.roster import Place
+@value
+class _Terminal:
+    """A `recovery.Operator`."""
 
-    address = options["address"]
-    place = Place.checked(options["name"], address, options["port"]) if address else None
-    with progress_bar():
-        voter = new_voter(home, place, backups, options["key_file"])
-    asking = stack.enter_context(voter.for_survey()) if voter else home
-    machine = stack.enter_context(machine_of(asking, backups))
-    if agreed := _ask(machine, backups, options, home):
-        if voter:
-            with home.setting_up():
-                voter.set_up()
-            machine = stack.enter_context(machine_of(home, backups))
-            machine.survey()
-        _act(machine, *agreed, home)
+    is_dry_run: bool
+    has_agreed: bool
 
+    def show(self, seen: Survey) -> None:
+        click.echo(table([tuple(map(printable, row)) for row in seen.rows()]) + "\n")
 
-def _ask(
-    machine: Machine, backups: Backups | None, options: dict[str, Any], home: Home | None
-) -> tuple[Survey, Plan] | None:
-    """Show the table and the plan. Return them if the operator agrees, and work is left."""
-    from corum.repair.choice import choose
-    from corum.repair.survey import COLUMNS
+    def say(self, text: str) -> None:
+        _say(text)
 
-    seen = machine.survey()
-    click.echo(table([COLUMNS, *(tuple(map(printable, row)) for row in seen.rows())]))
-    click.echo()
-    if machine.is_committed() or (seen.is_recovered and not options["wanted"]):
-        click.echo("This machine has been recovered already.")
-        if not options["dry_run"]:
-            machine.install()
-            _finish(seen, home)
-        return None
-    plan = choose(seen, options["wanted"] or "", time.time_ns())
-    if backups:
-        _watch(backups, seen, is_dry_run=options["dry_run"])
-    source = plan.source.name
-    _say(f"Plan: found a new cluster on {seen.local.name}, with the data of {source}. This loses:")
-    for loss in plan.losses:
-        _say(loss, "  - ")
-    for warning in plan.warnings:
-        _say(warning, "Warning: ")
-    if options["dry_run"]:
-        click.echo("Nothing was changed.")
-        return None
-    try:
-        if not options["yes"]:
-            click.confirm("Recover?", abort=True)
-    except click.Abort:
-        raise click.ClickException("nothing was changed. --yes skips the question") from None
-    return seen, plan
+    def watching(self) -> AbstractContextManager[object]:
+        return progress_bar()
+
+    def agrees(self, seen: Survey, plan: Plan) -> bool:
+        here, source = seen.local.name, plan.source.name
+        _say(f"Plan: found a new cluster on {here}, with the data of {source}. This loses:")
+        for loss in plan.losses:
+            _say(loss, "  - ")
+        for warning in plan.warnings:
+            _say(warning, "Warning: ")
+        if self.is_dry_run:
+            click.echo("Nothing was changed.")
+            return False
+        try:
+            return self.has_agreed or click.confirm("Recover?", abort=True)
+        except click.Abort:
+            raise click.ClickException("nothing was changed. --yes skips the question") from None
 
 
-def _watch(backups: Backups, seen: Survey, *, is_dry_run: bool) -> None:
-    """Raise Refused if an agent still saves the cluster."""
-    from corum.repair.act import WATCH_S, may_be_written, require_idle_store
+def _finish(local: Copy, home: Home | None, flags: tuple[str, ...]) -> None:
+    """Say what is left to do."""
+    from corum.home.recovering import start_service
 
-    if not may_be_written(seen, time.time_ns()):
-        return
-    if is_dry_run:
-        _say("The backup is recent. A recovery refuses if it is still being written.")
-        return
-    _say(f"The backup is recent. Checking for {WATCH_S} s that it is no longer being written.")
-    with progress_bar():
-
-        def wait(second: int) -> None:
-            time.sleep(1)
-            progress.report("Watching the backup", second, WATCH_S)
-
-        require_idle_store(backups.end_ns, wait)
-
-
-def _act(machine: Machine, seen: Survey, plan: Plan, home: Home | None) -> None:
-    from corum.repair.act import carry_out
-
-    with progress_bar():
-        successor = carry_out(machine, seen, plan)
-    for note in machine.notes:
-        _say(note, "Warning: ")
-    _say(
-        f"Recovered as cluster {successor.cluster:x}, at revision {plan.revision}. Any old files "
-        f"are kept as {machine.data.member}.replaced-TIME."
-    )
-    _finish(seen, home)
-
-
-def _finish(seen: Survey, home: Home | None) -> None:
-    """Start the member if that is possible, and say what is left to do."""
-    from corum.home.service import Service
-
-    local, service = seen.local, home and Service(home)
-    flags = click.get_current_context().params["flags"]
     words = ("--home", str(home.path)) if home else ("--", *flags) if flags else ()
     command = shlex.join(("corum", "member", "run", *words))
     # Without its settings, the command would start an empty member with etcd's defaults.
     how = "" if home else ", with the same ETCD_* variables as this command"
-    if service and service.exists:
-        service.start()
-    if local.returns or (service and service.exists):
+    if home and start_service(home, _say):
+        _say(f"{local.name} serves.")
+    elif local.returns:
         _say(f"{local.name} is starting.")
     else:
         _say(f"Now start {local.name}{how}: {command}")

@@ -18,6 +18,7 @@ from corum.common.values import ClusterId, MemberId, value
 from corum.daemon import received_databases
 from corum.datadir import markers
 from corum.datadir.force_new_cluster import make_sole_member
+from corum.datadir.stopped import has_lost_entries
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
@@ -184,15 +185,6 @@ def _check_log(data: DataDir, last: int, applied: int, *, is_alone: bool, sync: 
         raise WalBehindBackend(text)
     if sync and has_lost_entries(data, last, applied):
         raise LogLost(text)
-
-
-def has_lost_entries(data: DataDir, last: int, applied: int) -> bool:
-    """Whether a log that ends at entry `last` has lost synced entries.
-
-    corum applies only synced entries, so the backend's index `applied` proves such a loss. A
-    database from Go etcd proves nothing, because Go etcd may apply an entry while writing it.
-    """
-    return applied > last and applied > received_databases.taken_over_index(data)
 
 
 def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:

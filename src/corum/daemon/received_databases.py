@@ -23,6 +23,7 @@ from corum.backend.incoming import IncomingDatabase, convert
 from corum.backend.saved import index_in, is_bbolt, is_lmdb, remove_database
 from corum.common.files import is_same_file
 from corum.common.steps import Steps, complete
+from corum.datadir.stopped import TAKEN_OVER, database_of, whole_of
 from corum.mvcc.rebuild import indexing
 from corum.raft import Snapshot
 from corum.telemetry.logger import Logger
@@ -32,8 +33,6 @@ from corum.wal.datadir import BACKEND_NAME
 if TYPE_CHECKING:
     from corum.backend.backend import Backend
 
-TAKEN_OVER: Final = "db.taken-over"
-"""The name of Go etcd's database after its import. Only its consistent index is still read."""
 _UNUSED: Final = "db.unused"
 
 
@@ -87,17 +86,19 @@ class Received:
         self._tidy_links()
         if not self._data.has_other_database():
             return
-        with _bbolt_locked(found):
+        with without_writer(found):
             name = _UNUSED if is_lmdb(found) else TAKEN_OVER
             try:
-                index = index_in(found) if backend.exists() else None
+                if backend.exists():
+                    index_in(found)
             except (BboltError, BackendError) as error:
                 # If the backend is too old for the log, the start fails later.
                 logger("warn", "ignoring an unreadable database", error=str(error))
-                index, name = 0, _UNUSED
-            if index is None or index > (index_in(backend) if backend.stat().st_size else 0):
-                logger("info", "taking over the backend of another etcd", path=str(found))
-                complete(convert(found, backend, None, indexing))
+                name = _UNUSED
+            else:
+                if database_of(self._data) == found:
+                    logger("info", "taking over the backend of another etcd", path=str(found))
+                    complete(convert(found, backend, None, indexing))
             os.rename(found, kept := found.with_name(name))
         if name == _UNUSED:
             logger("warn", "set aside a second database, which is not used", path=str(kept))
@@ -118,7 +119,7 @@ class Received:
 
 
 @contextmanager
-def _bbolt_locked(path: Path) -> Generator[None]:
+def without_writer(path: Path) -> Generator[None]:
     """Lock the file against writers; raises DataDirLocked if a Go etcd holds it."""
     with path.open("rb") as file:
         try:
@@ -126,19 +127,6 @@ def _bbolt_locked(path: Path) -> Generator[None]:
         except BlockingIOError:
             raise DataDirLocked(f"{path} is used by another process") from None
         yield
-
-
-def taken_over_index(data: DataDir) -> int:
-    """Return the consistent index of the database imported from Go etcd, or 0 without one."""
-    path = data.bbolt.with_name(TAKEN_OVER)
-    # An earlier release gives this name to the link.
-    return index_in(path) if is_bbolt(path) else 0
-
-
-def whole_of(backend: Path, index: int | None) -> Path:
-    """Return the path of the backend prepared for `index`, or the common prefix for None."""
-    name = f"{backend.name}.whole-"
-    return backend.with_name(name if index is None else f"{name}{index:016x}")
 
 
 def consistent_index(backend: Backend) -> int:

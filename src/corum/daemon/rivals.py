@@ -9,13 +9,13 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from typing import Final
 
 from corum.daemon import standing
+from corum.daemon.blocking_http import ask_all
 from corum.daemon.settings import Settings
-from corum.daemon.standing import Standing
-from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER
+from corum.membership.copies import Copy
+from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, STANDING_PATH
 from corum.server.node import Node
 from corum.telemetry.logger import Logger
 
@@ -29,16 +29,20 @@ def watch(node: Node, settings: Settings, logger: Logger) -> None:
     config = settings.flags
     urls = [url for name, listed in config.members.items() if name != config.name for url in listed]
     tls = settings.peer_tls and settings.peer_tls.client()
-    ask = partial(standing.ask, tls=tls, local_address=settings.local_address)
+
+    def ask(urls: Sequence[str]) -> dict[str, Copy]:
+        answers = ask_all(urls, STANDING_PATH, standing.ASK_MS, tls, settings.local_address)
+        return {url: found for url, answer in answers if (found := Copy.decode(answer.body))}
+
     own, gauge = standing.of_node(node, returns=False), node.context.ports.metrics.repairs.rivals
     arguments = own, urls, ask, gauge.set, logger
     threading.Thread(target=_look, args=arguments, name="rivals", daemon=True).start()
 
 
 def _look(
-    own: Standing,
+    own: Copy,
     urls: Sequence[str],
-    ask: Callable[[Sequence[str]], Mapping[str, Standing]],
+    ask: Callable[[Sequence[str]], Mapping[str, Copy]],
     count: Callable[[int], None],
     logger: Logger,
 ) -> None:

@@ -19,6 +19,7 @@ from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.datadir import markers
+from corum.datadir.stopped import check_rows
 from corum.membership.bootstrap import FirstList
 from corum.mvcc.index import INDEXED_KEY
 from corum.mvcc.revision import stored_key
@@ -117,7 +118,7 @@ def check_database(data: DataDir, logger: Logger) -> None:
     """Read all of the database in a locked directory, and rebuild it if only its index or
     compacted revisions are damaged. Raises BackendError, BboltError, OSError."""
     from corum.backend.lmdb_read import check_database as check_file
-    from corum.datadir.database import check_rows, repair_index
+    from corum.datadir.database import repair_index
 
     if not data.backend.exists() or not data.backend.stat().st_size or is_bbolt(data.backend):
         if data.bbolt.exists() and data.bbolt.stat().st_size:

@@ -3,5 +3,5 @@
 `stopped` reads a directory and `rewriting` edits its database. The other files each do one job for
 `etcdutl` or for a member's start: `restore`, `backup`, `export`, `migrate`, `copy_v2`,
 `force_new_cluster`, and `database` (check, rebuild and defragment the database).
-`intact_rows` reads a damaged one.
+`intact_rows` reads a damaged one. `markers` lists the small files that steer a start.
 """

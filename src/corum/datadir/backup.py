@@ -31,6 +31,7 @@ from corum.datadir.stopped import (
     Log,
     applied_term,
     consistent_index,
+    database_of,
     read_log,
     request_of,
     v2_store_of,
@@ -80,7 +81,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
     with new_directory(target, source):
         # Read the log first, so that the backend is not older than the snapshot.
         log = read_log(source)
-        if source.backend.exists() or not source.bbolt.exists():
+        if database_of(source) == source.backend:
             index = _copy_lmdb(source, target, who, with_v3=with_v3)
             target.link_database()
         else:

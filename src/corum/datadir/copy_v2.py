@@ -26,6 +26,7 @@ from corum.datadir.stopped import (
     applied_term,
     consistent_index,
     current_v2_store,
+    database_of,
     read_log,
     request_of,
 )
@@ -62,7 +63,7 @@ class Refused(Exception):
 
 def copy_v2(data: DataDir, copy: Copy, timeout_s: float) -> Done:
     """Copy the keys. Raises Refused, OSError, WalError, BboltError, BackendError, ValueError."""
-    if data.backend.exists() or not data.bbolt.exists():
+    if database_of(data) == data.backend:
         data.backend.stat()
         with member_locked(data, timeout_s), closing(LmdbBackend(data.backend)) as backend:
             return _write(data, backend, copy)

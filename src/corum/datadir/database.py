@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import tempfile
-from collections import deque
 from collections.abc import Generator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import chain
@@ -21,7 +20,14 @@ from corum.backend.saved import Saved, open_saved
 from corum.common.values import value
 from corum.datadir.intact_rows import Survey
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
-from corum.datadir.stopped import applied_term, consistent_index, read_log, v2_store_of
+from corum.datadir.stopped import (
+    applied_term,
+    check_rows,
+    consistent_index,
+    database_of,
+    read_log,
+    v2_store_of,
+)
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import is_tombstone, main_of
@@ -37,17 +43,10 @@ def check_files(data: DataDir) -> None:
     Raises BackendError, BboltError, WalError, ValueError, OSError.
     """
     v2_store_of(read_log(data).snapshot)
-    if data.backend.exists() or not data.bbolt.exists():
+    if database_of(data) == data.backend:
         check_database(data.backend)
     else:
         check_rows(data.bbolt)
-
-
-def check_rows(path: Path) -> None:
-    """Read all that an import of the file would read. Raises BackendError, BboltError, OSError."""
-    with open_saved(path) as saved:
-        for bucket in saved.buckets():
-            deque(bucket.scan(), maxlen=0)
 
 
 def repair_index(data: DataDir) -> None:

@@ -49,7 +49,8 @@ class Marker:
     name: str
 
     def path(self, data: DataDir) -> Path:
-        return data.path / self.name
+        folder, _, name = self.name.rpartition("/")
+        return (data.member if folder else data.path) / name
 
     def write(self, data: DataDir, text: object = "") -> None:
         write_file(self.path(data), [f"{text}\n".encode(errors="replace")])
@@ -136,10 +137,12 @@ def created_ns(database: str | Path) -> int:
     """Return when a database's member was created, or 0. Without a marker, its files tell."""
     if not database:
         return 0
-    data = DataDir(Path(database).parents[2])
+    folder = Path(database).parents[1]
+    data = DataDir(folder.parent, None, folder.name)
     with suppress(OSError, ValueError):
         return int(CREATED.read(data))
-    return min(filter(None, map(changed_ns, (data.member, *data.member.rglob("*")))), default=0)
+    times_ns = [changed_ns(path) for path in (folder, *folder.rglob("*"))]
+    return min((one for one in times_ns if one), default=0)
 
 
 def scrub_place(data: DataDir) -> ScrubPlace:

@@ -22,7 +22,7 @@ from corum.datadir.rewriting import (
     member_locked,
     rewrite_bbolt,
 )
-from corum.datadir.stopped import Log, applied_term, read_log, request_of
+from corum.datadir.stopped import Log, applied_term, database_of, read_log, request_of
 from corum.telemetry import logs
 from corum.v2store import Request
 from corum.wal import DataDir
@@ -39,7 +39,7 @@ class Refused(Exception):
 
 def migrate(data: DataDir, target: Version, *, force: bool, timeout_s: float) -> None:
     """Set the storage version. Raises Refused, OSError, WalError, BboltError, BackendError."""
-    if data.backend.exists() or not data.bbolt.exists():
+    if database_of(data) == data.backend:
         with member_locked(data, timeout_s):
             with LmdbFile(data.backend) as saved:
                 edit = edit_for(data, saved, target, force=force)

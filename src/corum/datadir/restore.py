@@ -15,6 +15,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from corum import v2store
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import commit, load
@@ -133,7 +134,13 @@ def check_snapshot(snapshot: Path, *, check_hash: bool = True) -> None:
         raise Refused(f"expected sha256 {_go(expected)}, got {_go(digest.digest())}")
 
 
-def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision: int = 0) -> None:
+def write_member(
+    data: DataDir,
+    first: FirstList,
+    snapshot: Path,
+    bump_revision: int = 0,
+    v2: V2Store | None = None,
+) -> None:
     """Fill a created and locked directory that has no database and no log.
 
     The `.snap` file comes first and the log last. No member starts on the one without the other,
@@ -142,7 +149,7 @@ def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision:
     """
     index = len(first.members)
     conf_state = ConfState(voters=tuple(member.id for member in first.members))
-    SnapshotFiles(data.snap).save(Snapshot(index, TERM, conf_state, v2_members(first)))
+    SnapshotFiles(data.snap).save(Snapshot(index, TERM, conf_state, v2_members(first, v2)))
     _write_backend(data, first, snapshot, bump_revision)
     data.link_database()
     Wal.create(
@@ -197,9 +204,14 @@ def _bump(backend: Backend, bump_revision: int) -> None:
     logs.get().info("marking revision compacted", revision=revision)
 
 
-def v2_members(first: FirstList) -> bytes:
-    """Return the v2 store of a new cluster, as a `.snap` file holds it: only the members."""
-    store = V2Store()
+def v2_members(first: FirstList, store: V2Store | None = None) -> bytes:
+    """Return the v2 store of a new cluster, as a `.snap` file holds it, with only its members."""
+    store = store or V2Store()
+    for path in (v2store.MEMBERS_PREFIX, v2store.REMOVED_PREFIX):
+        if store.tree.find_or_none(path, 0):
+            v2store.apply(
+                store, v2store.Request("DELETE", path, dir=True, recursive=True), now_ns=0
+            )
     for member in first.members:
         attributes = json.dumps({"peerURLs": member.peer_urls}, separators=(",", ":"))
         store.create(f"/0/members/{member.id:x}/raftAttributes", attributes, now_ns=0)

@@ -1,34 +1,335 @@
-"""Reads the log and snapshots of a stopped corum or Go member.
+"""Reads the data directory of a stopped corum or Go member. `Stopped` judges it as a whole.
 
 Nothing here writes. A torn last write, left by a crash or a running member, is ignored.
 """
 
 from __future__ import annotations
 
+import struct
 import time
-from collections.abc import Iterator
-from typing import Any
+from collections import deque
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final, Literal
 
 from google.protobuf.message import DecodeError
 
 from corum import v2store
-from corum.backend import schema
-from corum.backend.saved import Saved, open_saved, value_in
-from corum.common.values import ClusterId, MemberId, value
+from corum.backend import BackendCorrupt, BackendError, schema
+from corum.backend.bbolt import BboltError
+from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, value_in
+from corum.common.values import MIB, ClusterId, MemberId, value
+from corum.datadir import markers
+from corum.membership.bootstrap import FIRST_TERM
+from corum.membership.copies import IS_CORRUPT, Copy
+from corum.membership.lineage import Lineage
 from corum.membership.members import Member, Members
-from corum.pb import raftpb
+from corum.mvcc.revision import main_of
+from corum.pb import raft_internal, raftpb
 from corum.pb.codec.log import decode_metadata
 from corum.pb.codec.raft_values import Entry, EntryType, Snapshot
+from corum.pb.codec.records import alarm_bytes
 from corum.pb.lenient import internal_request
 from corum.server.cluster.v2_members import V2Members
 from corum.server.core.members_in_log import members_after
+from corum.server.core.space import CORRUPT
 from corum.server.core.v2_entries import decode as decode_v2
 from corum.server.v2.store import AUTH_PREFIX
-from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX, Request
+from corum.v2store import KEYS_PREFIX, Request
 from corum.v2store.store import Store
 from corum.v2store.tree import Node
-from corum.wal import DataDir, Replay, SnapshotFiles, WalSnapshot, newest_snapshot
-from corum.wal.replay import replay, segments_from
+from corum.wal import (
+    DataDir,
+    Replay,
+    SnapshotFiles,
+    SnapshotNotFound,
+    WalCorrupt,
+    WalError,
+    WalFilesMissing,
+    WalSnapshot,
+    newest_snapshot,
+)
+from corum.wal.errors import UNREADABLE as DISK_ERRORS
+from corum.wal.replay import ids_in, replay, segments_from
+
+DAMAGE: Final = (WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError)
+UNREADABLE: Final = (BackendError, BboltError, WalError, ValueError, KeyError, struct.error)
+"""Damage, and other reasons such as the format of a later release."""
+ALWAYS_CHECKED_BYTES: Final = 64 * MIB
+"""A larger database is read completely only after a sign of damage, to keep starts quick."""
+DECODED_MAX: Final = 1_000
+"""Unapplied entries beyond this number count as writes without being decoded."""
+TAKEN_OVER: Final = "db.taken-over"
+"""The name of Go etcd's database after its import. Only its consistent index is still read."""
+_CONTENT: Final = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
+_KEY_WRITES: Final = ("put", "delete_range", "txn")
+_NO_WRITES: Final = (
+    "range", "auth_status", "authenticate", "auth_user_get", "auth_user_list", "auth_role_get",
+    "auth_role_list", "lease_checkpoint", "cluster_version_set", "cluster_member_attr_set",
+    "compaction", "alarm", "downgrade_info_set",
+)  # fmt: skip
+
+
+@value
+class Verdict:
+    state: Literal["empty", "good", "doubtful", "damaged"]
+    """Doubtful data is readable, but its log has lost entries that the member has acknowledged."""
+    reason: str = ""
+    """Good data has one if rows are damaged. A member runs with that while its vote is needed."""
+    member_id: int = 0
+    cluster_id: int = 0
+    is_blank: bool = False
+    """Whether the log holds nothing from a leader yet."""
+    is_alone: bool = False
+    """Whether the cluster has no other member."""
+
+
+class Stopped:
+    """A member's files, as far as they can be read. Methods raise OSError."""
+
+    def __init__(self, data: DataDir) -> None:
+        self.data = data
+        self.log: Log | None = None
+        self.database: Path | None = None
+        self.applied = 0
+        """The last entry in the database."""
+        self._error: Exception | None = None
+        with self._reading():
+            if (path := database_of(data)).exists() and path.stat().st_size:
+                self.database = path
+                self.applied = index_in(path)
+        with self._reading():
+            self.log = read_log(data) if data.has_wal() else None
+        self._first = first = self.log.snapshot.index if self.log and self.log.snapshot else 0
+        self._entries = self.log.replay.entries if self.log else []
+        for received in (
+            whole_of(data.backend, first),
+            SnapshotFiles(data.snap).database_path(first),
+        ):
+            if self.applied < first and received.exists():
+                self.database, self.applied = received, first
+
+    @contextmanager
+    def _reading(self) -> Generator[None]:
+        try:
+            yield
+        except (*UNREADABLE, OSError) as error:
+            if isinstance(error, OSError) and not is_damage(error):
+                raise
+            self._error = self._error or error
+
+    def verdict(self, *, syncs: bool = True) -> Verdict:
+        """Judge all but the rows. Raises those of `UNREADABLE` that are not damage.
+
+        `syncs` is False for `--unsafe-no-fsync`, which expects to lose the end of its log.
+        """
+        data, first, entries, applied = self.data, self._first, self._entries, self.applied
+        if self._error:
+            if not is_damage(self._error):
+                raise self._error
+            return Verdict("damaged", str(self._error))
+        if self.log is None:
+            is_used = applied or any(data.snap.glob("*.snap"))
+            return Verdict("damaged", f"{data.wal} holds no log") if is_used else Verdict("empty")
+        member, cluster = decode_metadata(self.log.replay.metadata)
+        if not member:
+            return Verdict("damaged", f"the log in {data.wal} names no member")
+        if applied < first:
+            return Verdict("damaged", f"{data.backend} is missing or older than the log's snapshot")
+        is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
+        if lost := markers.LOST.read(data):
+            return Verdict("damaged" if is_blank else "doubtful", lost, member, cluster)
+        last = first + len(entries)
+        if syncs and not is_bbolt(data.bbolt) and has_lost_entries(data, last, applied):
+            reason = f"the log in {data.wal} ends at entry {last}, but the database has {applied}"
+            return Verdict("doubtful", reason, member, cluster)
+        is_alone = members_after(self.log.snapshot, entries) == {member}
+        return Verdict("good", "", member, cluster, is_blank, is_alone)
+
+    @cached_property
+    def row_damage(self) -> str:
+        """The first error in the database. All rows are read only if a start would do that."""
+        try:
+            if self.database:
+                with_database(Copy("", "stopped"), self.database)
+                if needs_check(self.data, self.database):
+                    check_rows(self.database)
+        except UNREADABLE as error:
+            return str(error)
+        return ""
+
+    def unapplied(self) -> list[Entry]:
+        """Return the entries that continue the database, committed or not."""
+        return self._entries[self.applied - self._first :] if self.applied >= self._first else []
+
+    def v2_store(self) -> Store | None:
+        """Return the v2 store after all entries of the log. Raises ValueError."""
+        return self.log and current_v2_store(self.log, self._first + len(self._entries))
+
+    def copy(self, name: str = "") -> Copy:
+        """Describe the data. Damage becomes its `fault`."""
+        data, fault = self.data, ""
+        found = Copy(name, "stopped", created_ns=markers.created_ns(data.backend))
+        with self._reading():
+            member, cluster = ids_in(data.wal)
+            found = replace(found, cluster=cluster, member=member, revision=int(bool(self.log)))
+        with self._reading():
+            if self.database:
+                with open_saved(self.database) as saved:
+                    found = replace(found, revision=_readable_revision(saved))
+                found = with_database(found, self.database)
+            found = self._with_log(found)
+        with self._reading():
+            fault = self.row_damage or self.verdict().reason
+        if fault := fault or str(self._error or found.fault):
+            writes = (one.index for one in reversed(self._entries) if effect_of(one) == "keys")
+            return replace(found, fault=fault, last_write=next(writes, 0))
+        return found
+
+    def _with_log(self, found: Copy) -> Copy:
+        if entries := self.unapplied():
+            found = replace(found, term=entries[-1].term, index=entries[-1].index)
+        elif self.log and not found.term:  # etcd 3.4 stores no term in its database
+            end = self._entries[-1] if self._entries else self.log.snapshot
+            found = replace(found, term=end.term if end else 0)
+        if writes := count_writes(entries):  # the database does not show when these arrived
+            times_ns = map(markers.changed_ns, self.data.wal.glob("*.wal"))
+            found = replace(found, unapplied=writes, time_ns=max(found.time_ns, *times_ns))
+        return replace(found, has_v2_keys=has_v2_keys(self.v2_store() or Store()))
+
+    def holds_nothing(self) -> bool:
+        """Whether good data has no keys, leases, users or roles, in the database or the log."""
+        if any(map(effect_of, self._entries)) or has_v2_content(self.v2_store() or Store()):
+            return False
+        if self.database is None:
+            return True
+        with open_saved(self.database) as saved:
+            return not any(next(rows_in(saved, name), None) for name in _CONTENT)
+
+
+def is_damage(error: Exception) -> bool:
+    """A missing permission, for example, is not damage."""
+    return error.errno in DISK_ERRORS if isinstance(error, OSError) else isinstance(error, DAMAGE)
+
+
+def members_of(data: DataDir) -> list[Member]:
+    """Return the member list if it is readable. The log stands in for a damaged database."""
+    with suppress(*UNREADABLE, OSError), open_saved(database_of(data)) as saved:
+        if members := [Member.from_json(row) for _, row in rows_in(saved, schema.MEMBERS)]:
+            return members
+    with suppress(*UNREADABLE, OSError):
+        return read_log(data).peers()
+    return []
+
+
+# ---- the database. Functions raise OSError, BboltError, BackendError.
+
+
+def database_of(data: DataDir) -> Path:
+    """Return the file that a start would use: corum's, unless the one with etcd's name is newer."""
+    if not data.has_other_database():
+        return data.backend
+    if not data.backend.exists() or not data.backend.stat().st_size:
+        return data.bbolt
+    with suppress(BboltError, BackendError):
+        return max(data.backend, data.bbolt, key=index_in)
+    return data.backend
+
+
+def taken_over_index(data: DataDir) -> int:
+    """Return the consistent index of the database imported from Go etcd, or 0 without one."""
+    path = data.bbolt.with_name(TAKEN_OVER)
+    # An earlier release gives this name to the link.
+    return index_in(path) if is_bbolt(path) else 0
+
+
+def whole_of(backend: Path, index: int | None) -> Path:
+    """Return the path of the backend prepared for `index`, or the common prefix for None."""
+    name = f"{backend.name}.whole-"
+    return backend.with_name(name if index is None else f"{name}{index:016x}")
+
+
+def has_lost_entries(data: DataDir, last: int, applied: int) -> bool:
+    """Whether a log that ends at entry `last` has lost synced entries.
+
+    corum applies only synced entries, so the backend's index `applied` proves such a loss. A
+    database from Go etcd proves nothing, because Go etcd may apply an entry while writing it.
+    """
+    return applied > last and applied > taken_over_index(data)
+
+
+def needs_check(data: DataDir, database: Path) -> bool:
+    is_small = database.exists() and database.stat().st_size <= ALWAYS_CHECKED_BYTES
+    return is_small or bool(markers.DAMAGED.read(data))
+
+
+def check_rows(path: Path) -> None:
+    """Read all that an import of the file would read."""
+    with open_saved(path) as saved:
+        for bucket in saved.buckets():
+            deque(bucket.scan(), maxlen=0)
+
+
+def with_database(found: Copy, database: Path) -> Copy:
+    """Add what a database file says about itself."""
+    with open_saved(database) as saved:
+        alarm = value_in(saved, schema.ALARM, alarm_bytes(found.member, CORRUPT))
+        return replace(
+            found,
+            revision=_revision_in(saved),
+            term=applied_term(saved),
+            index=consistent_index(saved),
+            time_ns=markers.changed_ns(database),
+            fault="" if alarm is None else IS_CORRUPT,
+            lineage=Lineage.decode(value_in(saved, schema.META, schema.REPLACES)),
+            members=tuple(Member.from_json(row) for _, row in rows_in(saved, schema.MEMBERS)),
+            removed=tuple(int(key, 16) for key, _ in rows_in(saved, schema.MEMBERS_REMOVED)),
+        )
+
+
+def _revision_in(saved: Saved) -> int:
+    """A compaction may have removed the last row."""
+    marks = (schema.SCHEDULED_COMPACT, schema.FINISHED_COMPACT)
+    rows = (value_in(saved, schema.META, mark) for mark in marks)
+    return max(1, last_change_in(saved), *(main_of(row) for row in rows if row))
+
+
+def _readable_revision(saved: Saved) -> int:
+    """Return the revision, as far as damage allows."""
+    with suppress(*UNREADABLE):
+        return _revision_in(saved)
+    revision = 0
+    with suppress(*UNREADABLE):
+        for key, _ in rows_in(saved, schema.KEY):
+            revision = main_of(key)
+    return revision
+
+
+def last_change_in(saved: Saved) -> int:
+    """Return the revision of a database's last row, or 0."""
+    keys = (one for one in saved.buckets() if one.name == schema.KEY.encode())
+    return max((main_of(row[0]) for one in keys if (row := one.last())), default=0)
+
+
+def rows_in(saved: Saved, bucket: str) -> Iterator[tuple[bytes, bytes]]:
+    found = (one for one in saved.buckets() if one.name == bucket.encode())
+    return (row for one in found for batch in one.scan() for row in batch)
+
+
+def consistent_index(saved: Saved) -> int:
+    """Return the index of the last entry applied to the backend."""
+    return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
+
+
+def applied_term(saved: Saved) -> int:
+    """Return the term of the last entry applied to the backend."""
+    return schema.from_u64(value_in(saved, schema.META, schema.TERM))
+
+
+# ---- the log
 
 
 @value
@@ -68,21 +369,6 @@ def read_log(data: DataDir) -> Log:
     return Log(snapshot, replay(segments, start, forgive_torn=True))
 
 
-def open_backend(data: DataDir) -> Saved:
-    """Open the backend, preferring LMDB to bbolt. Raises OSError, BboltError, BackendError."""
-    return open_saved(data.backend if data.backend.exists() else data.bbolt)
-
-
-def consistent_index(saved: Saved) -> int:
-    """Return the index of the last entry applied to the backend."""
-    return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
-
-
-def applied_term(saved: Saved) -> int:
-    """Return the term of the last entry applied to the backend."""
-    return schema.from_u64(value_in(saved, schema.META, schema.TERM))
-
-
 def request_of(entry: Entry) -> Request | Any | None:
     """Decode an entry into a v2 `Request` or an InternalRaftRequest.
 
@@ -98,6 +384,24 @@ def request_of(entry: Entry) -> Request | Any | None:
         return decode_v2(entry.data)[1]
     except DecodeError as error:
         raise ValueError(f"entry {entry.index} holds no request") from error
+
+
+def effect_of(entry: Entry) -> Literal["keys", "other", ""]:
+    """Return what an entry may write. "other" stands for leases, users and v2 keys."""
+    try:
+        request = request_of(entry)
+    except ValueError:
+        return ""
+    if not isinstance(request, raft_internal.InternalRaftRequest):
+        is_key = request and request.path.startswith(f"{KEYS_PREFIX}/") and request.method != "QGET"
+        return "other" if is_key else ""
+    if any(map(request.HasField, _KEY_WRITES)):
+        return "keys"
+    return "" if any(map(request.HasField, _NO_WRITES)) else "other"
+
+
+def count_writes(entries: Sequence[Entry]) -> int:
+    return sum(bool(effect_of(one)) for one in entries[:DECODED_MAX]) + len(entries[DECODED_MAX:])
 
 
 def v2_requests(entries: list[Entry]) -> Iterator[Request]:
@@ -124,16 +428,15 @@ def current_v2_store(log: Log, consistent_index: int) -> Store:
     return store
 
 
+def has_v2_keys(store: Store) -> bool:
+    root = store.tree.find_or_none(KEYS_PREFIX, 0)
+    return bool(root and root.children)
+
+
 def has_v2_content(store: Store) -> bool:
     """Whether there is anything but members: keys, or users and roles of the v2 API."""
-    for name, root in (store.tree.root.children or {}).items():
-        if f"/{name}" == CLUSTER_PREFIX:
-            continue
-        if f"/{name}" == KEYS_PREFIX and root.children:
-            return True
-        if f"/{name}" == AUTH_PREFIX and _has_auth_data(root):
-            return True
-    return False
+    auth = store.tree.find_or_none(AUTH_PREFIX, 0)
+    return has_v2_keys(store) or (auth is not None and _has_auth_data(auth))
 
 
 def _has_auth_data(root: Node) -> bool:

@@ -17,12 +17,12 @@ from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.files import make_directories, sync_directory
 from corum.datadir.restore import write_member
+from corum.datadir.stopped import Stopped
 from corum.home import layout
 from corum.home.layout import Home, Refused
 from corum.home.roster import PORTS, Place
 from corum.home.service import Service
 from corum.membership.bootstrap import FirstList
-from corum.repair.local_data import LocalData
 from corum.telemetry import logs
 from corum.wal import DataDir
 
@@ -46,7 +46,7 @@ class ThisMachine:
             for folder in (found.parent for found in home.path.glob(pattern)):
                 is_own = folder.parent == home.path and folder.name.split(".")[0] == layout.DATA
                 is_own |= folder == self._data().path or str(folder.resolve()) == self.source
-                if not is_own and LocalData(DataDir(folder), logs.get()).newest_revision() > 1:
+                if not is_own and Stopped(DataDir(folder)).copy().revision > 1:
                     raise Refused(f"{folder} holds a member's keys: move it aside, or give --home")
         _require_free(place, (0,))  # a wrong address must not cost the package's member its life
         self.service.retire_plain_member()

@@ -1,12 +1,14 @@
-"""Gives `corum recover` a home's settings, and makes a voter's home where there is none."""
+"""`corum recover` on a home. What the user gives, an address or a store, replaces the roster's."""
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Generator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from copy import deepcopy
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final
@@ -17,32 +19,101 @@ from corum.auth.store import ROOT
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
-from corum.home import contents, layout, steps
+from corum.common.textfiles import pasted
+from corum.common.values import value
+from corum.home import contents, layout, setting_up, steps
+from corum.home.certificates import serial_of
+from corum.home.keys import sealing_key
 from corum.home.layout import Home, Refused, folder_for_keys, lines_of
 from corum.home.machine import ThisMachine
 from corum.home.manager import verified
-from corum.home.roster import KEY, Place, Roster
-from corum.repair.asking import STATUS_S
-from corum.repair.backups import Backups
+from corum.home.roster import BACKUP, KEY, PORT, Place, Roster, Secrets
+from corum.home.service import Service
+from corum.home.stores import s3_variables
+from corum.membership.copies import Copy
+from corum.repair import sources
 from corum.repair.machine import Machine
+from corum.repair.network import STATUS_S, Network, secured_settings
+from corum.repair.recovery import Operator, recover
+from corum.repair.sources import Backups, Content, Source
+from corum.repair.users import users_in
 
 ROOT_LOGIN_S: Final = 86_400
+REBUILT_AHEAD: Final = 1_000
+"""Generations to skip after a restore, because a surviving home may be ahead of the backup."""
 
 
-@contextmanager
-def machine_of(home: Home, backups: Backups | None) -> Generator[Machine]:
-    """Renew certificates that have expired meanwhile, too. Raises Refused, ConfigError, OSError."""
-    settings, roster = home.variables(layout.SETTINGS), contents.own_roster(home)
-    contents.install(home, roster, time.time())
-    own = contents.own_machine(home, roster)
-    if not own.place.is_replica and settings.pop("ETCD_READ_REPLICA", None):
-        home.write(layout.SETTINGS, lines_of(settings))  # `NewVoter` has made it a voter
-    settings["ETCD_INITIAL_CLUSTER"] = contents.initial_cluster(roster, own.place)
-    with (
-        _as_root(home) as login,
-        closing(Machine(config.parse([], settings), login, (), backups)) as machine,
-    ):
-        yield machine
+@value
+class Given:
+    """The options of the command."""
+
+    wanted: str = ""
+    backups: Backups | None = None
+    key_file: Path | None = None
+    address: str | None = None
+    name: str | None = None
+    port: int | None = None
+    endpoints: Sequence[str] = ()
+    is_dry_run: bool = False
+
+
+def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
+    """Like `recovery.recover`. Raises Refused, BackupError, ConfigError, OSError."""
+    with operator.watching():
+        change = Change(home, given)
+    with ExitStack() as stack:
+        named = stack.enter_context(sources.named(given.wanted, given.key_file))
+        files = [replace(one, fetch=partial(_fetch_own, home, one)) for one in named]
+
+        def machine_at(asking: Home) -> Machine:
+            flags = _settings(asking, home)
+            login = stack.enter_context(_as_root(asking))
+            network = Network(secured_settings(flags), login, given.endpoints)
+            return stack.enter_context(closing(Machine(flags, network, given.backups, files)))
+
+        def set_up() -> Machine:
+            with home.setting_up():
+                change.set_up()
+            (machine := machine_at(home)).survey()
+            return machine
+
+        run = partial(recover, operator=operator, wanted=given.wanted, is_dry_run=given.is_dry_run)
+        if not change.is_needed:
+            return run(machine_at(home))
+        if change.store:
+            operator.say(f"The recovered cluster will save its backup to {change.store}.")
+        return run(machine_at(stack.enter_context(change.for_survey())), set_up=set_up)
+
+
+def start_service(home: Home, report: Callable[[str], None]) -> bool:
+    """Wait until the recovered member serves. Return False if the home has no service."""
+    Service(home).start()
+    return setting_up.finish(home, report)
+
+
+def _settings(asking: Home, home: Home) -> config.Config:
+    """Return the settings of `asking` with the data of `home`. Renew expired certificates, too."""
+    roster = contents.own_roster(asking)
+    settings = contents.start_settings(asking, roster)
+    contents.install(asking, roster, time.time())
+    stored = home.settings() if home.has(layout.SETTINGS) else {}
+    is_voter = asking is home and not contents.own_machine(home, roster).place.is_replica
+    if is_voter and stored.pop("ETCD_READ_REPLICA", None):
+        home.write(layout.SETTINGS, lines_of(stored))
+    folders = {name: stored[name] for name in stored.keys() & {"ETCD_DATA_DIR", "ETCD_WAL_DIR"}}
+    return config.parse([], settings | folders)
+
+
+def _fetch_own(home: Home, source: Source, scratch: Path) -> Content:
+    """Refuse another cluster's data, whose users would give this home's logins other rights."""
+    content, roster = source.fetch(scratch), contents.own_roster(home)
+    known = {one.serial for one in roster.revoked} | {serial_of(m.user) for m in roster.machines}
+    if known.isdisjoint(map(serial_of, users_in(content.database))):
+        raise ValueError(
+            "it has no user of this home's machines. To make a new home from it, run "
+            f"`corum init --from {source.copy.name}`"
+        )
+    return content
 
 
 @contextmanager
@@ -81,26 +152,93 @@ def backup_in_roster(home: Home, key_file: Path) -> dict[str, str]:
     if not home.has(layout.SETTINGS):
         return {}
     roster = contents.own_roster(home)
-    secrets = steps.backup_secrets(roster, key_file.read_bytes())
+    secrets = _backup_secrets(roster, key_file)
     return {"CORUM_BACKUP_STORE": roster.store, **secrets.backup_variables} if secrets else {}
 
 
-class NewVoter:
-    """A machine that lacks the authorities' keys, and gets them with the backup's key.
+def _backup_secrets(roster: Roster, key_file: Path | None) -> Secrets | None:
+    return key_file and roster.secrets(BACKUP, sealing_key(pasted(key_file.read_bytes())))
 
-    That is a new machine, or a replica. Methods raise Refused, BackupError, OSError.
+
+class Change:
+    """The roster in which this machine votes at the given place, and saves to the given store.
+
+    Methods raise Refused, BackupError, OSError.
     """
 
-    def __init__(self, home: Home, roster: bytes, key_file: Path, place: Place) -> None:
-        self._home = home
-        self._roster = roster
-        self._key = key_file.read_bytes()
-        self._place = place
+    def __init__(self, home: Home, given: Given) -> None:
+        self._home, self._given, self._exists = home, given, home.has(layout.SETTINGS)
+        self._roster = roster = contents.own_roster(home) if self._exists else self._saved_roster()
+        own = contents.own_machine(home, roster) if self._exists else None
+        self._place = place = self._place_of(own and own.place)
+        stored = home.settings() if own else {}
+        was = stored.get("ETCD_NAME"), stored.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
+        self._moves = bool(given.address) and was != (place.name, place.peer_url)
+        self.is_needed = bool(self.store or self._moves or not (own and own.has_voted))
+        if self.is_needed and self._exists and given.backups:
+            with suppress(BackupError, OSError):  # the table shows that the backup is unreadable
+                self._take_if_newer(given.backups.newest_value(KEY.encode()))
 
-    def take_if_newer(self, document: bytes | None) -> None:
+    def _saved_roster(self) -> Roster:
+        given = self._given
+        if not (given.address and given.backups and given.key_file):
+            raise Refused(
+                f"{self._home.path} is not a member's home. To set one up from the backup, give "
+                "--address, --store and --key-file. From a file, run `corum init --from FILE`"
+            )
+        if (saved := given.backups.newest_value(KEY.encode())) is None:
+            raise Refused(
+                "this is not the backup of a cluster that `corum init` has set up: leave out "
+                "--home and --address, and give the member's settings, as to etcd"
+            )
+        try:
+            return Roster.decode(saved, Roster.decode(saved).authority_keys())
+        except (ValueError, KeyError) as error:
+            raise Refused(f"the backup cannot be used to set up a home: {error}") from None
+
+    def _place_of(self, own: Place | None) -> Place:
+        """Without --name, it keeps its name, or takes that of the machine that had its address."""
+        given = self._given
+        if own and not given.address:
+            return replace(own, is_replica=False)
+        port = given.port if given.port is not None else own.port if own else PORT
+        place = Place.checked(given.name or (own and own.name), given.address or "", port)
+        old = None if given.name or own else self._roster.at(place)
+        return replace(place, name=old.place.name) if old else place
+
+    def _secrets(self) -> Secrets:
+        """A new machine or a replica gets the authorities' keys with the backup's key."""
+        key_file, name = self._given.key_file, self._place.name
+        secrets = _backup_secrets(self._roster, key_file)
+        if secrets := secrets or (self._exists and contents.own_secrets(self._home, self._roster)):
+            return secrets
+        if key_file:
+            raise Refused("the authorities in this backup are encrypted with another key")
+        raise Refused(
+            f"{name} lacks the authorities' keys, which a voter needs: give the backup's key with "
+            f"--key-file, or run `corum recover --from {name}` on a voter"
+        )
+
+    @property
+    def store(self) -> str:
+        """The given store if it is not the roster's, which may still be another cluster's."""
+        backups, old, variables = (
+            self._given.backups,
+            self._roster.store,
+            self._secrets().backup_variables,
+        )
+        if not (backups and old):
+            return ""
+        if "://" not in backups.store:
+            is_same = os.path.realpath(backups.store) == os.path.realpath(old)
+            return "" if is_same else os.path.abspath(backups.store)
+        differences = variables.items() ^ s3_variables().items()
+        is_elsewhere = any(name.startswith("AWS_ENDPOINT") for name, _ in differences)
+        return backups.store if backups.store != old or is_elsewhere else ""
+
+    def _take_if_newer(self, document: bytes | None) -> None:
         """The rebuilt roster outranks all others, so an outdated one would undo removals."""
-        if document and verified(document, Roster.decode(self._roster)):
-            self._roster = document
+        self._roster = verified(document, self._roster) or self._roster
 
     @contextmanager
     def for_survey(self) -> Generator[Home]:
@@ -109,54 +247,35 @@ class NewVoter:
             trial = Home(folder)
             self._rebuild(trial)
             for document in _survivors_rosters(trial):
-                self.take_if_newer(document)
+                self._take_if_newer(document)
             self._rebuild(trial)
-            yield self._home if self._home.has(layout.SETTINGS) else trial
+            yield trial if self._moves else self._home
 
     def set_up(self) -> None:
-        """Write the real home. It has no data yet, so an interruption founds nothing."""
-        home = self._home
-        if not home.has(layout.SETTINGS):
-            ThisMachine(home).claim(self._place)
-        self._rebuild(home)
+        """Write the real home. That founds nothing, so an interruption does no harm."""
+        if self._moves:
+            ThisMachine(self._home).claim(self._place)
+        self._rebuild(self._home)
 
     def _rebuild(self, home: Home) -> None:
-        steps.rebuild(home, self._roster, self._key, self._place, time.time())
+        roster, secrets, backups = deepcopy(self._roster), self._secrets(), self._given.backups
+        if backups and (store := self.store):
+            roster.store, secrets.backup_variables = store, s3_variables() if "://" in store else {}
+            with suppress(BackupError, OSError):  # an earlier store has a key of its own
+                if backups.key_file and backups.end():
+                    secrets.backup_key = pasted(backups.key_file.read_bytes())
+        rebuild(home, roster, secrets, self._place, time.time())
 
 
-def new_voter(
-    home: Home,
-    place: Place | None,
-    backups: Backups | None,
-    key_file: Path | None,
-) -> NewVoter | None:
-    """Return None if the home is a voter's already. `place` is the one that the user has named."""
-    if home.has(layout.SETTINGS):
-        roster = contents.own_roster(home)
-        own = contents.own_machine(home, roster).place
-        if place and place.peer_url != own.peer_url:
-            raise Refused(f"{home.path} is the home of {own.client_url}: leave out --address")
-        if contents.own_secrets(home, roster):
-            return None
-        if key_file is None:
-            raise Refused(
-                f"{own.name} lacks the authorities' keys, which a voter needs: give the backup's "
-                f"key with --key-file, or run `corum recover --from {own.name}` on a voter"
-            )
-        document = home.read(layout.ROSTER) or b""
-        voter = NewVoter(home, document, key_file, replace(own, is_replica=False))
-        with suppress(BackupError, OSError):  # the table shows that the backup is unreadable
-            voter.take_if_newer(backups and backups.newest_value(os.fsencode(KEY)))
-        return voter
-    if not (place and backups and key_file):
-        raise Refused(
-            f"{home.path} is not a member's home. To set one up from the backup, give --address, "
-            "--store and --key-file"
-        )
-    saved = backups.newest_value(os.fsencode(KEY))
-    if saved is None:
-        raise Refused(
-            "this is not the backup of a cluster that `corum init` has set up: leave out --home "
-            "and --address, and give the member's settings, as to etcd"
-        )
-    return NewVoter(home, saved, key_file, place)
+def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, now_s: float) -> None:
+    """Make the home a voter's, in place of the machines with its keys, name or address."""
+    steps.require_same_cluster(home, roster.cluster)
+    keys, old = contents.make_keys(home), roster.at(place)
+    if not (old and old.has_voted and (old.place, old.keys) == (place, keys)):
+        same = [
+            m for m in roster.machines if m is old or m.keys == keys or m.place.name == place.name
+        ]
+        roster.dismiss([*roster.invited, *same])
+        roster.machines.insert(0, steps.new_machine(place, keys, has_voted=True))
+    roster.generation += REBUILT_AHEAD
+    steps.complete(home, roster.sign_next(secrets), now_s)

@@ -12,21 +12,18 @@ import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from secrets import token_hex
 from typing import Final, Protocol
 
 import msgspec
 
 from corum.common.retry import Blocked
-from corum.common.textfiles import pasted
 from corum.common.values import MIB
 from corum.home import contents, layout
 from corum.home.certificates import Authority
-from corum.home.keys import sealing_key
 from corum.home.layout import Home, Refused, lines_of
 from corum.home.roster import (
-    BACKUP,
     KEY,
     MACHINE_USER,
     SIDES,
@@ -47,8 +44,6 @@ REFUSAL: Final = b"refused: "
 """Begins the answer with which a steward replaces a request."""
 TAKEN: Final = b"taken"
 SPENT: Final = "this invitation was used, has expired or was replaced: run `corum invite` again"
-REBUILT_AHEAD: Final = 1_000
-"""Generations to skip after a restore, because a surviving home may be ahead of the backup."""
 
 
 class Host(Protocol):
@@ -155,34 +150,6 @@ def complete(home: Home, document: bytes, now_s: float) -> None:
         contents.move_settings(home, roster, place)
     else:
         home.write(layout.SETTINGS, lines_of(contents.settings(home, roster, place)))
-
-
-def rebuild(home: Home, saved: bytes, backup_key: bytes, place: Place, now_s: float) -> None:
-    """Make a voter's home from the roster in a backup, without data. It founds nothing.
-
-    The machine takes the place, and the name, of the one that had its address.
-    Raises Refused, OSError.
-    """
-    try:
-        roster = Roster.decode(saved)
-        Roster.decode(saved, roster.authority_keys())
-    except (ValueError, KeyError, TypeError) as error:
-        raise Refused(f"the backup cannot be used to set up a home: {error}") from None
-    secrets = backup_secrets(roster, backup_key)
-    if secrets is None:
-        raise Refused("the authorities in this backup are encrypted with another key")
-    require_same_cluster(home, roster.cluster)
-    if old := roster.at(place):
-        place = replace(old.place, is_replica=False)
-    roster.dismiss([*roster.invited, *(m for m in roster.machines if m.place.name == place.name)])
-    roster.machines.insert(0, new_machine(place, contents.make_keys(home), has_voted=True))
-    roster.generation += REBUILT_AHEAD
-    complete(home, roster.sign_next(secrets), now_s)
-
-
-def backup_secrets(roster: Roster, backup_key: bytes) -> Secrets | None:
-    """Return the secrets, unless this is not the key of the roster's backup."""
-    return roster.secrets(BACKUP, sealing_key(pasted(backup_key)))
 
 
 def require_same_cluster(home: Home, cluster: str) -> None:

@@ -47,7 +47,7 @@ def checked_backup(home: Home, location: str, current: str = "") -> Backup:
             store.delete([PROBE])
     except BackupError as error:
         raise Refused(str(error)) from None
-    return Backup(location, _s3_variables() if is_bucket else {})
+    return Backup(location, s3_variables() if is_bucket else {})
 
 
 def make_store(home: Home, location: str) -> None:
@@ -70,7 +70,7 @@ def _require_lasting(home: Home, location: str) -> None:
         )
 
 
-def _s3_variables() -> dict[str, str]:
+def s3_variables() -> dict[str, str]:
     """Return the shell's settings with absolute paths: the agent runs in another directory."""
     return {
         name: os.path.abspath(text) if text and name.endswith(("_BUNDLE", "_FILE")) else text

@@ -1,10 +1,10 @@
-"""The link between a cluster that `corum recover` has made and the clusters that it replaces.
+"""The link between a cluster that a recovery has made and the clusters that it replaces.
 
 The new cluster keeps their ids in its database, and names them when it refuses a peer. A member
 that reads its own cluster's id there stops, so the old cluster cannot serve beside the new.
 
 An id alone does not identify a cluster: a restore or a founding with the same token repeats it. So
-a recovery replaces only the members whose files are older than itself.
+a recovery replaces only the members that were created before it.
 """
 
 from __future__ import annotations
@@ -38,24 +38,26 @@ class Lineage:
     time_ns: int = 0
     revision: int = 0
     """The revision up to which the data was taken."""
+    is_unattended: bool = False
+    """Whether --restore-from has made it, which does not check that the old cluster is down."""
 
     def covers(self, cluster: int, created_ns: int) -> bool:
-        """Whether the recovery has replaced a member whose files were created at that time."""
+        """Whether the recovery has replaced a member that was created at that time."""
         return cluster in self.replaced and created_ns <= self.time_ns
 
     def encode(self) -> str:
         ids = ",".join(f"{cluster:x}" for cluster in self.replaced[:REPLACED_MAX])
-        return f"{ids} {self.time_ns} {self.revision}"
+        return f"{ids} {self.time_ns} {self.revision}" + " unattended" * self.is_unattended
 
     @staticmethod
     def decode(text: str | bytes | None) -> Lineage:
         """Return an empty record if the text is something else. Later releases may add words."""
         with suppress(ValueError):
-            ids, time_ns, revision, *_ = (
+            ids, time_ns, revision, *more = (
                 text.decode() if isinstance(text, bytes) else text or ""
             ).split()
             replaced = tuple(int(word, 16) for word in ids.split(",")[:REPLACED_MAX])
-            return Lineage(replaced, int(time_ns), int(revision))
+            return Lineage(replaced, int(time_ns), int(revision), "unattended" in more)
         return Lineage()
 
 

@@ -1,10 +1,10 @@
-"""Gives a member its place in a cluster: `corum member run` and `corum member replace`.
+"""Repairs a cluster: survey, decide, act. Read docs/decisions/0020-repair.md first.
 
-`start` holds the decisions of `member run`, and does no I/O, so that the simulator can run it. It
-uses `local_data` (the member's files), `network` (the cluster) and a way to found a cluster:
-`founding` or `restoring`. Waiting members find each other by their `beacon`. `waiting` connects
-these parts. `admin` changes the member list, for `network` and for `replacement`.
+                     survey              decide (pure)  act
+`corum member run`   `facts`             `decide`       `start`, `join`, `restoring`
+`corum recover`      `machine`, `survey` `choice`       `recovery`
 
-Before all that, `returning` follows a `corum recover`. It shares two modules with that command:
-`stored` reads how far the files reach, and `staging` puts recovered data in their place.
+Any of the `sources` becomes a cluster through `rebuild`, with `replay`, `salvage` and `users`.
+`waiting` gives a start its real files (`local_data`) and sockets (`network`, `admin`, `beacon`),
+which the simulator replaces. `replacement` is `corum member replace`.
 """

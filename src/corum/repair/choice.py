@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from corum.apps.backup.points import BUMP, revisions_since
+from corum.apps.backup.points import unused_revision
 from corum.apps.backup.times import format_time
 from corum.common.values import MemberId, value
-from corum.daemon.standing import Standing
+from corum.membership.copies import Copy
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
 from corum.repair.survey import Refused, Survey, name_of
@@ -15,7 +15,7 @@ from corum.repair.survey import Refused, Survey, name_of
 
 @value
 class Plan:
-    source: Standing
+    source: Copy
     losses: tuple[str, ...]
     warnings: tuple[str, ...]
     lineage: Lineage
@@ -23,7 +23,7 @@ class Plan:
     """The members that must not return."""
     revision: int
     """The new cluster's first revision."""
-    fallback: Standing | None = None
+    fallback: Copy | None = None
     """The backup, if the source beats it only by writes in its log, which may turn out to fail."""
 
 
@@ -41,7 +41,7 @@ def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
             f"no recovery is needed: start {survey.local.name}, and the cluster has a quorum. "
             "To replace its data all the same, give --from or --time"
         )
-    if source is not survey.local and source.state != "backup":
+    if source in survey.others.values():
         _require_fetchable(source, is_wanted=bool(wanted))
     copies = survey.copies
     lists = [(one.cluster,) for one in (source, *copies)] + [one.lineage.replaced for one in copies]
@@ -56,14 +56,22 @@ def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
         tuple(_warnings(survey)),
         Lineage(replaced, now_ns, source.revision),
         frozenset(member for one in copies if not one.fault for member in one.removed),
-        BUMP + max(_revision_by(one, now_ns) for one in copies),
+        next_revision(copies, now_ns),
         backup if is_close and not wanted else None,
     )
 
 
-def _revision_by(copy: Standing, now_ns: int) -> int:
-    """Return a revision that the copy's history cannot have passed, nor an earlier recovery."""
-    return copy.reach + revisions_since(copy.time_ns or now_ns, now_ns)
+def next_revision(copies: Sequence[Copy], now_ns: int) -> int:
+    ends = [(max(one.reach, one.highest_revision), one.time_ns) for one in copies]
+    return unused_revision(ends, now_ns)
+
+
+def excess(copy: Copy, source: Copy) -> str:
+    """Name the writes that `copy` has and `source` lacks, or return ""."""
+    if copy.reach > source.revision and (copy.reach > source.reach or copy.term > source.term):
+        return f"revisions {source.revision + 1} to {copy.reach}"
+    is_newer = copy.cluster == source.cluster and copy.last_write > source.index
+    return "newer writes in the log" if is_newer else ""
 
 
 # ---- refusals
@@ -83,31 +91,39 @@ def require_no_quorum(survey: Survey) -> None:
 
 def _live(member: str) -> Refused:
     return Refused(
-        f"{member} has a quorum, so there is nothing to recover. A lost member rejoins with "
-        "`corum member run`, and `corum doctor` finds other faults. To replace this cluster's "
-        "data, stop all its members first"
+        f"{member} has a quorum, so there is nothing to recover.\n"
+        "  Keys were deleted or overwritten: corum rollback PREFIX --time TIME, while it runs\n"
+        "  A member is lost: corum member run, on its machine\n"
+        "  A machine has a new address: corum member remove NAME, then invite it again\n"
+        "  Anything else: corum doctor. To replace all its data, stop all its members first"
     )
 
 
-def _has_majority(survey: Survey, copy: Standing, *, with_local: bool) -> bool:
+def _has_majority(survey: Survey, copy: Copy, *, with_local: bool) -> bool:
     """Whether most voters of the copy's cluster run, perhaps counting the stopped local one."""
     voters = {member.id for member in copy.members if not member.is_learner}
     able = [one for one in survey.machines if one.state in ("running", "foreign")]
     local, noted = survey.local, survey.local.successor
     is_replaced = noted and noted.lineage.covers(local.cluster, local.created_ns)
-    if with_local and local.state == "stopped" and not local.fault and not is_replaced:
+    if (
+        with_local
+        and not survey.has_moved
+        and local.state == "stopped"
+        and not local.fault
+        and not is_replaced
+    ):
         able.append(local)
     present = voters & {one.member for one in able if one.cluster == copy.cluster}
     return len(present) > len(voters) // 2
 
 
-def _require_fetchable(source: Standing, *, is_wanted: bool) -> None:
+def _require_fetchable(source: Copy, *, is_wanted: bool) -> None:
     """Raise Refused unless a snapshot has all that this other machine has, or is asked for."""
     if source.state == "waiting" or (not is_wanted and _beyond_snapshot(source)):
         raise Refused(f"{source.name} has the data to keep: run `corum recover` on that machine")
 
 
-def _beyond_snapshot(source: Standing) -> str:
+def _beyond_snapshot(source: Copy) -> str:
     """Name what a running member has, but would not send in a snapshot."""
     if source.state == "foreign":
         return "any v2 keys, and the last writes in its log"
@@ -119,17 +135,17 @@ def _beyond_snapshot(source: Standing) -> str:
 # ---- the choice
 
 
-def _named(survey: Survey, wanted: str) -> Standing:
+def _named(survey: Survey, wanted: str) -> Copy:
     if survey.store_error and wanted.startswith("backup"):
         raise Refused(survey.store_error)
     named = [one for one in survey.copies if one.name == wanted]
     if len(named) != 1:
         names = ", ".join(one.name for one in survey.copies) or "none"
-        raise Refused(f"--from must name one copy that has data. Those are: {names}")
+        raise Refused(f"--from must name a file, or a copy that has data. Those are: {names}")
     return named[0]
 
 
-def _best(survey: Survey) -> Standing:
+def _best(survey: Survey) -> Copy:
     if unknown := [one for one in survey.copies if one.state == "foreign" and not one.revision]:
         raise Refused(
             f"{unknown[0].name} does not report its revision: log in with --cert and --key, "
@@ -172,23 +188,23 @@ def _nothing_found(survey: Survey) -> str:
     return f"no copy of the data was found: run this on a machine that has data{store}"
 
 
-def _is_unused(copy: Standing) -> bool:
+def _is_unused(copy: Copy) -> bool:
     return copy.reach <= 1 and not copy.has_v2_keys
 
 
-def _may_hold(copy: Standing, floor: Standing) -> bool:
+def _may_hold(copy: Copy, floor: Copy) -> bool:
     """Whether `copy` can have all that `floor` has applied. An older term's entries are void."""
     if copy.revision >= floor.revision:
         return True
     return copy.reach >= floor.revision and copy.term >= floor.term
 
 
-def _rank(copy: Standing) -> tuple[bool, int, int]:
+def _rank(copy: Copy) -> tuple[bool, int, int]:
     """Order as Raft's elections do. A member has more than the backup: v2 keys, leases, users."""
     return copy.state != "backup", copy.term, copy.index
 
 
-def _has_diverged(member: Standing, backup: Standing) -> bool:
+def _has_diverged(member: Copy, backup: Copy) -> bool:
     """Whether a member has passed the backup's revision in too few terms or entries."""
     is_past = member.cluster == backup.cluster and member.revision > backup.revision > 1
     is_short = member.term < backup.term or member.index < backup.index
@@ -198,25 +214,27 @@ def _has_diverged(member: Standing, backup: Standing) -> bool:
 # ---- words
 
 
-def _losses(survey: Survey, source: Standing) -> Iterator[str]:
+def _losses(survey: Survey, source: Copy) -> Iterator[str]:
     for one in survey.copies:
         if one is source or _is_unused(one):
             continue
-        if one.cluster not in (0, source.cluster):
+        if source.cluster and one.cluster not in (0, source.cluster):
             yield f"the data of cluster {one.cluster:x} in {one.name}, at revision {one.reach}"
-        elif one.reach > source.revision and (one.reach > source.reach or one.term > source.term):
-            doubt = f" (damaged: {one.fault})" if one.fault else ""
-            yield f"revisions {source.revision + 1} to {one.reach}, which {one.name} has{doubt}"
+        elif more := excess(one, source):
+            yield f"{more}, which {one.name} has" + f" (damaged: {one.fault})" * bool(one.fault)
+        elif source.state == "file":
+            yield f"whatever differs in {one.name}, which is at revision {one.reach}"
         elif source.state == "backup" and one.state != "backup" and one.time_ns > source.time_ns:
             yield f"anything that {one.name} got after the backup's end"
         elif one in survey.backups[1:] and one.time_ns < survey.backups[0].time_ns:
             yield f"the replaced data in {one.name}, at revision {one.reach}"
     if source.fault:
         yield f"whatever is damaged or missing in {source.name}: {source.fault}"
-    if source is not survey.local and source.state != "backup":
+    if source in survey.others.values():
         yield from (f"{part} of {source.name}" for part in [_beyond_snapshot(source)] if part)
     if source.state == "backup":
         yield f"every write after {format_time(source.time_ns)}"
+        yield "later changes of users: new programs are locked out, withdrawn permissions return"
     else:
         since = f" ({format_time(source.time_ns)})" if source.time_ns else ""
         yield f"any write after revision {source.revision}{since} that never reached {source.name}"
@@ -227,6 +245,8 @@ def _warnings(survey: Survey) -> Iterator[str]:
         yield f"The backup may be newer, but cannot be read: {survey.store_error}"
     elif not survey.backups:
         yield "No backup was compared. If there is one, give --store."
+    if not any(one.cluster for one in survey.copies):
+        yield "The old cluster's id is unknown: move its members' data aside before they start."
     if survey.unrelated:
         yield f"{_unrelated(survey)}. It is left alone."
     if survey.silent:

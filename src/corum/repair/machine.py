@@ -1,47 +1,41 @@
-"""The files and sockets of the machine that `corum recover` runs on."""
+"""The files and sockets of the machine that a recovery runs on."""
 
 from __future__ import annotations
 
 import fcntl
 import os
-import shutil
+import secrets
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.restore import V2_KEYS
-from corum.client.errors import ClientError
-from corum.client.options import Options
-from corum.common import progress
-from corum.common.files import as_owner_of, give_to_owner, make_directories
+from corum.common.files import as_owner_of, give_to_owner
+from corum.common.retry import Blocked, retry
 from corum.common.values import MemberId
 from corum.config import Config
-from corum.daemon import tls
-from corum.daemon.settings import settings_of
-from corum.daemon.standing import Standing
-from corum.datadir import markers
-from corum.datadir.restore import Refused as BadSnapshot
-from corum.datadir.restore import check_snapshot
+from corum.daemon.settings import data_dir_of, node_config_of
+from corum.membership.bootstrap import FirstList, static
+from corum.membership.copies import Copy
 from corum.membership.lineage import Successor
 from corum.membership.members import Member
-from corum.repair import building, stored
-from corum.repair.asking import Asking
-from corum.repair.backups import Backups
 from corum.repair.choice import Plan
 from corum.repair.local_data import LocalData
-from corum.repair.salvage import salvage
-from corum.repair.staging import Staging
+from corum.repair.network import Network
+from corum.repair.rebuild import Built, rebuild
+from corum.repair.sources import Backups, Source, Unusable, read_directory, read_member, reading
 from corum.repair.survey import Refused, Survey, is_unrelated, silent_among
+from corum.repair.users import changes, users_in
 from corum.telemetry.logger import no_log
-from corum.v2store.store import Store as V2Store
-from corum.wal import DataDir, DataDirLocked
+from corum.wal import DataDirLocked
 from corum.wal.replay import ids_in
 
-POLL_S: Final = 0.1
 RESTART_S: Final = 30.0
 """How long a stopped member gets to come back as `corum member run` and take the new data."""
 ROUNDS_MAX: Final = 3
@@ -49,77 +43,90 @@ ROUNDS_MAX: Final = 3
 
 
 class Machine:
-    """An `act.Site`. Methods raise Refused, OSError, and those of `Backups`. Call `close`."""
+    """A `recovery.Site`. Methods raise Refused, BackupError, OSError. Call `close`."""
 
     def __init__(
         self,
         config: Config,
-        connection: Options,
-        given: Sequence[str],
+        network: Network,
         backups: Backups | None,
+        given: Sequence[Source] = (),
+        first: FirstList | None = None,
     ) -> None:
-        """`given` are the client endpoints that the user has named. Raises TlsError."""
-        client_tls, peer_tls = tls.prepare(config, config.data_dir, no_log)
-        settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
-        self.data = DataDir(Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None)
-        self.notes: list[str] = []
-        """Warnings about the new data, for the operator."""
-        self._config = config
-        self._asking = Asking(settings, connection, given)
-        self._backups = backups
-        self._staging = Staging(self.data)
+        """`backups` is read again for each survey, and `given` is not.
+
+        `corum member run`, which holds the directory's lock, gives the new cluster as `first`.
+        """
+        self.data = data_dir_of(config)
+        self._config, self._network, self._first = config, network, first
+        self._backups, self._given, self._saved = backups, given, list[Source]()
+        self._local = LocalData(self.data, no_log)
         self._own_url = config.initial_advertise_peer_urls[0]
-        self._last = Survey(Standing(config.name, "stopped"), {})
+        self._last = Survey(Copy(config.name, "stopped"), {})
         self._held = ExitStack()
-        self._may_clear = self._has_lock = False
+        self._may_clear, self._has_lock = False, first is not None
 
     def close(self) -> None:
         """Release the locks, and delete new data that is not committed."""
         with self._held, suppress(OSError):
             if self._may_clear:
-                self._staging.clear()
+                self._local.clear_staged()
+
+    def now_ns(self) -> int:
+        return time.time_ns()
+
+    def wait_a_second(self) -> None:
+        time.sleep(1)
+
+    def store_end_ns(self) -> int:
+        return self._backups.end().time_ns if self._backups else 0
 
     # ---- the survey
 
     def survey(self) -> Survey:
-        files = stored.read(self.data, self._config.name).standing
-        if locks := list(self.data.snap.glob("*-lock")):  # reading a database creates one
-            give_to_owner(self.data.path, *locks)
-        files = replace(files, successor=markers.successor(self.data))
+        files = replace(self._local.copy(self._config.name), successor=self._local.successor())
         try:
-            backups, store_error = self._backups.standings() if self._backups else (), ""
+            self._saved, store_error = self._backups.sources() if self._backups else [], ""
         except (BackupError, OSError) as error:
-            backups, store_error = (), str(error)
+            self._saved, store_error = [], str(error)
+        backups = tuple(source.copy for source in self._saved)
         answers, listed, unrelated = self._ask_all(files, backups)
         led = [url for url, one in answers.items() if one.has_leader or one.state == "foreign"]
-        live = self._asking.with_quorum(led) if led else ""
+        live = self._network.with_quorum(led)
         if led and not live:
             answers, listed, unrelated = self._ask_all(files, backups)
         ignored = {one.cluster for one in unrelated}
-        live = answers[live].name if live else self._asking.led_endpoint(ignored)
+        live = answers[live].name if live else self._network.led_endpoint(ignored)
         known = [one for one in listed if answers.keys().isdisjoint(one.peer_urls)]
         local = answers.pop(self._own_url, files)
         if local is not files and not live:
             self._check_own(local)
         by_name = {(one.name, one.member): url for url, one in answers.items()}
-        by_name.pop((local.name, local.member), None)  # a member may have several URLs
+        if local is not files:
+            by_name.pop((local.name, local.member), None)  # a member may have several URLs
         others = {url: answers[url] for url in by_name.values()}
         known = [one for one in known if self._own_url not in one.peer_urls]
         silent = silent_among(known, [local, *others.values()])
-        self._last = Survey(local, others, silent, backups, live, store_error, unrelated)
+        given = tuple(source.copy for source in self._given)
+        moved = "initial-advertise-peer-urls" in self._config.given and any(
+            m.id == local.member and self._own_url not in m.peer_urls for m in local.members
+        )
+        self._last = Survey(
+            local, others, silent, backups, live, store_error, unrelated, given, moved
+        )
         return self._last
 
     def _ask_all(
-        self, files: Standing, backups: Sequence[Standing]
-    ) -> tuple[dict[str, Standing], list[Member], tuple[Standing, ...]]:
+        self, files: Copy, backups: Sequence[Copy]
+    ) -> tuple[dict[str, Copy], list[Member], tuple[Copy, ...]]:
         """Return the answers by URL, the expected members, and those of unrelated clusters."""
         flagged = [Member(MemberId(0), [*urls], name=n) for n, urls in self._config.members.items()]
         if "initial-cluster" not in self._config.given:
             flagged = []
-        answers: dict[str, Standing] = {}
-        asked: set[str] = set()
+        answers: dict[str, Copy] = {}
+        asked = {self._own_url} if self._first else set[str]()
         listed: list[Member] = []
-        unrelated: list[Standing] = []
+        unrelated: list[Copy] = []
         for _ in range(ROUNDS_MAX):
             copies = (files, *answers.values())
             listed = [member for one in copies for member in one.members]
@@ -127,9 +134,9 @@ class Machine:
             urls = {self._own_url, *(u for one in (*listed, *flagged) for u in one.peer_urls)}
             if urls <= asked:
                 break
-            for url, one in self._asking.copies(sorted(urls - asked)).items():
+            for url, one in self._network.copies(sorted(urls - asked)).items():
                 is_foreign = is_unrelated(one, (files, *backups), self._own_url)
-                if is_foreign and self._asking.with_quorum([url]):
+                if is_foreign and self._network.with_quorum([url]):
                     unrelated.append(one)
                 else:
                     answers[url] = one
@@ -137,7 +144,7 @@ class Machine:
         # The data of a lone member may be a package's default, or lack members that never joined.
         return answers, listed if len(listed) > 1 else [*listed, *flagged], tuple(unrelated)
 
-    def _check_own(self, local: Standing) -> None:
+    def _check_own(self, local: Copy) -> None:
         if local.state == "foreign":
             raise Refused(f"stop the member at {self._own_url} first, which is this machine's")
         if (local.member, local.cluster) != ids_in(self.data.wal):
@@ -148,28 +155,48 @@ class Machine:
 
     # ---- the act
 
-    def is_committed(self) -> bool:
+    def is_staged(self) -> bool:
         """Whether an earlier run was interrupted after its commit, so only `install` is left."""
-        return self._staging.is_ready()
+        return self._local.is_staged()
 
-    def build(self, source: Standing, plan: Plan) -> tuple[Successor, int]:
-        """Prepare the new data. Return its cluster, and the revision that the source has."""
-        staging = self._staging
+    def build(self, source: Copy, plan: Plan) -> Built:
+        """Prepare the new data beside the old."""
         self._begin()
-        staging.clear()
-        make_directories(staging.folder)
-        scratch = DataDir(staging.folder / "scratch")
-        make_directories(scratch.path)
+        self._local.clear_staged()
+        name, urls = self._config.name, self._config.initial_advertise_peer_urls
+        first = self._first or static({name: urls}, secrets.token_hex(16), name, urls)
+        new, folder = self._local.staged, self.data.path
         try:
-            database, v2 = self._fetch(source, scratch)
-            progress.report("Writing the new data", 0, 0)
-            built = building.write(staging.new, self._config, database, v2, plan)
-        except stored.UNREADABLE as error:
-            text = f"the data of {source.name} cannot be used: {error}"
-            raise Refused(f"{text}. Nothing was changed; choose another copy with --from") from None
-        shutil.rmtree(scratch.path)
-        give_to_owner(self.data.path, staging.folder, staging.new.wal, self.data.path / V2_KEYS)
+            built = rebuild(self._source(source), new, first, plan, folder)
+        except Unusable as error:
+            raise Unusable(f"{error}. Nothing was changed") from error.__cause__
+        built = replace(built, warnings=(*built.warnings, *self._changed_users(source)))
+        give_to_owner(folder, new.path, new.wal, folder / V2_KEYS)
         return built
+
+    def _source(self, copy: Copy) -> Source:
+        for source in (*self._given, *self._saved):
+            if (source.copy.name, source.copy.state) == (copy.name, copy.state):
+                return source
+        if copy.state == "backup":
+            raise Refused(f"the backup can no longer be read: {self._last.store_error}")
+        if (copy.name, copy.member) == (self._last.local.name, self._last.local.member):
+            return Source(copy, partial(read_directory, self.data, node_config_of(self._config)))
+        return Source(copy, partial(read_member, copy, self._network))
+
+    def _changed_users(self, source: Copy) -> list[str]:
+        """Compare the new data's users with those of the newest copy, unless that is the source."""
+        seen, new = self._last, self._local.staged
+        sound = [one for one in (source, seen.local, *seen.backups, *seen.given) if not one.fault]
+        newest = max(sound, key=lambda one: (one.reach, one.index), default=source)
+        if newest is source:
+            return []
+        try:
+            with reading(newest.name), TemporaryDirectory(dir=new.path) as scratch:
+                before = users_in(self._source(newest).fetch(Path(scratch, "newest")).database)
+        except (Refused, OSError) as error:
+            return [f"users and permissions may have changed, but were not compared: {error}"]
+        return list(changes(before, users_in(new.backend)))
 
     def _begin(self) -> None:
         """Keep out a second recovery, and the member unless it runs already."""
@@ -188,7 +215,7 @@ class Machine:
                 f"a process uses {self.data.path}, but does not answer at {self._own_url}: "
                 "stop this machine's member, and run this again"
             )
-        if self.is_committed():
+        if self.is_staged():
             raise Refused("another `corum recover` has just recovered this machine")
         self._may_clear = True
 
@@ -200,75 +227,43 @@ class Machine:
                 self._has_lock = True
         return self._has_lock
 
-    def _fetch(self, source: Standing, scratch: DataDir) -> tuple[Path, V2Store | None]:
-        """Return a database with all of the source's writes, and its v2 store if there is one."""
-        snapshot = scratch.path / "snapshot.db"
-        if source.state == "backup":
-            assert self._backups is not None
-            v2_keys = self.data.path / V2_KEYS
-            self.notes = self._backups.fetch(source.name, snapshot, v2_keys)
-            return snapshot, None
-        progress.report(f"Reading the data of {source.name}", 0, 0)
-        if source == self._last.local:
-            found = stored.read(self.data, source.name)
-            if found.is_damaged:
-                return self._salvage(snapshot), building.v2_store(found)
-            return building.apply_log(found, scratch, self._config), building.v2_store(found)
-        try:
-            self._asking.download(source, snapshot)
-            check_snapshot(snapshot)
-        except (ClientError, BadSnapshot, ValueError) as error:
-            raise Refused(
-                f"{source.name} has not sent its data ({error}). Nothing was changed: log in as "
-                "root with --cert and --key, or run `corum recover` on that machine"
-            ) from None
-        return snapshot, None
-
-    def _salvage(self, snapshot: Path) -> Path:
-        saved = salvage(self.data, snapshot, allows_stale=True)
-        self.notes = saved.warnings
-        if saved.lost_keys or saved.unnamed:
-            self.notes.append(
-                f"{len(saved.lost_keys)} keys{' or more' * bool(saved.unnamed)} were damaged. "
-                "`etcdutl salvage` lists them, given a data directory with the old files"
-            )
-        return snapshot
-
-    def stop(self, member: Standing, successor: Successor) -> bool:
+    def stop(self, member: Copy, successor: Successor) -> bool:
         """Stop a running member for good. Return False if it refuses or does not answer."""
         if member is not self._last.local:
             url = next(url for url, one in self._last.others.items() if one is member)
-            return self._asking.stop(url, member, successor)
+            return self._network.stop(url, member, successor)
         # The member writes this file as its last act.
-        return self._asking.stop(self._own_url, member, successor) and _wait(
-            lambda: markers.successor(self.data) == successor
+        return self._network.stop(self._own_url, member, successor) and _wait(
+            lambda: self._local.successor() == successor
         )
 
     def commit(self, successor: Successor) -> None:
         self._may_clear = False
         with as_owner_of(self.data.path):
-            self._staging.commit(successor)
+            self._local.commit(successor)
 
     def install(self) -> None:
         """Put the committed data in place, or wait while `corum member run` does."""
-        local, staging = self._last.local, self._staging
-        if local.returns:
-            _wait(lambda: not staging.is_ready())
-        if staging.is_ready():
+        if self._last.local.returns:
+            _wait(lambda: not self.is_staged())
+        if self.is_staged():
             with as_owner_of(self.data.path):
                 self.data.create()  # an interruption may have left no folder to lock
-        if not _wait(lambda: not staging.is_ready() or self._try_lock()):
+        if not _wait(lambda: not self.is_staged() or self._try_lock()):
             raise Refused(
                 f"the new data is ready, but a process uses {self.data.path}: stop this machine's "
                 "member, and run this again"
             )
-        if staging.is_ready():
+        if self.is_staged():
             with as_owner_of(self.data.path):
-                staging.install(LocalData(self.data, no_log))
+                self._local.install()
 
 
 def _wait(is_done: Callable[[], bool]) -> bool:
-    end_s = time.monotonic() + RESTART_S
-    while not (result := is_done()) and time.monotonic() < end_s:
-        time.sleep(POLL_S)
-    return result
+    def attempt() -> None:
+        if not is_done():
+            raise Blocked
+
+    with suppress(Blocked):
+        retry(attempt, RESTART_S)
+    return is_done()

@@ -3,19 +3,40 @@ started."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+import socket
+from collections.abc import Container, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
 
+from corum import Client
+from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
-from corum.daemon import standing
+from corum.config import Config
+from corum.daemon import tls
+from corum.daemon.blocking_http import Answer, ask_all
 from corum.daemon.initial_members import check_version
-from corum.daemon.joining import Running, cluster_version
-from corum.daemon.settings import Settings
-from corum.daemon.standing import Standing
+from corum.daemon.joining import Running, cluster_version, parse_members
+from corum.daemon.settings import Settings, settings_of
+from corum.daemon.standing import ASK_MS
 from corum.daemon.tls import PortTls
+from corum.membership.copies import Copy
+from corum.membership.lineage import STANDING_PATH, Successor
 from corum.repair.admin import Admin
-from corum.repair.beacon import Waiting, ask_peers
+from corum.repair.beacon import HEADER, Waiting
+from corum.telemetry.logger import no_log
+
+QUORUM_PATH: Final = "/downgrade/enabled"
+"""etcd answers this after a linearizable read, and needs no login for it."""
+QUORUM_MS: Final = 4_000
+"""A member that has just lost its leader knows that after this time, with the default timeouts."""
+STOP_MS: Final = 10_000
+STATUS_S: Final = 5.0
 
 
 class Network(Admin):
@@ -26,13 +47,94 @@ class Network(Admin):
         self._settings = settings
         self._dial_tls = settings.peer_tls and settings.peer_tls.client()
 
+    def _ask(
+        self, urls: Sequence[str], path: str, timeout_ms: int = ASK_MS, body: bytes = b""
+    ) -> Iterator[tuple[str, Answer]]:
+        verb, sources = "POST" if body else "GET", {url: self._source(url) for url in urls}
+        for source in set(sources.values()):
+            group = [url for url in sources if sources[url] == source]
+            yield from ask_all(
+                group, path, timeout_ms, self._dial_tls, source, body=body, verb=verb
+            )
+
+    def _source(self, url: str) -> str | None:
+        """Return the address to connect from, which the member compares with the certificate.
+
+        Debian gives a machine's own name 127.0.1.1, but connections to that come from 127.0.0.1.
+        """
+        if url in self._settings.flags.initial_advertise_peer_urls:
+            with suppress(OSError, ValueError):
+                address = socket.gethostbyname(host := urlsplit(url).hostname or "")
+                if address.startswith("127.") and address not in (host, "127.0.0.1"):
+                    return address
+        return self._settings.local_address
+
     def ask(self, peer_urls: Sequence[str]) -> dict[str, Running | Waiting]:
         """Return the answers of those URLs at which a member or a beacon listens."""
-        return ask_peers(peer_urls, self._dial_tls, self._settings.local_address)
+        return {
+            url: found
+            for url, answer in self._ask(peer_urls, "/members")
+            if (found := Waiting.decode(answer.headers.get(HEADER, "")) or parse_members(answer))
+        }
 
-    def standings(self, peer_urls: Sequence[str]) -> dict[str, Standing]:
-        """Return how far the data reaches at each URL that answers."""
-        return standing.ask(peer_urls, self._dial_tls, self._settings.local_address)
+    def standings(self, peer_urls: Sequence[str]) -> dict[str, Copy]:
+        """Return how far the data reaches at each URL that can tell."""
+        answers = self._ask(peer_urls, STANDING_PATH)
+        return {url: found for url, answer in answers if (found := Copy.decode(answer.body))}
+
+    def copies(self, peer_urls: Sequence[str]) -> dict[str, Copy]:
+        """Return what answers at each URL: also Go etcd, and corum before this route."""
+        found = self.standings(peer_urls)
+        rest = [url for url in peer_urls if url not in found]
+        for url, answer in self.ask(rest).items():
+            if isinstance(answer, Running):
+                found[url] = self._foreign(url, answer)
+        return found
+
+    def _foreign(self, url: str, answer: Running) -> Copy:
+        members = tuple(answer.members)
+        me = next((one for one in members if url in one.peer_urls), None)
+        standing = Copy((me and me.name) or url, "foreign", answer.cluster, members=members)
+        if me is None:
+            return standing
+        standing = replace(standing, member=me.id)
+        with suppress(ClientError, ValueError), self._client(me.client_urls) as client:
+            status = client.status()
+            # Its term is left out: elections raise that without adding to the log.
+            return replace(standing, revision=status.header.revision, index=status.raft_index)
+        return standing
+
+    def with_quorum(self, peer_urls: Sequence[str]) -> str:
+        """Return one of these URLs whose member has a quorum, or ""."""
+        answers = self._ask(peer_urls, QUORUM_PATH, QUORUM_MS)
+        return next((url for url, answer in answers if answer.status == 200), "")
+
+    def led_endpoint(self, ignored_clusters: Container[int]) -> str:
+        """Return one of the user's client endpoints whose member has a leader, or ""."""
+        for endpoint in (one for one in self.given if not connect_error(one)):
+            with suppress(ClientError), self._client([endpoint]) as client:
+                status = client.status()
+                if status.leader and status.header.cluster_id not in ignored_clusters:
+                    return endpoint
+        return ""
+
+    def stop(self, url: str, member: Copy, successor: Successor) -> bool:
+        """Ask a member to give way, and return whether it has agreed."""
+        body = json.dumps({**successor.to_json(), "index": member.index}).encode()
+        answers = self._ask([url], STANDING_PATH, STOP_MS, body)
+        return any(answer.status == 204 for _, answer in answers)
+
+    def download(self, member: Copy, path: Path) -> None:
+        """Save a running member's snapshot. Raises ClientError, ValueError, OSError."""
+        urls = [url for one in member.members if one.id == member.member for url in one.client_urls]
+        with self._client(urls) as client:
+            if client.status().header.member_id != member.member:
+                raise ValueError(f"another member answers at {','.join(urls)}")
+            client.snapshot(path, timeout_s=300)
+
+    def _client(self, urls: Sequence[str]) -> Client:
+        options: Options = self._options.replace(endpoints=list(urls), timeout_s=STATUS_S)
+        return Client.from_options(options)
 
     def connect_error(self, url: str) -> str:
         """Return why nothing accepts a connection at the URL, or ""."""
@@ -45,6 +147,12 @@ class Network(Admin):
             urls = ",".join(peer_urls)
             raise Blocked(f"no cluster version from {urls}: check the peer certificates")
         check_version(version, self._settings.node.cluster_version)
+
+
+def secured_settings(config: Config) -> Settings:
+    """Raises TlsError."""
+    client_tls, peer_tls = tls.prepare(config, config.data_dir, no_log)
+    return replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
 
 
 def _own_tls(port: PortTls | None) -> Tls | None:

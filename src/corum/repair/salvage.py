@@ -19,32 +19,24 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_salvage import DamagedFile, Gap
 from corum.common.files import write_file
 from corum.common.values import LeaseId, value
-from corum.daemon import boot
-from corum.daemon.host import Stored
-from corum.daemon.jobs import Jobs
-from corum.daemon.memory_log import MemoryLog
-from corum.daemon.runtime import Runtime
-from corum.daemon.settings import lone_settings
 from corum.datadir.intact_rows import Survey
 from corum.lease import bucket_key
-from corum.membership.bootstrap import FirstList
 from corum.mvcc.cursor import bounds
 from corum.mvcc.index import DEAD
 from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
 from corum.pb.codec.records import encode_lease
 from corum.pb.codec.requests import Delete, Plan, Put, Range, Step
-from corum.raft import Entry, EntryType
+from corum.raft import Entry
+from corum.repair.replay import Replayer
 from corum.server.core import operations as op
 from corum.server.core.entries import decode
 from corum.server.core.ports import NodeConfig
-from corum.telemetry.metrics import Metrics
 from corum.wal import DataDir
 from corum.wal.salvage import entries_after
 
 STAND_IN_TTL_S: Final = 3_600
 """The TTL for a lease whose row is lost. Without a lease, its keys would never expire."""
-_COMMIT_ROWS: Final = 10_000
 _HARMLESS_BUCKETS: Final = frozenset((schema.CLUSTER, schema.MEMBERS, schema.MEMBERS_REMOVED))
 """No request depends on these, and a restore replaces the members."""
 
@@ -136,39 +128,20 @@ def _end_history(store: Store, lost: set[bytes], seen: int) -> None:
     store.compact(store.revision)
 
 
-class _Replayer(Runtime):
-    """A node on the scratch database, without ports and without turns."""
+class _Replayer(Replayer):
+    """Also finds the keys that an entry may have written differently on the member."""
 
     def __init__(self, backend: LmdbBackend, survey: Survey, lost: set[bytes]) -> None:
         """`apply` updates `lost`."""
-        self._scratch = backend
         self._lost = lost
-        self._position = survey.position
         self._is_blind = not _HARMLESS_BUCKETS.issuperset(survey.damaged_buckets)
         """Whether leases, permissions or alarms are lost, on which any write may depend."""
         self._is_exact = not survey.unindexed
         """Whether all entries so far have got the revisions and versions that they had."""
-        super().__init__(lone_settings(NodeConfig(), None), _quiet, embedded=True)
-        self.store = self.node.stores.kv
-        self._committed = self.node.committed_entries
-
-    def _open(
-        self, config: NodeConfig, first: FirstList | None, jobs: Jobs, metrics: Metrics
-    ) -> tuple[NodeConfig, Stored]:
-        assert first is not None
-        return config, Stored(self._scratch, MemoryLog(), boot.in_memory(first))
-
-    def apply(self, entries: list[Entry]) -> None:
-        for entry in entries:
-            if entry.type == EntryType.NORMAL and entry.data:
-                self._apply(entry)
-            if self.backend.pending_operations > _COMMIT_ROWS:
-                commit(self.backend, *self._position)
+        super().__init__(backend, NodeConfig())
 
     def _apply(self, entry: Entry) -> None:
         _, operation, request = decode(entry)
-        if operation == op.V2_REQUEST:
-            return
         store, lost = self.store, self._lost
         steps = list(_flattened(_step_of(request)))
         written = {key for step in steps for key in self._written(step)}
@@ -177,7 +150,7 @@ class _Replayer(Runtime):
         if is_unknown or (lost and ends_lease) or not lost.isdisjoint(written):
             self._is_exact = False
         before = store.revision
-        self._committed.apply([entry])
+        super()._apply(entry)
         if is_unknown:
             lost |= written
         else:
@@ -204,10 +177,6 @@ class _Replayer(Runtime):
         else:
             return isinstance(step, Range) and step.options.revision != 0 and not self._is_exact
         return any(not self._is_exact or any(map(one.holds, self._lost)) for one in spans)
-
-
-def _quiet(level: str, message: str, /, **fields: object) -> None:
-    """Discard a log line."""
 
 
 def _span(key: bytes, range_end: bytes) -> Gap:

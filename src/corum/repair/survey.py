@@ -7,9 +7,10 @@ from typing import Final
 
 from corum.apps.backup.times import format_time
 from corum.common.values import value
-from corum.daemon.standing import Standing
+from corum.membership.copies import Copy
 from corum.membership.members import Member
 
+BACKUP: Final = "backup"
 COLUMNS: Final = ("COPY", "STATE", "CLUSTER", "REVISION", "TIME")
 
 
@@ -19,25 +20,30 @@ class Refused(Exception):
 
 @value
 class Survey:
-    local: Standing
-    others: Mapping[str, Standing]
+    local: Copy
+    others: Mapping[str, Copy]
     """By peer URL."""
     silent: tuple[Member, ...] = ()
-    backups: tuple[Standing, ...] = ()
+    backups: tuple[Copy, ...] = ()
     """The point to restore, and then the ends of timelines whose data was replaced."""
     live: str = ""
     """Names a member that has a quorum, if there is one."""
     store_error: str = ""
-    unrelated: tuple[Standing, ...] = ()
+    unrelated: tuple[Copy, ...] = ()
     """Members of unrelated clusters with a quorum, at addresses that this cluster has used."""
+    given: tuple[Copy, ...] = ()
+    """A file or directory that the user has named."""
+    has_moved: bool = False
+    """Whether the local data lists this member at another address."""
 
     @property
-    def machines(self) -> list[Standing]:
+    def machines(self) -> list[Copy]:
         return [self.local, *self.others.values()]
 
     @property
-    def copies(self) -> list[Standing]:
-        return [one for one in (*self.machines, *self.backups) if one.cluster or one.revision]
+    def copies(self) -> list[Copy]:
+        found = (*self.machines, *self.backups, *self.given)
+        return [one for one in found if one.cluster or one.revision]
 
     @property
     def is_recovered(self) -> bool:
@@ -46,26 +52,26 @@ class Survey:
         return bool(own.successor and own.successor.cluster == own.cluster and own.index == 1)
 
     def rows(self) -> list[tuple[str, ...]]:
-        """Return the cells below `COLUMNS`."""
+        """Return the table, with its heading."""
         rows = [_row(self.local, " (here)"), *map(_row, self.others.values())]
         rows += [(name_of(member), "no answer", "", "", "") for member in self.silent]
         rows += [(one.name, "unrelated", f"{one.cluster:x}", "", "") for one in self.unrelated]
-        unread = [("backup", "unreadable", "", "", "")] * bool(self.store_error)
-        return [*sorted(rows), *map(_row, self.backups), *unread]
+        unread = [(BACKUP, "unreadable", "", "", "")] * bool(self.store_error)
+        return [COLUMNS, *sorted(rows), *map(_row, (*self.backups, *self.given)), *unread]
 
 
 def name_of(member: Member) -> str:
     return member.name or ",".join(member.peer_urls)
 
 
-def is_unrelated(member: Standing, known: Sequence[Standing], own_url: str) -> bool:
+def is_unrelated(member: Copy, known: Sequence[Copy], own_url: str) -> bool:
     """Whether a member's cluster shares nothing with the `known` copies, or with this machine."""
     is_listed = any(own_url in one.peer_urls for one in member.members)
     has_origin = any(one.cluster for one in known) and member.cluster != 0
     return has_origin and not is_listed and not any(map(member.is_related_to, known))
 
 
-def silent_among(listed: Sequence[Member], answered: Sequence[Standing]) -> tuple[Member, ...]:
+def silent_among(listed: Sequence[Member], answered: Sequence[Copy]) -> tuple[Member, ...]:
     """Return the members that have not answered, each once. `listed` has none at a URL that has."""
     names = {one.name for one in answered}
     found: list[Member] = []
@@ -78,7 +84,7 @@ def silent_among(listed: Sequence[Member], answered: Sequence[Standing]) -> tupl
     return tuple(found)
 
 
-def _row(copy: Standing, mark: str = "") -> tuple[str, ...]:
+def _row(copy: Copy, mark: str = "") -> tuple[str, ...]:
     if not copy.cluster and not copy.revision:
         return copy.name + mark, "damaged" if copy.fault else "no data", "", "", ""
     state = {"foreign": "running", "backup": "saved"}.get(copy.state, copy.state)

@@ -3,6 +3,8 @@
 <data-dir>/member/wal/    segments of the log (or elsewhere: `--wal-dir`)
 <data-dir>/member/snap/   *.snap, *.snap.db, db.lmdb, db (a link to it, or Go etcd's bbolt file)
 <data-dir>/proxy/         a v2 proxy's state, in place of member/
+
+`datadir.markers` lists the small files beside these.
 """
 
 from __future__ import annotations
@@ -44,9 +46,10 @@ def _reachable(path: Path) -> Path:
 class DataDir:
     """Paths under one data directory, and the lock on it."""
 
-    def __init__(self, path: Path, wal_dir: Path | None = None) -> None:
+    def __init__(self, path: Path, wal_dir: Path | None = None, member: str = "member") -> None:
+        """`member` may name a folder that a repair has set aside."""
         self.path = _reachable(path)
-        self.member = self.path / "member"
+        self.member = self.path / member
         self.snap = self.member / "snap"
         self.wal = _reachable(wal_dir) if wal_dir is not None else self.member / "wal"
         self.backend = self.snap / BACKEND_NAME

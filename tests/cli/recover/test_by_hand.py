@@ -17,7 +17,7 @@ from corum.apps.backup.times import format_time
 from corum.client.errors import ClientError, Compacted
 from support import production
 from support.backups import wait_saved
-from support.member_run import spawn_until, use_member_run, wait_until_voting
+from support.member_run import MEMBER_RUN, spawn_until, use_member_run, wait_until_voting
 from support.production import Production
 from support.servers import Server, go_newest, ours
 from support.waiting import WAIT_S, until
@@ -210,6 +210,27 @@ def test_all_machines_come_back_to_a_time_of_the_backup(cluster: Production) -> 
     for member in (m2, m1, m3):
         wait_until_voting(member)
         assert read(cluster, member) == "good"
+
+
+def test_an_unattended_restore_needs_no_login_and_stops_an_old_member(cluster: Production) -> None:
+    members = m1, _, m3 = cluster.members.values()
+    with saving(cluster):
+        put(cluster, "saved")
+    m3.kill()
+    old = shutil.copytree(m3.data_dir, cluster.folder / "old")
+    lose(*members)
+    for member in members:
+        member.program = MEMBER_RUN
+        member.environment = {"CORUM_RESTORE_FROM": str(cluster.folder / "store")}
+        member.spawn()
+    assert [read(cluster, member) for member in members] == ["saved"] * 3
+    with cluster.client(m1) as root:
+        assert [one.is_learner for one in root.members()] == [False] * 3
+    lose(m3)
+    old.rename(m3.data_dir)
+    m3.program = ours()
+    assert m3.spawn().wait() == 1
+    assert "has replaced this member's cluster" in m3.log()
 
 
 @pytest.mark.long

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from itertools import pairwise
 from typing import Final
@@ -179,23 +179,17 @@ def _not_saved(what: str, chosen: list[Span]) -> BackupError:
     return BackupError("\n".join([f"{what} is not in the backup, which holds:", *lines]))
 
 
-def unused_revision(every: list[Span], now_ns: int) -> int:
-    """Return a revision for a restored cluster that no earlier one has reached.
+def unused_revision(ends: Iterable[tuple[int, int]], now_ns: int) -> int:
+    """Return a first revision that no history has reached, given each copy's revision and time.
 
-    The store knows nothing of a restore whose cluster was never saved. So the result grows with
-    the clock, faster than that cluster's revision can have grown.
+    No copy may know of an earlier restore. So the result grows with the clock, faster than that
+    cluster's revision can have grown. All copies count from the same moment, because a restart
+    makes an old database look new.
     """
     return BUMP + max(
-        span.last.revision + revisions_since(span.last.time_ns, now_ns) for span in every
+        revision + max(0, now_ns - min(time_ns or now_ns, EPOCH_NS)) * REVISIONS_PER_S // NS_PER_S
+        for revision, time_ns in ends
     )
-
-
-def revisions_since(time_ns: int, now_ns: int) -> int:
-    """Return more revisions than a copy of that time can lack, and more at each later call.
-
-    All copies count from the same moment, because a restart makes an old database look new.
-    """
-    return max(0, now_ns - min(time_ns, EPOCH_NS)) * REVISIONS_PER_S // NS_PER_S
 
 
 def replaced(every: list[Span]) -> list[Span]:

@@ -60,7 +60,8 @@ def downloaded(member: Member, revision_min: int) -> Generator[Copy]:
                 raise MemberFailed("the member's snapshot is not an etcd database")
             revision, last_change = _newest(keys, meta)
             origin = (meta.get(schema.RESTORED_FROM) or b"").decode(errors="replace")
-            replaces = Lineage.decode(meta.get(schema.REPLACES)).replaced
+            lineage = Lineage.decode(meta.get(schema.REPLACES))
+            replaces = () if lineage.is_unattended else lineage.replaced
             users = read_users(database, meta.get(schema.CONSISTENT_INDEX) or b"")
         if revision < revision_min:
             raise MemberFailed("the snapshot came from a member that lags behind")

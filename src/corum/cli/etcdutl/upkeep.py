@@ -11,6 +11,7 @@ from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import Shown, check_format, refused, render, require, timeout_s
 from corum.cli.progress import progress_bar
 from corum.datadir.database import defragment_bbolt, defragment_lmdb, read_hashkv
+from corum.datadir.stopped import database_of
 from corum.errors import EtcdError
 from corum.telemetry import logs
 from corum.wal import DataDir, DataDirLocked
@@ -51,10 +52,9 @@ def defrag(invocation: Invocation) -> int:
     require(invocation, "data-dir")
     data = DataDir(Path(directory))
     try:
-        is_ours = data.backend.exists() or not data.bbolt.exists()
-        path = data.backend if is_ours else data.bbolt
+        path = database_of(data)
         before = path.stat().st_size
-        if is_ours:
+        if path == data.backend:
             with progress_bar():
                 defragment_lmdb(data, timeout_s(invocation))
         else:

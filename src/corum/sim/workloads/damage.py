@@ -17,11 +17,12 @@ from corum.common.retry import Blocked
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.daemon.joining import Running
 from corum.daemon.received_databases import consistent_index
+from corum.datadir.stopped import Verdict
 from corum.membership.bootstrap import FirstList
+from corum.membership.copies import Copy
 from corum.pb import rpc
 from corum.repair.admin import View
-from corum.repair.founding import Founding
-from corum.repair.local_data import Examined
+from corum.repair.facts import Flags
 from corum.repair.start import Start
 from corum.sim.environment import log
 from corum.sim.environment.cluster import Cluster
@@ -86,12 +87,8 @@ class MemberRun:
         reason, start, me = "", None, cast(Any, self)
         for _ in range(attempts):
             try:
-                if start is None:
-                    logger = self.machine.logger
-                    start = Start(self._config, me, me, Founding(self._config, me, logger), logger)
-                    if start.is_ready():
-                        return self._become_etcd()
-                start.attempt(me)
+                start = start or Start(Flags(self._config), me, me, me, self.machine.logger)
+                start.attempt()
                 return self._become_etcd()
             except Crash:
                 self._world.trace(f"{self.machine}: member run is killed")
@@ -118,31 +115,45 @@ class MemberRun:
 
     # ---- `LocalData`
 
-    def examine(self) -> Examined:
+    def examine(self) -> Verdict:
         machine = self.machine
         if self._first is not None:
-            return Examined("good", "", self._first.local, self._first.cluster, True)
+            return Verdict("good", "", self._first.local, self._first.cluster, True)
         if self._is_set_aside or not machine.disk.segments:
-            return Examined("empty")
+            return Verdict("empty")
         try:
             wal, snapshot = log.open_newest(machine, machine.segment_bytes)
         except WalError as error:
-            return Examined("damaged", str(error))
+            return Verdict("damaged", str(error))
         assert wal.replay is not None
         last = (snapshot.index if snapshot else 0) + len(wal.replay.entries)
         applied = consistent_index(machine.databases.files.open(machine.config.thresholds))
         if last >= applied:
-            return Examined("good")
+            return Verdict("good")
         recorded = log.known_snapshots(machine.disk, machine.segment_bytes)
         if applied not in (one.index for one in recorded):
             raise Violation(f"{machine} takes damage for the end of its log")
-        return Examined("doubtful", "the log ends with a received snapshot, whose file is lost")
+        return Verdict("doubtful", "the log ends with a received snapshot, whose file is lost")
 
     def known_members(self) -> list[Any]:
         return []
 
-    def agreement(self, name: str) -> None:
-        return None
+    def cluster_id(self) -> int:
+        return self._first.cluster if self._first else 0
+
+    def copy(self, name: str) -> Copy:
+        return Copy(name, "stopped")
+
+    def has_files(self) -> bool:
+        return bool(self._first or (self.machine.disk.segments and not self._is_set_aside))
+
+    def _nothing(self, *_: object) -> None:
+        """These runs have no founding and no recovery."""
+
+    agreement = successor = is_staged = standings = announce = has_listened = _nothing
+
+    def callers(self, *, recent: bool) -> list[str]:
+        return []
 
     def was_damaged(self) -> bool:
         return self._is_set_aside

@@ -1,0 +1,101 @@
+"""The checks before a member joins a running cluster, which need the member list of its quorum."""
+
+from __future__ import annotations
+
+from corum.client.results import Member
+from corum.common.retry import Blocked
+from corum.config import Config
+from corum.datadir import markers
+from corum.repair.admin import NO_PLACE, NoLogin, View, label
+from corum.repair.beacon import Waiting
+from corum.repair.decide import IF_MOST_ARE_LOST, MUTE
+from corum.repair.facts import Facts
+from corum.repair.network import Network
+
+
+def check(facts: Facts, network: Network, process: str) -> tuple[View, Member | None]:
+    """Return the cluster, and the stopped member whose place this one takes. Raises Blocked."""
+    view = _view(facts, network)
+    network.check_version([url for m in view.voters if view.serves(m) for url in m.peer_urls])
+    if old := _old_member(facts.config, view):
+        _require_stopped(network, view, old, process)
+    if sum(m.is_learner and m != old for m in view.members) >= facts.config.max_learners:
+        raise Blocked(NO_PLACE)
+    if facts.unusable and facts.disk.data.rejoins_too_often():
+        raise Blocked(
+            f"this member has rejoined {markers.TIMES_MAX} times within an hour: replace its "
+            f"disk, or delete the file `{markers.REPAIRS.name}` in its data directory"
+        )
+    return view, old
+
+
+def _view(facts: Facts, network: Network) -> View:
+    flags, found = facts.flags, facts.running.values()
+    voters = [m for answer in found for m in answer.members if not m.is_learner]
+    try:
+        view = network.view([url for m in voters for url in m.client_urls])
+    except NoLogin:
+        raise
+    except Blocked as error:
+        raise Blocked(f"{error}. {_advice(facts)}") from None
+    if flags.discards(view.cluster_id):
+        raise Blocked(
+            f"the cluster {view.cluster_id:x} has a quorum: "
+            "stop all its members, or remove --discard-cluster"
+        )
+    if any(answer.cluster != view.cluster_id for answer in found):
+        raise Blocked("the other members belong to different clusters: run corum doctor")
+    is_known = any(view.by_id(member.id) for member in facts.known)
+    if not (is_known or view.at([*flags.own_urls, *flags.other_urls]) or facts.reaches_endpoint):
+        raise Blocked(
+            f"cluster {view.cluster_id:x} answers, but has no peer URL of --initial-cluster: "
+            "to join it, give --endpoints"
+        )
+    return view
+
+
+def _advice(facts: Facts) -> str:
+    """Return the advice for a cluster that gives no member list to this client."""
+    if facts.majority_runs:
+        return "Most members run: check this one's --cacert, --cert and --key; corum doctor"
+    if facts.mute:
+        return MUTE.format(facts.mute)
+    clusters = sorted({f"--discard-cluster={one.cluster:x}" for one in facts.running.values()})
+    if not (clusters and facts.flags.restore):
+        return IF_MOST_ARE_LOST
+    return (
+        f"{IF_MOST_ARE_LOST}: those that still run may be newer than the backup, and it "
+        f"compares them. To give up their data, restart all members with {' '.join(clusters)}"
+    )
+
+
+def _old_member(config: Config, view: View) -> Member | None:
+    """Return the member with this one's peer URL, or else with its name. Raises Blocked."""
+    name = config.name
+    old = view.at(config.initial_advertise_peer_urls)
+    if old is not None and old.name not in ("", name):
+        raise Blocked(
+            f"this peer URL belongs to {label(old)}: correct the flags, "
+            f"or run etcdctl member remove {old.member_id:x}"
+        )
+    if old is not None or "name" not in config.given:
+        return old
+    named = [member for member in view.members if member.name == name]
+    if len(named) > 1:
+        raise Blocked(f"several members are called {name}: choose another --name")
+    return named[0] if named else None
+
+
+def _require_stopped(network: Network, view: View, old: Member, process: str) -> None:
+    """Raise Blocked if the old member is still running.
+
+    A frozen member answers no requests, so this also checks whether its peer port is open.
+    """
+    answers = network.ask(old.peer_urls)
+    for url in old.peer_urls:
+        answer = answers.get(url)
+        is_own = isinstance(answer, Waiting) and answer.process == process
+        if not is_own and not network.connect_error(url):
+            raise Blocked(f"{label(old)} still runs at {url}: stop it, or use another --name")
+    if network.is_connected(view, old):
+        raise Blocked(f"{label(old)} still runs: the cluster is connected to it")

@@ -1,0 +1,45 @@
+"""Compares the users of two databases: going back in time also undoes changes of access."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from corum.auth.store import ROOT
+from corum.backend import schema
+from corum.backend.saved import open_saved
+from corum.datadir.stopped import rows_in
+from corum.pb.codec.records import Permission, decode_role, decode_user
+
+_KINDS: Final = {0: "read", 1: "write", 2: "readwrite"}
+
+
+def users_in(database: Path) -> dict[str, set[str]]:
+    """Return each user's permissions, in words. Raises OSError, BboltError, BackendError."""
+    with open_saved(database) as saved:
+        roles = [decode_role(row) for _, row in rows_in(saved, schema.AUTH_ROLES)]
+        users = [decode_user(row) for _, row in rows_in(saved, schema.AUTH_USERS)]
+    granted = {role.name: set(map(_words, role.permissions)) for role in roles} | {ROOT: {"admin"}}
+    return {user.name: {p for role in user.roles for p in granted.get(role, ())} for user in users}
+
+
+def _words(permission: Permission) -> str:
+    keys = b" to ".join(filter(None, (permission.key, permission.range_end)))
+    return f"{_KINDS.get(permission.kind)} {keys.decode(errors='backslashreplace')}"
+
+
+def changes(before: Mapping[str, set[str]], after: Mapping[str, set[str]]) -> Iterator[str]:
+    """Yield a sentence for each user whose access differs."""
+    for user in sorted({*before, *after}):
+        had, has = before.get(user, set()), after.get(user, set())
+        if user not in after:
+            yield f"the user {user} is gone, and its programs are locked out. It had: {_list(had)}"
+        elif had - has:
+            yield f"the user {user} has lost: {_list(had - has)}"
+        if has - had:
+            yield f"the user {user} has withdrawn permissions again: {_list(has - had)}"
+
+
+def _list(permissions: set[str]) -> str:
+    return ", ".join(sorted(permissions)) or "no permissions"

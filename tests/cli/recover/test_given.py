@@ -1,0 +1,114 @@
+"""What the user gives to `corum recover` replaces what a home or its backup has stored."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum.apps.backup.times import format_time
+from corum.home import contents, layout
+from corum.home.recovering import Change, Given
+from corum.repair.machine import Machine
+from corum.repair.sources import Backups
+from support.backups import wait_saved
+from support.homes import Machines, ok, refused
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(6 * WAIT_S)]
+
+
+@pytest.fixture(scope="module")
+def lost(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A stopped home with a store, a snapshot, and a time after which access was changed."""
+    folder = tmp_path_factory.mktemp("lost")
+    with Machines(folder) as machines:
+        machines.found("m1", "--backup", folder / "store")
+        add = ("access", "add", *machines.at("m1"), "--output")
+        ok(*add, folder / "app", "app", "--prefix", "/app/", "--prefix", "/secret/")
+        until(lambda: any(folder.glob("store/log/*/*")))
+        backups = Backups(str(folder / "store"), folder / "m1/backup.key")
+        with machines.client("m1") as client:
+            client.put("/app/key", "value")
+            client.snapshot(folder / "saved.db")
+            wait_saved(backups.open(), client)
+            (folder / "time").write_text(time := format_time(backups.open().head().time_ns))
+            assert "corum rollback" in refused("recover", "--time", time, *machines.at("m1"))
+            ok(*add, folder / "app", "app", "--prefix", "/app/")
+            ok(*add, folder / "billing", "billing", "--prefix", "/b/")
+    return folder
+
+
+@pytest.fixture
+def machines(lost: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
+    monkeypatch.setattr(Machine, "wait_a_second", lambda _: None)
+    for name in ("m1", "store"):
+        shutil.copytree(lost / name, tmp_path / name)
+    with Machines(tmp_path) as found:
+        yield found
+
+
+@pytest.mark.parametrize("name", ["m1", "new"])
+def test_the_recovered_cluster_saves_to_the_store_that_was_given(
+    machines: Machines, lost: Path, name: str
+) -> None:
+    store, home = machines.folder / "store", machines.home(name)
+    words = ("--from=backup", "--store", store, "--key-file", lost / "m1/backup.key", "--yes")
+    said = ok("recover", *machines.at(name), *(machines.place(name) * (name == "new")), *words)
+    assert f"will save its backup to {store}" in said
+    assert home.variables(layout.BACKUP_SETTINGS)["CORUM_BACKUP_STORE"] == str(store)
+    for file in ("tls/clients-ca.key", "tls/members-ca.key", "backup.key"):
+        assert home.read(file) == (lost / "m1" / file).read_bytes()
+
+
+def test_a_bucket_of_the_same_name_at_another_endpoint_is_another_store(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = machines.home("m1")
+    roster = contents.own_roster(home)
+    secrets = contents.own_secrets(home, roster)
+    roster.store, secrets.backup_variables = "s3://b/p", {"AWS_ENDPOINT_URL": "http://127.0.0.1:1"}
+    home.write(layout.ROSTER, roster.sign_next(secrets))
+    monkeypatch.setattr(Backups, "newest_value", lambda *_: None)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
+    assert not Change(home, Given(backups=Backups("s3://b/p"))).is_needed
+    monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:2")
+    Change(home, Given(backups=Backups("s3://b/p"))).set_up()
+    assert home.variables(layout.BACKUP_SETTINGS)["AWS_ENDPOINT_URL"] == "http://127.0.0.1:2"
+
+
+def test_going_back_in_time_names_the_programs_whose_access_changes(
+    machines: Machines, lost: Path
+) -> None:
+    said = ok("recover", *machines.at("m1"), "--yes", "--time", (lost / "time").read_text())
+    assert (
+        "the user billing is gone, and its programs are locked out. It had: readwrite /b/" in said
+    )
+
+
+def test_a_home_takes_its_own_snapshot_but_not_another_clusters(
+    machines: Machines, lost: Path
+) -> None:
+    with corum.Member() as member, corum.Client(member.endpoint) as client:
+        client.snapshot(other := machines.folder / "other.db")
+    assert "corum init --from" in refused("recover", *machines.at("m1"), "--yes", "--from", other)
+    said = ok("recover", *machines.at("m1"), "--yes", "--from", lost / "saved.db")
+    assert "the user app has withdrawn permissions again: readwrite /secret/" in said
+
+
+def test_a_sole_machine_moves_to_another_address(machines: Machines, lost: Path) -> None:
+    store = ("--store", machines.folder / "store")
+    said = ok("recover", *machines.at("m1"), *machines.place("m1"), *store, "--yes")
+    assert "with the data of m1" in said
+    machines.start("m1")
+    machines.settle("m1")
+    with machines.program(lost / "app", through="m1") as app:
+        assert app.get("/app/key").value == b"value"
+
+
+def test_member_replace_names_the_commands_of_a_home(machines: Machines) -> None:
+    words = ("member", "replace", "m1", "https://127.0.0.1:1", *machines.at("m1"))
+    assert "corum invite" in refused(*words)
