@@ -1,0 +1,171 @@
+"""`corum init --from`: makes a home's first data from a copy of another cluster's.
+
+The copy is only read. Authentication is turned on in the files, before any member starts.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from corum.apps.backup.restore import V2_KEYS
+from corum.apps.backup.times import describe_time
+from corum.apps.edits.json_lines import parse_v2
+from corum.auth.store import AuthStore
+from corum.backend import schema
+from corum.backend.bbolt import commit
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.client.requests import key_range
+from corum.common.files import give_to_owner
+from corum.common.gotext import human_bytes
+from corum.common.plain_text import printable
+from corum.common.values import NS_PER_S
+from corum.datadir.restore import TERM
+from corum.home import contents, layout
+from corum.home.layout import Home, Refused
+from corum.home.machine import ThisMachine, quiet, require_logins, users_of
+from corum.home.roster import INVITED_USER, MACHINE_USER, PREFIX
+from corum.membership.bootstrap import FirstList
+from corum.membership.copies import Copy
+from corum.mvcc.store import Store
+from corum.repair import sources
+from corum.repair.rebuild import Built, rebuild
+from corum.repair.sources import Content, Source
+from corum.v2store import KEYS_PREFIX
+from corum.v2store.store import Store as V2Store
+from corum.wal import DataDir
+
+_OLD_MACHINES: Final = (MACHINE_USER, INVITED_USER)
+
+
+@contextmanager
+def machine_with(home: Home, location: str, key_file: Path | None) -> Generator[MovingIn]:
+    """Open a source, and keep members from using it in the block. Raises Refused, OSError."""
+    if "://" not in location:
+        location = os.path.realpath(location)
+        if Path(location).is_relative_to(data := (home.path / layout.DATA).resolve()):
+            raise Refused(f"the new cluster needs {data}: move the source away, or give --home")
+    try:
+        with quiet(), sources.opened(location, key_file) as source:
+            if fault := source.copy.fault:
+                raise Refused(
+                    f"{location} is damaged: {fault}. Take another member's data or a snapshot, or "
+                    "save what is intact with `etcdutl salvage`"
+                )
+            yield MovingIn(home, location, source)
+    except sources.Refused as error:
+        raise Refused(str(error)) from None
+
+
+class MovingIn(ThisMachine):
+    """A founder whose first data comes from a source."""
+
+    def __init__(self, home: Home, location: str, source: Source) -> None:
+        super().__init__(home, location)
+        self._from = replace(source, fetch=partial(_with_v2_keys, source))
+        self._earlier_files = set(home.path.glob("tls/*"))
+        self.summary = [f"The interrupted run has taken over {location}.", _cutoff(source.copy)]
+        """What was kept and left out, in lines for the user."""
+
+    def create_data(self, first: FirstList, user: str) -> None:
+        data = DataDir(self._home.path / layout.DATA)
+        try:
+            with suppress(FileNotFoundError):
+                shutil.rmtree(data.path)
+            built = rebuild(self._from, data, first)
+            with closing(LmdbBackend(data.backend)) as backend:
+                keys = Store(backend)
+                users = users_of(backend)
+                was_home = _forget_old_home(keys, users)
+                self.summary = [*_kept(built, keys, users), *_left_out(built, self._from.copy)]
+                self.summary += [_OLD_HOME] * was_home
+                require_logins(users, user)
+                backend.flush_own()
+                commit(backend, len(first.members), TERM)
+            give_to_owner(self._home.path, data.path)  # only root may be able to read the source
+        except BaseException:
+            self._leave_unused(data)
+            raise
+
+    def _leave_unused(self, data: DataDir) -> None:
+        home = self._home
+        shutil.rmtree(data.path, ignore_errors=True)
+        with suppress(OSError), home.as_owner():
+            for path in set(home.path.glob("tls/*")) - self._earlier_files:
+                path.unlink()
+            home.remove(layout.ROSTER)
+            home.remove(layout.FOUNDING)
+            (home.path / "tls").rmdir()
+
+
+def _with_v2_keys(source: Source, scratch: Path) -> Content:
+    """Load a backup's v2 keys. They lack their users, but in a home only root can read them."""
+    content, saved = source.fetch(scratch), scratch.with_name(V2_KEYS)
+    if not saved.exists():
+        return content
+    store, now_ns = V2Store(), time.time_ns()
+    for node in parse_v2(saved.read_bytes()):
+        end_ns = now_ns + max(node["ttl"], 1) * NS_PER_S if "ttl" in node else 0
+        path, text = KEYS_PREFIX + node["key"], node.get("value", "")
+        store.create(path, text, directory=bool(node.get("dir")), expire_ns=end_ns, now_ns=now_ns)
+    saved.unlink()
+    warning = "the v2 keys are those of the backup's last snapshot, without hidden keys and v2 users"
+    return Content(content.database, store, [*content.warnings, warning])
+
+
+def _forget_old_home(keys: Store, users: AuthStore) -> bool:
+    """Delete the roster and the machines' logins of a source that was a home, if it was one."""
+    for name in users.user_list():
+        if name.startswith(_OLD_MACHINES):
+            users.user_delete(name)
+    for name in users.role_list():
+        if name.startswith(_OLD_MACHINES):
+            users.role_delete(name)
+    write = keys.begin()
+    write.delete_range(*key_range(PREFIX, None, prefix=True, from_key=False))
+    return bool(write.end())
+
+
+def _kept(built: Built, keys: Store, users: AuthStore) -> Iterator[str]:
+    leases = keys.backend.bucket(schema.LEASE).entries()
+    yield f"Kept, as of revision {built.had}:"
+    yield f"  keys: {keys.keys_total}, leases: {leases}, roles: {len(users.role_list())}"
+    for name in users.user_list():
+        login = "a password" if users.password_hash(name) else "no password"
+        roles = ", ".join(map(printable, users.user_get(name))) or "none"
+        yield f"  user {printable(name)}, with {login}; roles: {roles}"
+    if not users.enabled:
+        yield "Authentication was off, and is on now."
+    yield "Each program needs a certificate and a user: see `corum access add --help`."
+    if (size := keys.backend.size_in_use) > contents.QUOTA_BYTES:
+        yield (
+            f"Warning: {human_bytes(size)} are more than the quota. Raise "
+            f"ETCD_QUOTA_BACKEND_BYTES in {layout.SETTINGS} of each home."
+        )
+
+
+_OLD_HOME: Final = "  the old home's machines, certificate authorities and backup settings"
+
+
+def _left_out(built: Built, copy: Copy) -> Iterator[str]:
+    yield from (f"Warning: {warning}." for warning in built.warnings)
+    yield _cutoff(copy)
+    yield "Left out:"
+    yield "  the old members, with their settings, alarms and login tokens"
+    yield f"  the history: revisions go on at {built.revision}, so watchers must read again"
+    if copy.state == "file":
+        yield "  any v2 keys, which a snapshot does not hold"
+
+
+def _cutoff(copy: Copy) -> str:
+    if copy.state == "backup":
+        return f"Writes after {describe_time(copy.time_ns)} are not included."
+    end = "the snapshot was taken" if copy.state == "file" else "this member stopped"
+    return f"Writes after {end} are not included."
