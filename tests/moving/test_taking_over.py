@@ -52,7 +52,7 @@ def write_old(program: Program, folder: Path, etcdctl: Path) -> Old:
         client.auth.grant_role("app", "writer")
         for value in ("first", "second"):
             client.put("/app/a", value)
-        client.put("/app/leased", "v", lease=client.grant(3_600))
+        client.put("/app/leased", "v", lease=client.lease(3_600))
         saved = servers.etcdctl(etcdctl, member, "snapshot", "save", str(folder / "old.db"))
         assert not saved.returncode, saved.stderr
         client.put("/app/z", "after the snapshot")

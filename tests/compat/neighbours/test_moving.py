@@ -1,0 +1,297 @@
+"""The commands of docs/operating/moving.md, from three members of Go's etcd under real programs."""
+
+import contextlib
+import itertools
+import json
+import re
+import shlex
+import ssl
+import subprocess
+import threading
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+import corum
+from compat.neighbours.conftest import FOLDER, Foreign, install
+from compat.neighbours.test_patroni import Node, base, fail_over, wait_for  # noqa: F401
+from corum import errors
+from corum.client.errors import ClientError
+from corum.client.http import Http
+from corum.client.options import Options
+from support import kubeadm
+from support.clusters import Cluster
+from support.homes import CORUM, Machines, free_ports, ok, run
+from support.kubernetes import NAMESPACE, ApiServer, started
+from support.production import TlsServer
+from support.scripts import printed
+from support.servers import REPOSITORY, Program, Server, free_port, ours
+from support.tools import need
+from support.waiting import WAIT_S, beside, until
+
+pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.compat, pytest.mark.timeout(1_500)]
+
+PAGE = (REPOSITORY / "docs/operating/moving.md").read_text()
+LOOK, ASK, INIT, KEEP_CERTIFICATE, *INVITES, NEW_CERTIFICATE = re.findall(
+    r"^m1\$ corum (.*)", PAGE, re.MULTILINE
+)
+[EXPORT] = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+NAMES = ("m1", "m2", "m3")
+MAPS = f"{NAMESPACE}/configmaps"
+
+
+class Reader:
+    """Follows the page. Its machines are ports of loopback, which the new members keep."""
+
+    def __init__(self, old: Cluster, new: Machines) -> None:
+        self.old, self.new = old, new
+        self.login: dict[str, str] = {}
+        new.ports = {name: free_ports() for name in NAMES}
+
+    def add(self, member: Server) -> None:
+        member.client_port = self.new.ports[member.name]
+        member.peer_port = member.client_port + 1
+        self.old.members[member.name] = member
+
+    def client(self, name: str) -> corum.Client:
+        flags = {"endpoints": self.old.members[name].client_url, **self.login}
+        return corum.Client.from_options(Options.from_flags(flags).replace(timeout_s=WAIT_S))
+
+    def look(self) -> None:
+        flags = {"endpoints": self.old.members["m1"].client_url, "port": free_port(), **self.login}
+        argv = [CORUM, *LOOK.split(), *(f"--{name}={text}" for name, text in flags.items())]
+        with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as console:
+            try:
+                direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+                url = console.stdout.readline().strip().removesuffix("console/")
+                with direct.open(f"{url}v3/cluster/member/list", b"{}", WAIT_S) as answer:
+                    assert len(json.load(answer)["members"]) == 3
+            finally:
+                console.terminate()
+
+    def swap(self, serves: Callable[[], object], *flags: str, **variables: str) -> None:
+        for name, member in self.old.members.items():
+            asked = run(*ASK.split(), "--settings", member.pid, *flags)
+            assert f"{name} can be swapped." in asked.output, asked.output
+            member.stop()
+            serves()
+            member.program, member.environment = ours(), variables
+            member.start()
+            serves()
+
+    def stop_old(self) -> Path:
+        """Stop the leader last, and return its directory."""
+
+        def leads(name: str) -> bool:
+            with self.client(name) as client:
+                status = client.status()
+            return status.leader == status.header.member_id
+
+        for name in sorted(NAMES, key=leads):
+            self.old.members[name].stop()
+        return self.old.members[name].data_dir
+
+    def type(self, command: str, about: str = "") -> str:
+        place = self.new.place(about) if about else ()
+        return ok(*shlex.split(command), *self.new.at("m1"), *place)
+
+    def grow(self) -> None:
+        for line in INVITES:
+            invite, name, join = re.fullmatch(r"(.*) \| ssh (\w+) corum (.*)", line).groups()
+            ok(*join.split(), *self.new.at(name), text=self.type(invite, name))
+            self.new.start(name)
+        self.new.settle(*NAMES)
+        checked = run("doctor", *self.new.at("m3"))
+        assert checked.exit_code in (0, 3), checked.output  # a busy disk gets a warning
+
+
+@pytest.fixture
+def reader(cluster: Cluster, tmp_path: Path) -> Iterator[Reader]:
+    (tmp_path / "homes").mkdir()
+    with Machines(tmp_path / "homes") as new:
+        yield Reader(cluster, new)
+
+
+def start_as_kubeadm(reader: Reader, program: Program, root: Path) -> None:
+    kubeadm.write_files(root)
+    pki = root / kubeadm.PKI
+    cert, key = (f"{pki}/apiserver-etcd-client.{ending}" for ending in ("crt", "key"))
+    reader.login = {"cacert": f"{pki}/etcd/ca.crt", "cert": cert, "key": key}
+    context = ssl.create_default_context(cafile=pki / "etcd/ca.crt")
+    context.load_cert_chain(cert, key)
+    flags = [
+        flag.replace("=/etc/", f"={root}/etc/")
+        for flag in kubeadm.container(root)["command"][1:]
+        if not re.search("://|--name|--data-dir", flag)
+    ]
+    for name in NAMES:
+        reader.add(TlsServer(program, root / name, flags, name=name, context=context))
+    reader.old.start(NAMES)
+
+
+@contextlib.contextmanager
+def writing(api: ApiServer) -> Iterator[dict[str, str]]:
+    """Create objects all the time, and yield the versions of those that were acknowledged."""
+    written: dict[str, str] = {}
+    stop = threading.Event()
+
+    def write() -> None:
+        for number in itertools.takewhile(lambda _: not stop.wait(0.2), range(10_000)):
+            status, text = api.call(f"{MAPS}?timeout=5s", {"metadata": {"name": f"n{number}"}})
+            if status == 201:
+                written[f"n{number}"] = json.loads(text)["metadata"]["resourceVersion"]
+
+    writer = beside(write)
+    try:
+        yield written
+    finally:
+        stop.set()
+        writer.result(2 * WAIT_S)
+
+
+def test_kubernetes_moves_in_without_a_restart_of_its_api_server(
+    reader: Reader, newest: Program, tmp_path: Path
+) -> None:
+    def serves() -> None:
+        count = len(written)
+        until(lambda: len(written) > count + 2, timeout_s=4 * WAIT_S)
+
+    def has_all(query: str) -> bool:
+        found = [item["metadata"] for item in api.read(MAPS + query)["items"]]
+        return set(written.items()) <= {(data["name"], data["resourceVersion"]) for data in found}
+
+    start_as_kubeadm(reader, newest, tmp_path)
+    first, login = reader.old.members["m1"], reader.login
+    api = ApiServer(tmp_path, first)
+    api.argv += [f"--etcd-servers={reader.new.url(name)}" for name in NAMES[1:]]
+    api.argv += [f"--etcd-{name.replace('cacert', 'ca')}file={login[name]}" for name in login]
+    with started(api.argv, tmp_path / "api.log"):
+        until(lambda: api.call("/readyz")[0] == 200, timeout_s=4 * WAIT_S, every_s=0.5)
+        api.create_namespace()
+        with writing(api) as written:
+            reader.look()
+            reader.swap(serves)
+            first.stop()
+            printed(EXPORT, first.data_dir)
+            first.program = newest
+            first.start()
+            serves()
+            command = INIT.replace("/var/lib/etcd.old", str(reader.stop_old()))
+            reader.type(command.replace(" /etc/", f" {tmp_path}/etc/"), "m1")
+            reader.new.start("m1")
+            reader.type(KEEP_CERTIFICATE)
+            serves()
+            reader.grow()
+            serves()
+        for query in ("", "?resourceVersion=0"):  # the second list comes from the watch cache
+            until(lambda query=query: has_all(query), tolerating=(AssertionError,), every_s=0.5)
+    check_old_peer_is_refused(reader, tmp_path / kubeadm.PKI / "etcd")
+    check_ways_back(reader, newest, len(written))
+
+
+def check_old_peer_is_refused(reader: Reader, pki: Path) -> None:
+    tls = corum.Tls(cert_file=pki / "peer.crt", key_file=pki / "peer.key", skip_verify=True)
+    with corum.Client(reader.new.url("m2"), tls=tls, timeout_s=WAIT_S) as peer:
+        for call in (lambda: peer.get("k"), lambda: peer.lease(60), peer.members):
+            with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+                call()
+    with pytest.raises(ClientError):
+        Http(Options(reader.old.members["m2"].peer_url, tls=tls)).request("GET", "/members")
+
+
+def check_ways_back(reader: Reader, program: Program, written: int) -> None:
+    def count() -> int:
+        with reader.client("m1") as client:
+            return len(client.range("/registry/configmaps/store/", prefix=True))
+
+    first, snapshot = reader.old.members["m1"], reader.new.folder / "new.db"
+    with reader.new.client("m1") as client:
+        client.snapshot(snapshot)
+    reader.new.kill(*NAMES)
+    reader.old.start(NAMES)
+    assert 0 < count() < written
+    reader.stop_old()
+    first.data_dir.rename(first.folder / "older")
+    flags = [f"--data-dir={first.data_dir}", "--name=m1", f"--initial-cluster=m1={first.peer_url}"]
+    flags.append(f"--initial-advertise-peer-urls={first.peer_url}")
+    subprocess.run([need("etcdutl"), "snapshot", "restore", snapshot, *flags], check=True)
+    first.program = program
+    first.start()
+    assert count() >= written
+
+
+def start_with_passwords(reader: Reader, program: Program) -> None:
+    for name in NAMES:
+        reader.add(Server(program, reader.old.folder / name, ["--bcrypt-cost=4"], name=name))
+    reader.old.start(NAMES)
+    with reader.client("m1") as client:
+        for name in ("root", "patroni"):
+            client.auth.add_user(name, f"{name}-word")
+            client.auth.add_role(name)
+            client.auth.grant_role(name, name)
+        client.auth.permit("patroni", "readwrite", "/service/", prefix=True)
+        client.auth.enable()
+    reader.login = {"user": "root:root-word"}
+
+
+def configure(node: Node, reader: Reader, **tls: str) -> None:
+    settings = yaml.safe_load(node.config.read_text())
+    hosts = [member.endpoint for member in reader.old.members.values()]
+    settings["etcd3"] = {"hosts": hosts, "username": "patroni", "password": "patroni-word", **tls}
+    node.config.write_text(yaml.safe_dump(settings))
+
+
+def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
+    reader: Reader,
+    go_program: Program,
+    base: Path,  # noqa: F811
+) -> None:
+    def patronictl(*words: str) -> str:
+        return foreign.run("-c", "from patroni.ctl import ctl; ctl()", "-c", str(one.config), *words)
+
+    def serves() -> None:
+        def rounds() -> int:
+            return (one.folder / "log").read_text().count("the leader with the lock")
+
+        count = rounds()
+        wait_for("renewals", lambda: rounds() > count + 1, nodes)
+        assert one.sql(state) == before, one.tail()
+
+    packages = ("patroni[etcd3]==4.1.5", "psycopg2-binary")
+    foreign = Foreign(install(FOLDER.with_name("patroni-4.1.5"), packages), ours())
+    start_with_passwords(reader, go_program)
+    first, state = reader.old.members["m1"], "select pg_postmaster_start_time(), pg_is_in_recovery()"
+    one, two = nodes = [Node(foreign, first, "etcd3", name, base) for name in ("one", "two")]
+    with contextlib.ExitStack() as stack:
+        for node in nodes:
+            stack.callback(node.crash)
+            configure(node, reader)
+        one.start()
+        wait_for("SQL", lambda: one.sql("create table t as select 42 as n") == "ok", nodes)
+        two.start()
+        wait_for("replication", lambda: two.sql("select n from t") == "[(42,)]", nodes)
+        before = one.sql(state)
+        reader.look()
+        reader.swap(serves, "--user=root:root-word")
+        patronictl("pause", "--wait")
+        command = INIT.partition(" --client-name")[0]
+        kept = reader.type(command.replace("/var/lib/etcd.old", str(reader.stop_old())), "m1")
+        assert "user patroni, with a password" in kept
+        reader.new.start("m1")
+        files = base / "patroni"
+        reader.type(NEW_CERTIFICATE.replace("patroni/", str(files)))
+        subprocess.run(["chown", "-R", f"--reference={one.folder}", files], check=True)
+        reader.grow()
+        tls = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
+        for node in nodes:
+            configure(node, reader, protocol="https", **{k: f"{files}/{v}" for k, v in tls.items()})
+            node.process.terminate()  # while it is paused, PostgreSQL goes on
+            node.process.wait(2 * WAIT_S)
+            node.start()
+        serves()
+        patronictl("resume", "--wait")
+        serves()
+        fail_over(nodes)
