@@ -45,6 +45,7 @@ nav:
   - Operate:
       - docs/operating/install.md
       - docs/operating/production.md
+      - docs/operating/moving.md
       - docs/operating/by-hand.md
       - docs/operating/security.md
       - docs/operating/kubernetes.md

@@ -96,6 +96,7 @@ jobs:
       - name: Build the image
         run: |
           docker build --file Containerfile --tag corum .
+          docker build --file Containerfile --tag corum:drop-in --target drop-in .
           docker save corum | gzip > "dist/corum-image-$(uname -m).tar.gz"
       - name: Start the image
         run: |

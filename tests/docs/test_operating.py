@@ -16,12 +16,11 @@ import pytest
 from corum import errors
 from corum.config.model import FLAGS
 from support.scripts import printed
-from support.servers import free_port, go_newest
+from support.servers import free_port
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "docs" / "operating"
 PORT = re.compile(r"\b(?:2379|238[012]|1237[0-9]|1238[0-9])\b")
-GO_ETCD = "/usr/local/bin/etcd"
 OWN_CLUSTER = "## With etcd and etcdctl alone"  # test_clusters.py runs the rest of that page
 TIMEOUT_S = 500
 
@@ -63,21 +62,6 @@ def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> No
     assert "refused, as it should be" in text
     assert text.count("/app/greeting\nhello\n") == 3  # after undo, rollback and restore
     assert "CRITICAL" not in text
-
-
-@pytest.mark.long
-@pytest.mark.process
-@pytest.mark.slow
-@pytest.mark.timeout(TIMEOUT_S)
-def test_a_production_cluster_is_upgraded_and_moved_to_go_etcd_and_back(tmp_path: Path) -> None:
-    """Member by member, on the same data and settings."""
-    theirs = go_newest()
-    if theirs is None:
-        pytest.skip("Go etcd is not built: make bench")
-    text = script(["by-hand.md", "upgrade.md"])
-    assert GO_ETCD in text
-    text = text.replace(GO_ETCD, theirs.argv[0])
-    assert printed(text, tmp_path, timeout_s=TIMEOUT_S).count("/app/greeting\nhello\n") == 2
 
 
 def test_no_example_gives_etcdctl_a_flag_whose_variable_is_exported() -> None:

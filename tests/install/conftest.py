@@ -14,10 +14,13 @@ from support.tools import missing, need
 
 @pytest.fixture
 def debian(tmp_path: Path) -> Path:
-    """The root of a new Debian 12, without Python."""
+    return new_debian(tmp_path / "debian")
+
+
+def new_debian(root: Path) -> Path:
+    """Make the root of a new Debian 12, without Python."""
     if os.getuid() != 0:
         missing("root")
-    root = tmp_path / "debian"
     subprocess.run([need("debootstrap"), "--variant=minbase", "bookworm", root], check=True)
     return root
 
