@@ -36,7 +36,9 @@ def fill(folder: Path, keys: int) -> Path:
 
 def move(machines: Machines, source: Path, keys: int) -> None:
     def corum(name: str, *words: object, given: bytes = b"") -> bytes:
-        return subprocess.check_output([CORUM, *map(str, (*words, *machines.at(name)))], input=given)
+        return subprocess.check_output(
+            [CORUM, *map(str, (*words, *machines.at(name)))], input=given
+        )
 
     def reached(what: str) -> None:
         print(f"{time.monotonic() - began:6.1f} s  {what}", flush=True)

@@ -45,7 +45,12 @@ class Images:
         shutil.copy(package, folder / "context/dist")
         for name in ("Containerfile", ".dockerignore"):
             shutil.copy(REPOSITORY / name, folder / "context")
-        options = ("--isolation=chroot", "--pull-never", "--layers", "--build-arg=BASE=localhost/base")
+        options = (
+            "--isolation=chroot",
+            "--pull-never",
+            "--layers",
+            "--build-arg=BASE=localhost/base",
+        )
         for name, target in (("drop-in", ["--target=drop-in"]), ("corum", [])):
             self.call("build", *options, *target, f"--tag=localhost/{name}", folder / "context")
         described = json.loads(self.call("inspect", "--type=image", "localhost/corum"))
@@ -65,14 +70,18 @@ class Images:
     def outside(self, *words: object) -> subprocess.CompletedProcess[str]:
         """Run a program of the host in the containers' network."""
         argv, variables = [*self._enter, *words], plain_environment()
-        return subprocess.run(argv, env=variables, capture_output=True, text=True, timeout=2 * WAIT_S)
+        return subprocess.run(
+            argv, env=variables, capture_output=True, text=True, timeout=2 * WAIT_S
+        )
 
     def run(self, *words: str, options: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
         """The counterpart of `podman run OPTIONS IMAGE WORDS`."""
         return self.outside(*self._command([*self.entry, *words], options))
 
     def etcdctl(self, words: str) -> str:
-        done = self.outside(need("etcdctl"), "--dial-timeout=60s", "--command-timeout=60s", *words.split())
+        done = self.outside(
+            need("etcdctl"), "--dial-timeout=60s", "--command-timeout=60s", *words.split()
+        )
         return done.stdout if done.returncode == 0 else done.stderr
 
     def _listening(self) -> list[str]:
@@ -88,7 +97,9 @@ class Images:
         ):
             try:
                 until(
-                    lambda: "serving client traffic" in log.read_text() or process.poll() is not None,
+                    lambda: (
+                        "serving client traffic" in log.read_text() or process.poll() is not None
+                    ),
                     complaint=log.read_text,
                     timeout_s=2 * WAIT_S,
                 )

@@ -137,7 +137,9 @@ def test_a_homes_backup_gives_its_keys_but_not_its_machines_or_its_store(
     machines.kill("m1")
     before = files_in(store)
     assert "key" in refused(*init(machines, store, "new"))
-    assert "holds a backup" in refused(*init(machines, store, "new"), "--key-file", key, "--backup", store)
+    assert "holds a backup" in refused(
+        *init(machines, store, "new"), "--key-file", key, "--backup", store
+    )
     assert "old home's machines" in ok(*init(machines, store, "new"), "--key-file", key)
     machines.start("new")
     machines.settle("new")

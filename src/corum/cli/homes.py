@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from corum.cli.backup import duration
+from corum.cli.moving import founder
 from corum.client.errors import ClientError
 from corum.common.textfiles import pasted
 from corum.home import layout
@@ -97,6 +98,13 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
 @_place_options
 @click.option("--backup", metavar="STORE", help="keep an encrypted backup in a directory or in S3")
 @click.option(
+    "--from",
+    "source",
+    metavar="SOURCE",
+    help="start with the data of a snapshot, a stopped data directory or a backup store",
+)
+@click.option("--key-file", type=pem_file, help="file with the key that encrypts SOURCE")
+@click.option(
     "--client-name",
     "names",
     metavar="HOST",
@@ -114,6 +122,8 @@ def init(
     name: str | None,
     port: int,
     backup: str | None,
+    source: str | None,
+    key_file: Path | None,
     names: tuple[str, ...],
     home: Home,
     **files: Path | None,
@@ -124,7 +134,6 @@ def init(
     The command refuses a home that has been used. After an interruption, run it again.
     """
     from corum.home import setting_up
-    from corum.home.machine import ThisMachine
     from corum.home.roster import SIDES, Place
 
     supplied: dict[Side, Authority] = {}
@@ -134,7 +143,8 @@ def init(
             supplied[side] = authority
     with plain_errors():
         place = Place.checked(name, address, port)
-        setting_up.create(home, ThisMachine(home), place, supplied, backup, names)
+        with founder(home, source, key_file) as machine:
+            setting_up.create(home, machine, place, supplied, backup, names)
         click.echo(f"Founded a cluster with the member {place.name} at {place.client_url}.")
         if backup:
             _name_backup_key(home)

@@ -20,6 +20,7 @@ from corum.home.roster import LOOPBACK, LOOPBACK_IPS, SIDES, Machine, Place, Ros
 
 LIFE_S: Final = 90 * DAY_S
 RENEW_AFTER_S: Final = 30 * DAY_S
+QUOTA_BYTES: Final = 8 * GIB
 LEARNERS_MAX: Final = 16
 PEER_URL: Final = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 SIGNERS: Final[dict[str, Side]] = {"peer": "members", "client-port": "clients", "login": "clients"}
@@ -219,7 +220,7 @@ def settings(home: Home, roster: Roster, place: Place) -> dict[str, str]:
         "PEER_CLIENT_CERT_AUTH": "true",
         "FEATURE_GATES": "SetMemberLocalAddr=true",  # connect from the certificate's address
         "LISTEN_METRICS_URLS": place.url("http", 2, listen),
-        "QUOTA_BACKEND_BYTES": str(8 * GIB),
+        "QUOTA_BACKEND_BYTES": str(QUOTA_BYTES),
         "AUTO_COMPACTION_RETENTION": "1h",
         "MAX_LEARNERS": str(LEARNERS_MAX),
         "AUDIT_LOG": home.file("audit.log"),

@@ -35,7 +35,7 @@ from corum.home.roster import INVITED_USER, MACHINE_USER, PREFIX
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
 from corum.mvcc.store import Store
-from corum.repair import sources
+from corum.repair import sources, survey
 from corum.repair.rebuild import Built, rebuild
 from corum.repair.sources import Content, Source
 from corum.v2store import KEYS_PREFIX
@@ -60,7 +60,7 @@ def machine_with(home: Home, location: str, key_file: Path | None) -> Generator[
                     "save what is intact with `etcdutl salvage`"
                 )
             yield MovingIn(home, location, source)
-    except sources.Refused as error:
+    except survey.Refused as error:
         raise Refused(str(error)) from None
 
 
@@ -116,7 +116,9 @@ def _with_v2_keys(source: Source, scratch: Path) -> Content:
         path, text = KEYS_PREFIX + node["key"], node.get("value", "")
         store.create(path, text, directory=bool(node.get("dir")), expire_ns=end_ns, now_ns=now_ns)
     saved.unlink()
-    warning = "the v2 keys are those of the backup's last snapshot, without hidden keys and v2 users"
+    warning = (
+        "the v2 keys are those of the backup's last snapshot, without hidden keys and v2 users"
+    )
     return Content(content.database, store, [*content.warnings, warning])
 
 

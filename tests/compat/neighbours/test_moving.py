@@ -250,7 +250,9 @@ def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
     base: Path,  # noqa: F811
 ) -> None:
     def patronictl(*words: str) -> str:
-        return foreign.run("-c", "from patroni.ctl import ctl; ctl()", "-c", str(one.config), *words)
+        return foreign.run(
+            "-c", "from patroni.ctl import ctl; ctl()", "-c", str(one.config), *words
+        )
 
     def serves() -> None:
         def rounds() -> int:
@@ -263,7 +265,10 @@ def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
     packages = ("patroni[etcd3]==4.1.5", "psycopg2-binary")
     foreign = Foreign(install(FOLDER.with_name("patroni-4.1.5"), packages), ours())
     start_with_passwords(reader, go_program)
-    first, state = reader.old.members["m1"], "select pg_postmaster_start_time(), pg_is_in_recovery()"
+    first, state = (
+        reader.old.members["m1"],
+        "select pg_postmaster_start_time(), pg_is_in_recovery()",
+    )
     one, two = nodes = [Node(foreign, first, "etcd3", name, base) for name in ("one", "two")]
     with contextlib.ExitStack() as stack:
         for node in nodes:
