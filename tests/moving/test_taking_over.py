@@ -16,6 +16,7 @@ import corum
 from corum import errors
 from corum.apps.backup.v2_keys import V2Keys
 from corum.client.http import Http
+from corum.client.results import KeyValue
 from corum.home import contents
 from corum.home.machine import ThisMachine
 from support import servers
@@ -32,7 +33,7 @@ FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 class Old:
     directory: Path
     snapshot: Path
-    keys: list[corum.KeyValue]
+    keys: list[KeyValue]
     has_v2: bool
 
 
