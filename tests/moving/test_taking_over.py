@@ -102,7 +102,7 @@ def check_taken_over(machines: Machines, old: Old, source: Path) -> None:
             app.put("/other", "v")
         # The old cluster may have gone on, and its watchers with it.
         seen = old.keys[-1].mod_revision + 1_000_000
-        with pytest.raises(errors.COMPACTED), app.watch("/app/a", start_revision=seen) as events:
+        with pytest.raises(errors.COMPACTED), app.watch("/app/a", revision=seen) as events:
             next(iter(events))
     assert (b'"two"' in v2_value(machines, "m1", "old")) == (old.has_v2 and source.is_dir())
 

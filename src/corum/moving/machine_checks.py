@@ -21,8 +21,8 @@ from corum.daemon import tls
 from corum.daemon.settings import data_dir_of
 from corum.moving.setups import Setup
 
-GROWTH: Final = 2
-"""The converted database, with its index, takes up to this many times the old file's size."""
+GROWTH: Final = 3
+"""The converted database, with its index, takes up to about this many times the old file."""
 LOG_BYTES: Final = 128 * MIB
 V2_IN_V3: Final = "experimental-enable-v2v3"
 _NAMED_BY: Final = ("flag-name", "environment-variable", "feature-gate", "key")

@@ -80,7 +80,7 @@ class MovingIn(ThisMachine):
             with suppress(FileNotFoundError):
                 shutil.rmtree(data.path)
             built = rebuild(self._from, data, first)
-            with closing(LmdbBackend(data.backend)) as backend:
+            with sources.reading(self.source), closing(LmdbBackend(data.backend)) as backend:
                 keys = Store(backend)
                 users = users_of(backend)
                 was_home = _forget_old_home(keys, users)
@@ -146,7 +146,7 @@ def _kept(built: Built, keys: Store, users: AuthStore) -> Iterator[str]:
     if not users.enabled:
         yield "Authentication was off, and is on now."
     yield "Each program needs a certificate and a user: see `corum access add --help`."
-    if (size := keys.backend.size_in_use) > contents.QUOTA_BYTES:
+    if (size := keys.backend.data_bytes) > contents.QUOTA_BYTES:
         yield (
             f"Warning: {human_bytes(size)} are more than the quota. Raise "
             f"ETCD_QUOTA_BACKEND_BYTES in {layout.SETTINGS} of each home."

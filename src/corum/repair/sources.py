@@ -70,7 +70,8 @@ def reading(name: str) -> Generator[None]:
         yield
     except DataDirLocked as error:
         raise Unusable(f"{error}: stop it, or use a snapshot of it") from error
-    except (*UNREADABLE, BackupError, restore.Refused) as error:
+    # Go's database has no checksums, so its damage shows only when a row is decoded.
+    except (*UNREADABLE, AssertionError, IndexError, BackupError, restore.Refused) as error:
         raise Unusable(f"the data of {name} cannot be used: {error}") from error
 
 
@@ -95,6 +96,10 @@ def opened(
                     Stopped(data).copy(location), partial(read_directory, data, NodeConfig())
                 )
             elif path.is_file():
+                around = DataDir(path.resolve().parent.parent.parent)
+                if path.resolve() in (around.backend, around.bbolt):
+                    around.lock()
+                    held.callback(around.unlock)
                 _leave_untouched(held, path)
                 restore.check_snapshot(path, check_hash=bool(path.stat().st_size % _SECTOR_BYTES))
                 source = Source(
