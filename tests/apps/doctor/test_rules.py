@@ -343,4 +343,4 @@ def test_the_network_is_not_blamed_for_unapplied_entries(applied, blames_network
     waiting = replace(answer(3, applied=applied), has_quorum=False)
     found = findings(answer(1), answer(2), waiting)
     assert ("isolation" in [one.topic for one in found]) == blames_network
-    assert ("waits for its compactions" in repr(found)) != blames_network
+    assert ("while it catches up" in repr(found)) != blames_network

@@ -177,7 +177,7 @@ def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             yield Finding(
                 "critical", "lag", member.name, "has received entries that it has not applied",
                 "Its clients get no writes and no linearizable reads.",
-                ("# A member that catches up waits for its compactions, also after a restart.",
+                ("# Wait while it catches up.",
                  "# If this lasts, look for a finding about its disk."),
             )  # fmt: skip
         elif member.is_cut_off:
