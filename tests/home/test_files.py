@@ -140,6 +140,9 @@ def test_oversize_input_is_refused_in_a_sentence(tmp_path: Path) -> None:
     large.write_bytes(bytes(100_000))
     flags = supplying("clients", (large, large))
     assert "larger than" in refused("init", "--address", "127.0.0.1", *at, *flags)
+    os.truncate(large, 1 << 40)
+    assert "too large for a key" in refused("backup", "list", tmp_path, "--key-file", large)
+    large.unlink()
 
 
 @pytest.mark.process

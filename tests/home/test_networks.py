@@ -11,7 +11,7 @@ from support.scripts import printed
 ISOLATED = ("unshare", "--map-root-user", "--net", "--mount")
 TIMEOUT_S = 400
 
-pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(TIMEOUT_S)]
+pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.timeout(TIMEOUT_S)]
 
 SCRIPT = """
 set -eu -o pipefail

@@ -180,11 +180,15 @@ def test_removals_work_on_a_full_cluster_and_are_finished_later(machines: Machin
         ):
             with removed, pytest.raises(PermissionDenied):
                 removed.get("_corum/roster")
-        assert len(findings("are not revoked yet")) == 2
+        assert len(findings("are not revoked yet")) == 3  # with the invitation
         root.disarm()
         root.put("_corum/wake")
     until(lambda: len(contents.own_roster(home).machines) == 1, timeout_s=3 * WAIT_S, every_s=0.2)
     assert not contents.own_roster(home).programs["filler"].issued
+
+
+def test_member_replace_points_to_invite(machines: Machines) -> None:
+    assert "corum invite" in refused("member", "replace", "m1", machines.url("m1"), "--dry-run")
 
 
 def test_further_names_come_and_go_without_a_restart(machines: Machines) -> None:

@@ -115,6 +115,9 @@ def add(
 ) -> str:
     """`enrol` a program, and write a new certificate for it. Its earlier ones stay valid."""
     _require_own_files(output, name, manager.roster())
+    nearest = next(folder for folder in (output, *output.parents) if folder.exists())
+    if not (nearest.is_dir() and os.access(nearest, os.W_OK)):
+        raise Refused(f"cannot write into {nearest}: give another --output")
     user, key = enrol(manager, name, permissions, common_name), keys.new_key()
     make_directories(output)
 

@@ -36,6 +36,9 @@ _AT_HOME: Final = {
         "For each new machine: corum invite --address ADDRESS | ssh ADDRESS corum join -"
     ),
     "corum member run -- ITS-FLAGS": _START,
+    "Check --store and --key-file, and read the log of corum backup run": (
+        "Read the voters' logs. For new credentials, or another store: corum backup use STORE"
+    ),
     START_ADDED: f"# Start it: {_START}",
     REPLACE: "corum member remove NAME, and invite another",
 }

@@ -15,6 +15,7 @@ from typing import Final
 
 from corum import Client, config
 from corum.apps.backup.errors import BackupError
+from corum.apps.backup.frames import key_file_content
 from corum.auth.store import ROOT
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
@@ -157,7 +158,7 @@ def backup_in_roster(home: Home, key_file: Path) -> dict[str, str]:
 
 
 def _backup_secrets(roster: Roster, key_file: Path | None) -> Secrets | None:
-    return key_file and roster.secrets(BACKUP, sealing_key(pasted(key_file.read_bytes())))
+    return key_file and roster.secrets(BACKUP, sealing_key(pasted(key_file_content(key_file))))
 
 
 class Change:
@@ -263,7 +264,7 @@ class Change:
             roster.store, secrets.backup_variables = store, s3_variables() if "://" in store else {}
             with suppress(BackupError, OSError):  # an earlier store has a key of its own
                 if backups.key_file and backups.end():
-                    secrets.backup_key = pasted(backups.key_file.read_bytes())
+                    secrets.backup_key = pasted(key_file_content(backups.key_file))
         rebuild(home, roster, secrets, self._place, time.time())
 
 

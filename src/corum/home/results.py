@@ -10,7 +10,7 @@ from corum import Client
 from corum.common.retry import Blocked
 from corum.home import contents, promises, saving
 from corum.home.layout import Home, Refused
-from corum.home.manager import Manager, Report
+from corum.home.manager import WAIT_S, Manager, Report
 
 SNAPSHOT_S: Final = 900.0
 OTHERS_S: Final = 15.0
@@ -40,6 +40,7 @@ def await_backup(manager: Manager, *, is_new: bool) -> None:
     """Wait until this voter's agent works. Raises Refused, ClientError.
 
     If the store `is_new`, this process has its credentials, and reads the snapshot back.
+    Otherwise the store is not the command's result, and a failure is left to the promises.
     """
     from corum.home.stores import read_back
 
@@ -53,7 +54,7 @@ def await_backup(manager: Manager, *, is_new: bool) -> None:
         if found and found.is_refused:
             raise Refused(found.problem)
         if found is None or found.problem:
-            raise Blocked(found.problem if found else "the backup's agent takes its first snapshot")
+            raise Blocked(found.problem if found else "the backup's agent has not saved yet")
         if is_new:
             read_back(manager.home, roster.store)
 
@@ -62,8 +63,10 @@ def await_backup(manager: Manager, *, is_new: bool) -> None:
             raise Blocked("the other voters try the store")
 
     try:
-        manager.repeat(require_saving, SNAPSHOT_S)
+        manager.repeat(require_saving, SNAPSHOT_S if is_new else WAIT_S)
     except Refused as error:
+        if not is_new:
+            return
         raise Refused(
             f"the member runs, but cannot save to {roster.store}: {error.__cause__ or error}. "
             "Correct that, or choose another store, and run `corum backup use STORE`"

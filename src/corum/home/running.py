@@ -5,18 +5,19 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from corum import Client, errors
 from corum.client.options import Options
 from corum.client.results import Member
-from corum.common.retry import PAUSE_S, Blocked
+from corum.common.retry import Blocked, retry
 from corum.daemon.settings import Settings
 from corum.home import companions, contents, layout
 from corum.home.admissions import member_at
 from corum.home.layout import Home, Refused
 from corum.home.manager import ClientMailbox, connection
-from corum.home.roster import request_key, signed
+from corum.home.roster import Machine, request_key, signed
 from corum.home.steps import REFUSAL
 from corum.repair.admin import View
 from corum.repair.network import Network
@@ -93,16 +94,24 @@ class OwnPlace(Network):
                 raise Blocked(
                     "the cluster does not know this machine: if that lasts, invite it again"
                 ) from None
-            end_s = time.monotonic() + ANSWER_S
-            while time.monotonic() < end_s:
-                time.sleep(PAUSE_S)
-                found = member_at(client.members(), machine.place)
-                if (found.member_id if found else 0) != old_id:
-                    return found
-                if (answer := ClientMailbox(client).get(key) or b"").startswith(REFUSAL):
-                    raise Blocked(answer.removeprefix(REFUSAL).decode(errors="replace"))
-            client.delete(key)
-        raise Blocked("no voter has answered: they must run with `corum member run --home`")
+            try:
+                return retry(partial(_answer, client, machine, old_id), ANSWER_S, on=(_Unanswered,))
+            except _Unanswered:
+                client.delete(key)
+                raise
+
+
+class _Unanswered(Blocked):
+    pass
+
+
+def _answer(client: Client, machine: Machine, old_id: int) -> Member | None:
+    found = member_at(client.members(), machine.place)
+    if (found.member_id if found else 0) != old_id:
+        return found
+    if (answer := ClientMailbox(client).get(request_key(machine.user)) or b"").startswith(REFUSAL):
+        raise Blocked(answer.removeprefix(REFUSAL).decode(errors="replace"))
+    raise _Unanswered("no voter has answered: they must run with `corum member run --home`")
 
 
 _KEYS_REFUSED: Final = (errors.NO_SPACE, errors.CORRUPT)

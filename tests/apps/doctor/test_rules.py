@@ -13,7 +13,7 @@ from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import Answer, Backup, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.pages import Page
-from corum.apps.doctor.rules import examine
+from corum.apps.doctor.rules import examine, verdict
 from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
 from corum.common.values import GIB
@@ -69,6 +69,14 @@ def test_members_that_catch_up_are_not_reported_as_missing(count: int) -> None:
     waiting = [replace(answer(3 - n, applied=5), has_quorum=False) for n in range(count)]
     found = findings(*map(answer, range(1, 4 - count)), *waiting)
     assert [one.topic for one in found] == ["lag"] * count
+
+
+def test_a_full_disk_is_not_called_cut_off() -> None:
+    answers = answer(1), answer(2), answer(3, f"{QUIET}corum_disk_full 1\n", leader=0)
+    found = findings(*answers)
+    assert [one.summary for one in found if one.member] == ["m3 has a full disk"]
+    judged = verdict(Cluster(tuple(map(member, (1, 2, 3))), answers), found)
+    assert judged.text == "m3 is out of disk space. One more failure stops writes."
 
 
 def test_a_read_replica_is_reported_only_if_it_lags_or_leaves_no_place() -> None:

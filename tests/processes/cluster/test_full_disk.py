@@ -69,6 +69,7 @@ def test_a_leader_without_disk_space_is_replaced(
         said = second.call("Maintenance/Status", rpc.StatusRequest())
         assert (said.leader, list(said.errors)) == (0, ["etcdserver: no leader"])
         assert not small.healthy()
+        assert b"\ncorum_disk_full 1\n" in small.http("GET", "/metrics")[1]
         assert client.call("Maintenance/Alarm", rpc.AlarmRequest()).alarms == []
         found = client.call("KV/Range", get("k", "l", keys_only=True))
         assert set(acknowledged) <= {kv.key.decode() for kv in found.kvs}

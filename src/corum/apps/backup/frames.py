@@ -27,6 +27,7 @@ from corum.common.values import KIB, MIB
 
 FORMAT: Final = 2
 BLOCK_BYTES: Final = MIB
+KEY_BYTES_MAX: Final = 64 << 20
 KEY_BYTES_MIN: Final = 32
 
 _MAGIC: Final = b"corumbak"
@@ -44,12 +45,21 @@ class EditedKey(bytes):
     """The key of a store that release 0.5.0 or an earlier one has written with this file."""
 
 
+def key_file_content(path: Path) -> bytes:
+    """Raises BackupError, OSError."""
+    with path.open("rb") as file:
+        content = file.read(KEY_BYTES_MAX + 1)
+    if len(content) > KEY_BYTES_MAX:
+        raise BackupError(f"{path} is too large for a key: give the backup's key file")
+    return content
+
+
 def read_key(path: Path) -> bytes:
     """Return the secret in a key file, which is text or random bytes.
 
     Raises BackupError, OSError.
     """
-    data = path.read_bytes()
+    data = key_file_content(path)
     key = whole = data.strip() if data.isascii() else data
     text = pasted(data)
     if text.isascii() and len(text) >= KEY_BYTES_MIN and text.encode() != whole:

@@ -1,0 +1,62 @@
+"""A cluster of release 0.5.0 gets the promises' checks and new certificates by an upgrade alone."""
+
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from corum.home import certificates, contents
+from corum.home.roster import LOOPBACK, Roster
+from support.homes import Machines, ok, run
+from support.releases import released
+from support.servers import REPOSITORY
+from support.waiting import WAIT_S, until
+
+
+def test_a_stored_roster_of_format_2_opens() -> None:
+    stored = (REPOSITORY / "tests/released/roster-format-2.json").read_bytes()
+    assert Roster.decode(stored, Roster.decode(stored).authority_keys()).names == ["lb.example.com"]
+
+
+@pytest.mark.process
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_old_and_new_stewards_agree_and_the_upgrade_needs_no_command(tmp_path: Path) -> None:
+    earlier = str(Path(released("3d75fce").argv[0]).with_name("corum"))
+
+    def old(*words: object, text: str | None = None) -> str:
+        return subprocess.check_output([earlier, *map(str, words)], input=text, text=True)
+
+    def upgrade(name: str) -> None:
+        machines.kill(name)
+        machines.start(name)
+        machines.settle(name)
+
+    def has_names(name: str, *further: str) -> bool:
+        chain = machines.home(name).read("tls/client-port.crt").decode()
+        return certificates.names_exactly(chain, (*LOOPBACK, *further))
+
+    with Machines(tmp_path) as machines:
+        m1 = machines.at("m1")
+        old("init", *machines.place("m1"), *m1, "--backup", tmp_path / "store")
+        machines.start("m1", earlier)
+        for name, flags in (("m2", ()), ("r1", ("--replica",))):
+            invitation = old("invite", *machines.place(name), *m1, *flags)
+            old("join", "-", *machines.at(name), text=invitation)
+            machines.start(name, earlier)
+            machines.settle(name)
+        upgrade("m1")
+        upgrade("r1")
+        until(lambda: has_names("m1") and has_names("r1"), every_s=0.5)
+        generation = contents.own_roster(machines.home("m1")).generation
+        time.sleep(5)  # they must not replace each other's certificates for the replica
+        assert contents.own_roster(machines.home("m1")).generation == generation
+        until(lambda: "no report from m2" in run("doctor", *m1).output, every_s=2)
+        upgrade("m2")
+        until(lambda: "no report" not in run("doctor", *m1).output, timeout_s=3 * WAIT_S, every_s=2)
+        ok("authority", "names", "--add", "lb.example.com", *machines.at("m2"))
+        assert all(has_names(name, "lb.example.com") for name in ("m1", "m2", "r1"))
+        machines.kill("r1")
+        until(lambda: "r1 is not connected" in run("access", "list", *m1).output, every_s=1)
+        assert "r1 is not connected" not in run("doctor", *m1).output  # it says "does not answer"
