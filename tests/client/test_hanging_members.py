@@ -51,6 +51,17 @@ def test_the_call_after_a_timeout_goes_to_another_member(member: corum.Member, l
         assert client.get("k", timeout_s=WAIT_S) is None
 
 
+def test_a_lock_without_a_timeout_tries_each_member_once(member: corum.Member) -> None:
+    late = grpc.unary_unary_rpc_method_handler(
+        lambda _, context: context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "too late")
+    )
+    with serving({"Lease/LeaseGrant": late}) as hanging:
+        with corum.Client([hanging, member.endpoint], timeout_s=WAIT_S) as client:
+            assert client.lock("k").acquire()
+        with corum.Client([hanging] * 2) as client, pytest.raises(DeadlineExceeded):
+            client.lock("k").acquire()
+
+
 def test_a_call_does_not_wait_beyond_its_deadline_for_the_login_of_another() -> None:
     login = Hang()
     with (

@@ -44,6 +44,7 @@ class ClientError(EtcdError):
     """A call that did not succeed."""
 
     code = UNKNOWN
+    _other_endpoints = 0  # after a timeout at one member: how many others a recipe can try
 
     def __init__(self, text: str, code: int | None = None, *, detail: str = "") -> None:
         super().__init__(code, text)

@@ -218,8 +218,6 @@ class Session:
         except RpcError as error:
             if error.code == CANCELED and channel.state == "closed" and not self.is_closed:
                 raise RpcError(UNAVAILABLE, SILENT) from None
-            if error.code == DEADLINE_EXCEEDED and call not in health.calls:
-                raise RpcError(DEADLINE_EXCEEDED, SILENT) from None
             raise
         finally:
             health.calls.pop(call, None)
@@ -536,8 +534,10 @@ class Session:
         self._balancer.leave(index)  # the member may hang, or be cut off from the others
         self._current = None
         self._health.doubted.add(index)
-        causes.add(self._name(index), SILENT if error.text == SILENT else NO_ANSWER)
-        raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes)) from None
+        causes.add(self._name(index), NO_ANSWER)
+        late = from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes))
+        late._other_endpoints = len(self.endpoints) - 1
+        raise late from None
 
     def _name(self, index: int) -> str:
         return self._endpoints[index] or self.options.endpoints[0]  # may just have been removed

@@ -24,7 +24,6 @@ from weakref import WeakSet, WeakValueDictionary
 
 from corum.client import errors
 from corum.client._async.runtime import Background, Guard, Notifier, graced, sleep
-from corum.client.causes import SILENT
 from corum.client.deadline import GRACE_S, Deadline
 from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
@@ -369,9 +368,10 @@ async def events_of(watch: AsyncWatch, deadline: Deadline) -> tuple[Event, ...]:
 async def retrying(work: Callable[[], Awaitable[T]], deadline: Deadline | None = None) -> T:
     """Run `work`, retrying while no member can serve it; it must be idempotent.
 
-    After a timeout, the next member is tried only if it is known to answer, or if the caller has
-    given a longer timeout.
+    Timeouts are retried while `deadline` lasts, or once for each member if it never ends. Give none
+    for a write that does harm if a paused member applies it late.
     """
+    timeouts = 0
     for _ in range(REPEAT_TIMES_MAX):
         try:
             return await work()
@@ -379,8 +379,10 @@ async def retrying(work: Callable[[], Awaitable[T]], deadline: Deadline | None =
             left_s = None if deadline is None else deadline.left_s()
             if left_s == 0 or isinstance(error, errors.Unreachable):
                 raise
-            is_worth_it = error.detail.endswith(SILENT) if left_s is None else left_s > GRACE_S
-            if isinstance(error, DeadlineExceeded) and not is_worth_it:
-                raise
+            if isinstance(error, DeadlineExceeded):
+                timeouts += 1
+                is_last = timeouts > error._other_endpoints if left_s is None else left_s <= GRACE_S
+                if deadline is None or is_last:
+                    raise
             await sleep(REPEAT_WAIT_S)
     return await work()
