@@ -72,7 +72,8 @@ def moment(text: str) -> int:
     except (ValueError, OverflowError, OSError) as error:
         examples = "'10 minutes ago', 'yesterday 15:30', 2026-03-01T14:30:00Z or the output of date"
         raise click.BadParameter(f"{text!r} is not a time such as {examples} ({error})") from None
-    click.echo(f"The time {text!r} means {understood}.", err=True)
+    if text != format_time(time_ns):
+        click.echo(f"The time {text!r} means {understood}.", err=True)
     return time_ns
 
 
