@@ -77,7 +77,8 @@ def init(machines: Machines, source: Path, name: str = "m1") -> tuple[object, ..
 
 
 def files_in(folder: Path) -> dict[Path, bytes]:
-    paths = (path for path in folder.rglob("*") if path.is_file())
+    """LMDB's lock file holds no data, and lists every reader."""
+    paths = (path for path in folder.rglob("*") if path.is_file() and path.name != "db.lmdb-lock")
     return {path: hashlib.sha1(path.read_bytes()).digest() for path in paths}
 
 
