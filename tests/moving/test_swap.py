@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import subprocess
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -75,6 +76,26 @@ def test_every_form_of_settings_leads_to_the_member_and_changes_nothing(
         assert "3.5.1" in facts(report, "warning")
         assert "only-an-example" not in str(report)
     assert set(lone.data_dir.rglob("*")) == before
+
+
+def test_without_options_the_only_member_of_the_machine_is_examined(
+    go_program: Program, tmp_path: Path
+) -> None:
+    """The machine is a set of namespaces, with no other process and no manifest."""
+    machine = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc")
+    if not shutil.which("ip") or subprocess.run([*machine, "true"], check=False).returncode:
+        pytest.skip("needs ip and user namespaces")
+    script = f"""
+        set -e; ip link set lo up
+        test ! -d /etc/kubernetes || mount -t tmpfs none /etc/kubernetes
+        corum doctor --move || test $? = 1
+        {go_program.argv[0]} --name=found 2> log &
+        until grep -q "serving client traffic" log; do sleep 0.1; done
+        corum doctor --move || test $? = 3
+    """
+    text = printed(script, tmp_path, machine)
+    for part in ("no etcd runs here", "found can be swapped.", f"cd {tmp_path}/found.etcd"):
+        assert part in text
 
 
 @pytest.mark.parametrize(
