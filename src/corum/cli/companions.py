@@ -51,7 +51,10 @@ class _Companions:
 
     def _exit_at_signals(self) -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, lambda *_: sys.exit(self._status))
+            signal.signal(number, self._exit)
+
+    def _exit(self, *_: object) -> NoReturn:
+        sys.exit(self._status)
 
     def _steward(self) -> None:
         steward.main(self._home)
@@ -66,7 +69,7 @@ class _Companions:
         except ClickException as error:
             _log.error("the backup agent cannot work", error=error.format_message())
         else:
-            sys.exit(self._status)
+            self._exit()
         finally:
             self._exit_at_signals()
 

@@ -15,6 +15,8 @@ Other packages import the names below from here. Each is loaded at its first use
 from corum.common.hints import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from corum.client._async import downloads as _downloads
+    from corum.client._async import runtime as _runtime
     from corum.client._async import session as _session
     from corum.client._async.holds import AsyncHold as AsyncHold
     from corum.client._async.leases import AsyncLease as AsyncLease
@@ -34,13 +36,17 @@ if TYPE_CHECKING:
     from corum.client._sync.watch import Watch as Watch
     from corum.client._sync.watching import Watching as Watching
 
+    AsyncDownload = _downloads.Download
     AsyncSession = _session.Session
+    AsyncStream = _runtime.Stream
 else:
     _WHERE = {
+        "AsyncDownload": "_async.downloads",
         "AsyncHold": "_async.holds",
         "AsyncLease": "_async.leases",
         "AsyncNamedLock": "_async.locks",
         "AsyncSession": "_async.session",
+        "AsyncStream": "_async.runtime",
         "AsyncWatch": "_async.watch",
         "Download": "_sync.downloads",
         "pages": "_sync.downloads",
@@ -61,4 +67,4 @@ else:
         if name not in _WHERE:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         module = __import__(f"{__name__}.{_WHERE[name]}", fromlist=["*"])
-        return getattr(module, "Session" if name == "AsyncSession" else name)
+        return getattr(module, name if hasattr(module, name) else name.removeprefix("Async"))

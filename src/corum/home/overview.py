@@ -3,44 +3,34 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from corum.apps.doctor.samples import Samples
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.options import DIAL_TIMEOUT_S, Options
 from corum.common.values import JsonObject
-from corum.home import contents
-from corum.home.certificates import expiry_s, fingerprint
+from corum.home import contents, promises
 from corum.home.layout import Home, Refused
 from corum.home.roster import Roster
+
+_OWNERS: Final = {
+    "authority": "the {}' CA",
+    "machine": "member {}, renews itself",
+    "program": "program {}",
+}
 
 
 def overview(home: Home) -> JsonObject:
     try:
         roster, now_s = contents.own_roster(home), time.time()
-        end_s, owner = min(_expiries(home, roster, now_s))
-        certificate = {"owner": owner, "seconds": end_s - now_s}
+        first = min(promises.expiries(home, roster, now_s), key=lambda one: one.time_s)
+        owner = _OWNERS[first.kind].format(first.name)
+        certificate = {"owner": owner, "seconds": first.time_s - now_s}
         return {"backup": _backup(home, roster), "certificate": certificate}
     except (Refused, OSError, ValueError) as error:
         return {"problem": str(error)}
-
-
-def _expiries(home: Home, roster: Roster, now_s: float) -> Iterator[tuple[float, str]]:
-    """A program's expired certificate counts only while the program has no valid one."""
-    own = contents.own_machine(home, roster).place.name
-    for name in contents.SIGNERS:
-        chain = (home.read(f"tls/{name}.crt") or b"").decode()
-        yield expiry_s(chain), f"member {own}, renews itself"
-    for side, trust in roster.trust.items():
-        yield expiry_s(trust.current), f"the {side}' CA"
-    trusted = set(map(fingerprint, roster.trust["clients"].trusted))
-    for name, program in roster.programs.items():
-        ends_s = [one.expires_s for one in program.issued if one.authority in trusted]
-        if program.user and ends_s:
-            valid = (end_s for end_s in ends_s if end_s > now_s)
-            yield min(valid, default=max(ends_s)), f"program {name}"
 
 
 def _backup(home: Home, roster: Roster) -> JsonObject:

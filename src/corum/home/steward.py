@@ -5,18 +5,16 @@ On a voter it also answers the other machines' requests. Several stewards may do
 
 from __future__ import annotations
 
-import os
-import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from pathlib import Path
+from functools import partial
 from typing import Final
 
 from corum import Client, errors
+from corum.client import Watch
 from corum.client.errors import ClientError
 from corum.client.options import Options
-from corum.client.results import KeyValue
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
 from corum.home import admissions, certificates, contents, keys, layout
@@ -44,6 +42,8 @@ from corum.home.steps import REFUSAL, TAKEN
 from corum.telemetry import logs
 
 ROUND_S: Final = 0.5
+IDLE_S: Final = 5.0
+"""The time between rounds while a watch reports no change. A lost login shows only in a round."""
 RECHECK_S: Final = 60.0
 """How far the clock may move before everything is checked again, though no key has changed."""
 QUIET_S: Final = 15.0
@@ -114,7 +114,7 @@ def _change_members(manager: Manager, machine: Machine, request: bytes) -> None:
 
 
 class Steward:
-    """Call `round` again and again."""
+    """Call `round` and `wait` again and again."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
@@ -126,6 +126,8 @@ class Steward:
         self._machine: Machine | None = None
         self._seen: list[object] | None = None
         """The cluster as it was in the last round that found nothing left to do."""
+        self._changes: Callable[[], Watch] | None = None
+        """Watches the keys that the last round has read, unless it waits for something else."""
 
     def close(self) -> None:
         while self._clients:
@@ -139,6 +141,20 @@ class Steward:
             self._seen = None
             self.close()
             raise
+
+    def wait(self) -> None:
+        """Return when the next round is due."""
+        earliest_s = time.monotonic() + ROUND_S
+        if self._seen is not None and self._changes:
+            with suppress(ClientError, TimeoutError), self._changes() as changes:
+                changes.receive(IDLE_S)
+        time.sleep(max(0, earliest_s - time.monotonic()))
+
+    def _revisions(self, client: Client, key: str, *, prefix: bool) -> list[object]:
+        found = client.range(key, prefix=prefix, keys_only=True)
+        after = found.header.revision + 1
+        self._changes = partial(client.watch, key, prefix=prefix, revision=after)
+        return [(one.key, one.mod_revision) for one in found]
 
     def _round(self, now_s: float) -> None:
         is_changed = self._home.read(layout.ROSTER) != self._document
@@ -174,7 +190,7 @@ class Steward:
         return self._clients[options.endpoints]
 
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
-        state = _revisions(client.range(KEY, keys_only=True))
+        state = self._revisions(client, KEY, prefix=False)
         if state != self._seen:
             stored = ClientMailbox(client).get(KEY)
             if stored is None or verified(stored, roster) is None:
@@ -185,9 +201,10 @@ class Steward:
 
     def _keep(self, manager: Manager, roster: Roster, machine: Machine, now_s: float) -> None:
         client = manager.client
-        state = _revisions(client.range(PREFIX, prefix=True, keys_only=True))
+        state = self._revisions(client, PREFIX, prefix=True)
         if not all(one.has_voted or one.place.is_replica for one in roster.machines):
             state += client.members()  # a new voter shows only there
+            self._changes = None
         if state == self._seen:
             return
         self._seen = None
@@ -241,14 +258,10 @@ class Steward:
             manager.match_users()
 
 
-def _revisions(found: Iterable[KeyValue]) -> list[object]:
-    return [(one.key, one.mod_revision) for one in found]
-
-
 def main(home: Home) -> None:
-    """Make rounds as long as the parent process lives."""
-    steward, parent, report_s = Steward(home), os.getppid(), time.monotonic() + QUIET_S
-    while os.getppid() == parent:
+    """Make rounds for ever."""
+    steward, report_s = Steward(home), time.monotonic() + QUIET_S
+    while True:
         try:
             steward.round()
             report_s = time.monotonic() + QUIET_S
@@ -256,8 +269,4 @@ def main(home: Home) -> None:
             if time.monotonic() > report_s:
                 _log.warn("cannot keep this home in step with the cluster", error=str(error))
                 report_s = time.monotonic() + REMIND_S
-        time.sleep(ROUND_S)
-
-
-if __name__ == "__main__":
-    main(Home(Path(sys.argv[1])))
+        steward.wait()

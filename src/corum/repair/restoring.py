@@ -16,7 +16,7 @@ from typing import Final
 from corum.apps.backup import points
 from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.times import format_time, is_relative
-from corum.apps.backup.upkeep import in_thread
+from corum.apps.threads import in_thread
 from corum.common.retry import Blocked
 from corum.datadir import markers
 from corum.membership.bootstrap import BootstrapError, FirstList

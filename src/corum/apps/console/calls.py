@@ -11,9 +11,7 @@ from corum import errors
 from corum.api.http import gateway
 from corum.apps.console.members import ANY, STATUS_S, Members
 from corum.apps.http_server import JSON, Response, Wire
-from corum.client import methods
-from corum.client._async.downloads import Download
-from corum.client._async.session import Session
+from corum.client import AsyncDownload, AsyncSession, methods
 from corum.client.errors import ClientError
 from corum.common.versions import DEFAULT, EMULATED
 from corum.pb import rpc
@@ -72,14 +70,14 @@ async def call(
     return Response(gateway.encode(method, answer), JSON)
 
 
-async def _snapshot(session: Session, method: Method) -> Response:
+async def _snapshot(session: AsyncSession, method: Method) -> Response:
     await session.call(methods.STATUS, rpc.StatusRequest())  # a refusal lets the page log in
     return Response(b"", JSON, stream=partial(_send_snapshot, session, method))
 
 
-async def _send_snapshot(session: Session, method: Method, wire: Wire) -> None:
+async def _send_snapshot(session: AsyncSession, method: Method, wire: Wire) -> None:
     try:
-        async with Download(session, methods.SNAPSHOT, rpc.SnapshotRequest()) as download:
+        async with AsyncDownload(session, methods.SNAPSHOT, rpc.SnapshotRequest()) as download:
             async for part in download.messages(LONG_S):
                 await wire.send(gateway.encode_result(method, part.SerializeToString()))
     except ClientError as error:

@@ -7,8 +7,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
-from corum.client import methods
-from corum.client._async.session import Session
+from corum.client import AsyncSession, methods
 from corum.client.errors import ClientError, Unavailable
 from corum.client.http import Http
 from corum.client.options import Options, target
@@ -26,7 +25,7 @@ class Members:
 
     def __init__(self, options: Options) -> None:
         self._options = options
-        self._own = Session(options)
+        self._own = AsyncSession(options)
         self._given: dict[str, int] = {}
         """The member behind each endpoint. That may be a tunnel, which no member advertises."""
         self._advertised: dict[int, str] = {}
@@ -34,7 +33,7 @@ class Members:
         self._sessions = lru_cache(CONNECTIONS_MAX)(self._new_session)  # a dropped one closes
         self._https = lru_cache(CONNECTIONS_MAX)(self._new_http)
 
-    def session(self, member: int, token: str | None) -> Session:
+    def session(self, member: int, token: str | None) -> AsyncSession:
         """Raises Unavailable. With the token "", only a certificate logs in."""
         if member == ANY and token is None:
             return self._own
@@ -90,8 +89,8 @@ class Members:
             return self._options.replace(endpoints=endpoints, token=self._own.token)
         return self._options.anonymous().replace(endpoints=endpoints, token=token or None)
 
-    def _new_session(self, endpoints: tuple[str, ...], token: str | None) -> Session:
-        return Session(self._login(endpoints, token))
+    def _new_session(self, endpoints: tuple[str, ...], token: str | None) -> AsyncSession:
+        return AsyncSession(self._login(endpoints, token))
 
     def _new_http(self, endpoints: tuple[str, ...], token: str | None) -> Http:
         return Http(self._login(endpoints, token))

@@ -10,12 +10,11 @@ from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import CloseConnection, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 
+from corum._transport import RpcError
 from corum.api.http import gateway
 from corum.apps.console.calls import FORMAT
 from corum.apps.http_server import BODY_BYTES_MAX, Wire
-from corum.client import methods
-from corum.client._async.runtime import RpcError, Stream
-from corum.client._async.session import Session
+from corum.client import AsyncSession, AsyncStream, methods
 from corum.client.errors import PermissionDenied
 from corum.errors import EtcdError
 from corum.pb import rpc
@@ -24,7 +23,7 @@ from corum.pb.methods import methods as declared
 WATCH: Final = declared()[methods.WATCH.path]
 
 
-async def relay(session: Session, wire: Wire) -> None:
+async def relay(session: AsyncSession, wire: Wire) -> None:
     socket = Connection(ConnectionType.SERVER)
     try:
         await _renew_token(session)
@@ -44,7 +43,7 @@ async def relay(session: Session, wire: Wire) -> None:
     await wire.send(socket.send(CloseConnection(CloseReason.NORMAL_CLOSURE)))
 
 
-async def _renew_token(session: Session) -> None:
+async def _renew_token(session: AsyncSession) -> None:
     """A read replaces an expired token, for which etcd 3.5 tells a watch "permission denied"."""
     if session.options.user is not None:
         request = rpc.RangeRequest(key=b"\0", serializable=True, count_only=True)
@@ -52,7 +51,7 @@ async def _renew_token(session: Session) -> None:
             await session.call(methods.RANGE, request)
 
 
-async def _requests(wire: Wire, socket: Connection, stream: Stream) -> None:
+async def _requests(wire: Wire, socket: Connection, stream: AsyncStream) -> None:
     text = ""
     while len(text) <= BODY_BYTES_MAX:
         socket.receive_data(await wire.receive())
@@ -68,7 +67,9 @@ async def _requests(wire: Wire, socket: Connection, stream: Stream) -> None:
                     text = ""
 
 
-async def _responses(wire: Wire, socket: Connection, stream: Stream, session: Session) -> None:
+async def _responses(
+    wire: Wire, socket: Connection, stream: AsyncStream, session: AsyncSession
+) -> None:
     try:
         while (message := await stream.receive()) is not None:
             await _send(wire, socket, gateway.encode_result(WATCH, message))

@@ -92,6 +92,7 @@ export async function verdictOf(found, signal) {
     serves: Boolean(member.serves),
     is_behind: Boolean(member.isBehind || member.isStarting),
     has_backlog: Boolean(status ? hasBacklog(status) : member.isStarting),
+    ...(member.sums?.corum_disk_full > 0 && { is_full: true }), // earlier releases refuse it
     peers: labelsOf(member.metrics ?? "", "etcd_network_active_peers", "Remote"),
     alarms: (status?.errors ?? []).flatMap((text) => /alarm:(\w+)/.exec(text)?.[1] ?? []),
   }));
