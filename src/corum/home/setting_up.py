@@ -5,7 +5,6 @@ Functions raise Refused, ClientError, OSError.
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import combinations
@@ -93,7 +92,7 @@ def _attempt(joining: steps.Join, endpoints: Sequence[str], tls: Tls) -> None:
 def _require_trusted(url: str, tls: Tls) -> None:
     try:
         handshake(url, tls).close()
-    except ssl.SSLCertVerificationError as error:
+    except ValueError as error:  # of all TLS errors, only a failed verification is one
         raise Refused(f"{url}: {reason(error)}. Compare the clocks, and invite again") from None
     except OSError:
         return
