@@ -134,7 +134,8 @@ def measured(stage: Stage, jobs: Sequence[str]) -> Figures:
     repeats = all(job in REPEATABLE for job in jobs)
     if "catch-up" in jobs and len(stage.cluster.members) > 1:
         time.sleep(max(0, stage.ready_at + CONNECTED_S - time.monotonic()))
-    file_bytes = int(stage.status()["dbSize"])
+    database = stage.leader.data_dir / "member/snap/db"
+    file_bytes = database.stat().st_size
     peaks = [Peak(member.pid) for member in running(stage.cluster)]
     words = ["-load", "beside", "-connections", "3", "-keys", str(stage.keys)]
     command = [measure.LOADGEN, "-endpoint", stage.leader.endpoint, *words]
@@ -158,5 +159,5 @@ def measured(stage: Stage, jobs: Sequence[str]) -> Figures:
         "seconds": seconds,
         "heap_mib": heap_mib,
         "file_bytes": file_bytes,
-        "growth": int(stage.status()["dbSize"]) / file_bytes - 1,
+        "growth": database.stat().st_size / file_bytes - 1,
     }

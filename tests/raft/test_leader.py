@@ -192,3 +192,9 @@ def test_leadership_does_not_go_to_a_learner() -> None:
     leader = Played(ConfState((1, 2), (3,))).elect(2, 3)
     leader.node.transfer_leader(3)
     assert (leader.sent(), leader.node.takes_proposals) == ([], True)
+
+
+def test_an_acknowledgement_beyond_the_log_counts_for_nothing(leader: Played) -> None:
+    with pytest.raises(MessageInvalid):
+        leader.hear("APP_RESP", index=60)
+    assert appends(leader.hear("HEARTBEAT_RESP")) == []

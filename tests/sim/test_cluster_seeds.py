@@ -71,7 +71,7 @@ def test_many_seeds_pass_and_cover_every_fault(long: bool) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("lmdb", [False, True])
 def test_the_same_seed_gives_exactly_the_same_run(lmdb: bool) -> None:
-    features = Features(lmdb=lmdb, thresholds=SMALL, quota_bytes=140 * 1_024)
+    features = Features(lmdb=lmdb, thresholds=SMALL, quota_bytes=20 * 1_024)
     first = ClusterSimulation(1003, operations=10, features=features)
     first.run()
     again = ClusterSimulation(1003, operations=10, features=features)

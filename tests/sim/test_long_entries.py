@@ -57,7 +57,7 @@ def count(scene: ClusterScene, at: Machine) -> int:
 
 
 @pytest.mark.parametrize(("name", "asked"), LONG)
-def test_renewals_probes_and_expiry_go_on(name: str, asked: Any) -> None:
+def test_renewals_liveness_probes_and_expiry_go_on(name: str, asked: Any) -> None:
     scene = filled()
     leader, follower = scene.leader, scene.followers[0]
     term = leader.node.state.term
@@ -69,7 +69,7 @@ def test_renewals_probes_and_expiry_go_on(name: str, asked: Any) -> None:
     while not done:
         rounds += 1
         stream.renew([SHORT])
-        follower.post(lambda: follower.services.monitoring.read(False, probes.append))
+        follower.post(lambda: follower.services.monitoring.read(True, probes.append))
         scene.wait(0.7)
         assert stream.answers == [(SHORT, 2)] * rounds
         assert probes == [None] * rounds

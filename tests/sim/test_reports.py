@@ -93,8 +93,8 @@ def test_every_member_counts_the_operations_on_keys_and_leases(scene: ClusterSce
             "server_proposals_committed_total": machine.node.state.committed,
             "server_proposals_applied_total": machine.node.state.committed,
             "server_quota_backend_bytes": 8 * MIB,
-            "mvcc_db_total_size_in_bytes": machine.backend.size,
-            "mvcc_db_total_size_in_use_in_bytes": machine.backend.size_in_use,
+            "mvcc_db_total_size_in_bytes": machine.node.space.total_bytes,
+            "mvcc_db_total_size_in_use_in_bytes": machine.backend.data_bytes,
         }
         expect(machine, expected)
     before = metrics(asked)["mvcc_range_total"]

@@ -198,6 +198,8 @@ def _on_append_resp(raft: Raft, msg: Message) -> None:
     if msg.reject:
         _on_rejection(raft, msg, progress)
         return
+    if msg.index > raft.log.last_index:  # from a follower that has not noticed `LogDiverged`
+        raise MessageInvalid(f"acknowledgement of {msg.index}, beyond the log")
     probing = progress.state == ProgressState.PROBE
     if not progress.acknowledged(msg.index) and not (probing and progress.match == msg.index):
         return

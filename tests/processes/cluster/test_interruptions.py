@@ -60,14 +60,17 @@ def test_a_woken_member_drops_the_writes_that_clients_gave_up(three: Cluster) ->
     assert member.http("GET", "/v2/keys/v2")[0] == 404
 
 
-def test_a_follower_says_so_if_the_majority_has_lost_committed_writes(three: Cluster) -> None:
+@pytest.mark.parametrize("writes", [1, pytest.param(50, marks=pytest.mark.long)])
+def test_a_follower_says_so_if_the_majority_has_lost_committed_writes(
+    three: Cluster, writes: int
+) -> None:
     witness = three.leader()
     others = [member for member in three.members.values() if member is not witness]
     for member in others:
         freeze(member)
         shutil.copytree(member.data_dir, member.folder / "on-disk")
         os.kill(member.pid, signal.SIGCONT)
-    for _ in range(50):
+    for _ in range(writes):
         until(lambda: put(witness, "lost", "x"))
     for member in others:
         member.kill()

@@ -3,7 +3,8 @@
     small    up to `SMALL_KEYS` and `SMALL_BYTES`: at once, whatever else is going on
     medium   up to `Thresholds.inline_keys_max`: on the loop, for `SLICE_NS` at a time; of a `Page`
              the loop only finds the rows, and a worker copies them without the GIL
-    large    by workers, in slices (`large_reads`)
+    large    by workers, in slices (`large_reads`); also any other read of more values than
+             `Thresholds.loop_values_max`
 
 A read is classified by trying it with a budget. Medium and large reads each have a `FairQueue`. A
 queued read sees the store and the permissions as they are when it starts to run.
