@@ -204,8 +204,8 @@ async def _run_until_signal(agent: Agent, metrics_addr: str | None) -> None:
     import asyncio
     import signal
 
-    from corum.apps.backup.upkeep import in_thread
     from corum.apps.http_server import HttpPort
+    from corum.apps.threads import in_thread
 
     signalled = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
