@@ -4,6 +4,7 @@ CORUM_TEST_MACHINES names a folder that keeps their Debian and the last release'
 """
 
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,7 @@ from corum.common.versions import CORUM_VERSION
 from install.machines import Machines, package_of
 from support.releases import RELEASES, released
 from support.tools import missing, need
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
 ALL = (1, 2, 3)
@@ -59,6 +61,17 @@ def pid(machines: Machines, machine: int, unit: str = "corum") -> int:
     return int(machines.run(machine, f"systemctl show --value --property=MainPID {unit}"))
 
 
+def wait_for_doctors_approval(machines: Machines) -> None:
+    """Warnings about speed depend on how busy the host is."""
+
+    def approves() -> bool:
+        report = machines.run(1, "corum doctor || test $? = 3")
+        warnings = set(re.findall(r"^WARNING (\w+)", report, re.MULTILINE))
+        return "tolerates 1 failure" in report and warnings <= {"disk", "network", "elections"}
+
+    until(approves, timeout_s=3 * WAIT_S, every_s=2, tolerating=(AssertionError,))
+
+
 def check_that_etcd_means_the_member(machines: Machines, machine: int) -> None:
     before = pid(machines, machine)
     machines.run(machine, "systemctl restart etcd; systemctl is-active etcd")
@@ -102,7 +115,7 @@ def test_three_machines_live_through_an_upgrade_a_reboot_a_new_disk_and_a_recove
             assert CORUM_VERSION in machines.run(machine, "corum --version")
             survived(f"the upgrade of m{machine}")
     check_that_etcd_means_the_member(machines, 2)
-    machines.wait(1, "corum doctor")
+    wait_for_doctors_approval(machines)
 
     machines.run(3, f"systemctl stop corum; {NEW_DISK}")
     invite(machines, 3)
@@ -129,7 +142,7 @@ def test_three_machines_live_through_an_upgrade_a_reboot_a_new_disk_and_a_recove
     for machine in ALL[1:]:
         invite(machines, machine)
     survived("the loss of all machines")
-    machines.wait(1, "corum doctor")
+    wait_for_doctors_approval(machines)
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
-"""A home of an earlier release serves, and its backup recovers it. Never regenerate the archive.
+"""A home of an earlier release serves, and its backup recovers it. Never regenerate the archives.
 
-It holds the home `m1`, its `store`, and the files of the program `app`, whose keys protect nothing
-else. The home names its store as /proc/self/cwd/store, so that it works in any folder.
+Each holds the home `m1`, its `store`, and the files of the program `app`, whose keys protect
+nothing else. The home names its store as /proc/self/cwd/store, so it works in any folder.
 """
 
 import shutil
@@ -23,8 +23,8 @@ STORE = ("--store", "store", "--key-file", "backup.key")
 
 
 @pytest.fixture
-def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
-    with tarfile.open(Path(__file__).with_name("3d75fce-home.tar.gz")) as archive:
+def machines(sample: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
+    with tarfile.open(Path(__file__).with_name(f"{sample}.tar.gz")) as archive:
         archive.extractall(tmp_path, filter="tar")
     monkeypatch.chdir(tmp_path)
     shutil.copy("m1/backup.key", "backup.key")
@@ -33,16 +33,28 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
         yield made
 
 
-@pytest.mark.parametrize("is_lost", [False, True])
+@pytest.mark.parametrize(
+    ("sample", "name", "is_lost"),
+    [
+        ("3d75fce-home", "127.0.0.1", False),
+        pytest.param("3d75fce-home", "127.0.0.1", True, marks=pytest.mark.long),
+        ("roster-format-2", "etcd.example.org", False),
+    ],
+)
 def test_the_program_finds_its_keys_and_the_backup_goes_on(
-    machines: Machines, is_lost: bool
+    machines: Machines, name: str, is_lost: bool
 ) -> None:
     if is_lost:
         shutil.rmtree("m1")
         ok("recover", *machines.place("m1"), *machines.at("m1"), *STORE, "--yes")
     machines.start("m1")
     machines.settle("m1")
-    tls = corum.Tls(ca_file="app/ca.crt", cert_file="app/client.crt", key_file="app/client.key")
+    tls = corum.Tls(
+        ca_file="app/ca.crt",
+        cert_file="app/client.crt",
+        key_file="app/client.key",
+        server_name=name,
+    )
     with corum.Client(machines.url("m1"), tls=tls) as app:
         assert [app.get_text(key) for key in ("/app/early", "/app/late")] == ["1", "2"]
         with pytest.raises(errors.ClientError, match="permission denied"):
