@@ -1,4 +1,4 @@
-"""The examples of plain etcd and etcdctl in docs/operating/members.md, in one shell."""
+"""The examples of plain etcd and etcdctl in docs/operating/by-hand.md, in one shell."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from support.scripts import printed
 from support.servers import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
-PAGE = (Path(__file__).resolve().parents[2] / "docs/operating/members.md").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs/operating/by-hand.md").read_text()
 SECTION = PAGE[PAGE.index("## With etcd and etcdctl alone") :]
 PORT = re.compile(r"\b[123]23[789][0-9]\b")
 

@@ -7,7 +7,6 @@ import configparser
 import errno
 import os
 import re
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -21,14 +20,15 @@ from support.servers import free_port
 ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "docs" / "operating"
 PORT = re.compile(r"\b(?:2379|238[012]|1237[0-9]|1238[0-9])\b")
+REPAIRS = "## One start command"
 OWN_CLUSTER = "## With etcd and etcdctl alone"  # test_clusters.py runs the rest of that page
 TIMEOUT_S = 500
 
 
-def script(names: Sequence[str]) -> str:
+def script(names: Sequence[str], end: str = REPAIRS) -> str:
     """The blocks of all pages, on free ports; what was started is stopped at the end."""
     ports: dict[str, str] = {}
-    pages = "\n".join((FOLDER / name).read_text().partition(OWN_CLUSTER)[0] for name in names)
+    pages = "\n".join((FOLDER / name).read_text().partition(end)[0] for name in names)
     text = "\n".join(re.findall(r"```sh\n(.*?)```", pages, re.DOTALL))
     # It ends with 3 for warnings, and a machine that runs tests may have a busy disk.
     text = text.replace("corum doctor\n", "corum doctor || test $? = 3\n")
@@ -41,32 +41,26 @@ def script(names: Sequence[str]) -> str:
 @pytest.mark.slow
 @pytest.mark.timeout(TIMEOUT_S)
 def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> None:
-    """Three members with TLS and users lose a member, two members, keys, and at last everything.
-
-    Each command of the last drill runs in a fresh shell.
-    """
-    pages = script(["by-hand.md", "members.md", "backup.md"])
-    before, drill = pages.rsplit("\n\n", 1)
-    assert len(drill.splitlines()) <= 5
-    fresh = [f'env -i "PATH=$PATH" bash -c {shlex.quote(line)}' for line in drill.splitlines()]
+    """Three members with TLS and users lose a member, two members, and at last everything."""
+    pages = script(["by-hand.md"], OWN_CLUSTER)
     afterwards = [
-        'until corum backup list "$store" | grep "timeline 2"; do sleep 1; done',
+        'until corum backup list store --key-file backup.key | grep "timeline 3"; do sleep 1; done',
         "as_app etcdctl put /other no || echo 'still refused'",
         "etcdctl watch /app/greeting --rev 100000 || true",
         "corum doctor || test $? = 3",
     ]
-    text = printed("\n".join([before, *fresh, *afterwards]), tmp_path, timeout_s=TIMEOUT_S)
+    text = printed("\n".join([pages, *afterwards]), tmp_path, timeout_s=TIMEOUT_S)
     assert "still refused" in text
     assert "required revision has been compacted" in text
     assert "another cluster" not in (tmp_path / "m1/log").read_text()
     assert "refused, as it should be" in text
-    assert text.count("/app/greeting\nhello\n") == 3  # after undo, rollback and restore
+    assert text.count("/app/greeting\nhello\n") == 2  # after the recovery and the restore
     assert "CRITICAL" not in text
 
 
 def test_no_example_gives_etcdctl_a_flag_whose_variable_is_exported() -> None:
     """etcdctl refuses that, and the examples share the shell of the set-up by hand."""
-    text = script(["by-hand.md", "members.md", "backup.md"])
+    text = script(["by-hand.md"], OWN_CLUSTER)
     assert not re.findall(r"etcdctl .*--(?:endpoints|cacert|cert|key)[ =].*", text)
 
 

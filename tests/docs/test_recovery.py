@@ -1,4 +1,4 @@
-"""The examples of the recovery page."""
+"""The examples of the pages on recovery, members, replicas and the backup."""
 
 from __future__ import annotations
 
@@ -10,30 +10,36 @@ import pytest
 from support.homes import free_ports
 from support.scripts import printed
 
-from .test_operating import FOLDER, PORT, TIMEOUT_S, script
+from .test_operating import FOLDER, TIMEOUT_S
 
-PAGE = (FOLDER / "recovery.md").read_text()
-WITH_HOMES, BY_HAND = (
-    "\n".join(re.findall(r"```sh\n(.*?)```", part, re.DOTALL))
-    for part in PAGE.split("## Without a home")
-)
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(TIMEOUT_S)]
 
 
-def test_homes_lose_their_quorum_and_then_all_machines(tmp_path: Path) -> None:
+def examples(page: str) -> list[str]:
+    return re.findall(r"```sh\n(.*?)```", (FOLDER / page).read_text(), re.DOTALL)
+
+
+def run(blocks: list[str], folder: Path) -> str:
     port = free_ports()
-    text = WITH_HOMES.replace(" --address ", f" --port {port} --address ")
+    text = "\n".join(blocks).replace(" --address ", f" --port {port} --address ")
     text = f"set -eu\ntrap 'kill $(jobs -p) || true; wait' EXIT\n{text}"
-    said = printed(text.replace(":2381", f":{port + 2}"), tmp_path, timeout_s=TIMEOUT_S)
-    assert "with the data of m1" in said
-    assert "with the data of backup" in said
-    assert said.count("/app/greeting\nhello\n") == 2
+    return printed(text.replace(":2381", f":{port + 2}"), folder, timeout_s=TIMEOUT_S)
+
+
+def test_homes_lose_their_quorum_prove_their_backup_and_lose_all_machines(tmp_path: Path) -> None:
+    said = run(examples("recovery.md"), tmp_path)
+    assert re.findall(r"with the data of (\S+)\. This", said) == ["m1", "backup", "saved.db"]
+    assert said.count("/app/greeting\nhello\n") == 3
+    assert not (tmp_path / "drill/backup.env").exists()
 
 
 @pytest.mark.long
-def test_a_cluster_that_is_set_up_by_hand_loses_its_quorum(tmp_path: Path) -> None:
-    set_up = script(["by-hand.md"])
-    metrics = re.findall(r"METRICS_URLS=http://\$address:(\d+)", set_up)[0]
-    said = printed(f"{set_up}\n{PORT.sub(metrics, BY_HAND)}", tmp_path, timeout_s=TIMEOUT_S)
-    assert "with the data of m1" in said
-    assert said.endswith("/app/greeting\nhello\n")
+def test_machines_are_added_repaired_moved_and_removed(tmp_path: Path) -> None:
+    blocks = [examples("production.md")[0], *examples("members.md"), *examples("replicas.md")]
+    assert run(blocks, tmp_path).count("Removed m4") == 2
+
+
+@pytest.mark.long
+def test_deleted_keys_come_back(tmp_path: Path) -> None:
+    said = run([examples("production.md")[0], *examples("backup.md")], tmp_path)
+    assert said.count("/app/greeting\nhello\n") == 2  # after undo and rollback
