@@ -386,8 +386,6 @@ class Host(Home):
         self.effect()
         self.data = Data(first, Disk(self.world), self.world.unix_ns, 0)
 
-    def agreement(self, name: str) -> None: ...
-
     def count_rejoin(self, cause: str) -> None: ...
 
     def rejoins_too_often(self) -> bool:

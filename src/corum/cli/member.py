@@ -142,6 +142,7 @@ def _become_etcd(
     from corum.cli import etcd
     from corum.daemon import faults, service_manager, tls
     from corum.membership.bootstrap import BootstrapError
+    from corum.repair.facts import Flags
     from corum.repair.waiting import prepare
     from corum.telemetry import logs
     from corum.wal import WalError
@@ -156,9 +157,8 @@ def _become_etcd(
         return etcd.main(flags)
     try:
         with service_manager.start_reported():
-            promotes = prepare(
-                config, connection, given, restore, repair_only=repair_only, connect=network
-            )
+            given_flags = Flags(config, given, restore, repair_only=repair_only)
+            promotes = prepare(given_flags, connection, network)
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
         logs.get("member-run").fatal("failed to start etcd", **faults.fields(error))
         return 1

@@ -36,18 +36,11 @@ if TYPE_CHECKING:
 )
 @key_file_option
 @time_option
-@click.option(
-    "--from",
-    "wanted",
-    metavar="COPY",
-    help="take this copy of the table, snapshot file or data directory",
-)
+@click.option("--from", "wanted", metavar="COPY", help="a row of the table, or the path of a copy")
 @click.option("--dry-run", is_flag=True, help="show the table and the plan, but recover nothing")
 @click.option("--yes", is_flag=True, help="do not ask")
 @click.option("--address", metavar="HOST", help="this machine's new address, or that of a new home")
-@click.option(
-    "--name", help="with --address: the member's name  [default: its old name, or its address]"
-)
+@click.option("--name", help="with --address: the member's name  [default: as before]")
 @click.option("--port", default=2379, show_default=True, help="with --address: the client port")
 @login_options
 def recover(flags: tuple[str, ...], **options: Any) -> None:
@@ -57,6 +50,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
     that it can reach, proposes the one that loses least, says what is lost, and asks. It refuses
     while the cluster has a quorum, or its backup is still being written. --time takes the backup
     as of that time. To undo a mistake in a cluster that runs, use `corum rollback` instead.
+    --from also takes a snapshot file, a salvaged file or a data directory.
 
     This machine becomes the first member of a cluster with a new id and higher revisions. The
     others join it when `corum member run` starts them. All set their old files aside. After an

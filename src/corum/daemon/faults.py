@@ -18,15 +18,14 @@ from pathlib import Path
 from typing import Final
 
 from corum import _transport
-from corum.backend import BackendCorrupt, BackendError, BackendFull
-from corum.backend.bbolt import BboltError
+from corum.backend import BackendError, BackendFull
 from corum.config import Config
-from corum.datadir import markers
+from corum.datadir import markers, stopped
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.membership.lineage import Replaced
 from corum.raft import LogDiverged, LogLost
 from corum.telemetry import logs
-from corum.wal import DataDir, SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMissing
+from corum.wal import DataDir, WalBehindBackend
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
 DAMAGED: Final = "stopped by damaged data"
@@ -65,7 +64,7 @@ RETURN: Final = (
     "directory"
 )
 DATA_LOST: Final = (AlreadyBootstrapped, LogLost)
-DAMAGE: Final = (WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError)
+DAMAGE: Final = stopped.DAMAGE
 _BY_ERRNO: Final = {
     errno.ENOSPC: FREE_SPACE,
     errno.EDQUOT: FREE_SPACE,

@@ -24,8 +24,8 @@ from corum.daemon import (
     descriptors,
     faults,
     forcing,
-    rivals,
     service_manager,
+    standing,
     start_checks,
     tls,
 )
@@ -117,7 +117,7 @@ class Daemon:
                 require_logins(settings, self._logger)
             self.runtime = runtime = Runtime(settings, self._logger, self._ready)
             self._settle_forcing(settings, runtime.node)
-            rivals.watch(runtime.node, settings, self._logger)
+            standing.watch_rivals(runtime.node, settings, self._logger)
             if not is_new:
                 self._compare_with_flags(runtime.node, runtime.backend)
         except ClusterFull as full:

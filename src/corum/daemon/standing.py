@@ -1,18 +1,24 @@
-"""Describes a running member's data. `corum recover` reads that on the peer port."""
+"""Describes a running member's data for `corum recover`, and compares it with the others'."""
 
 from __future__ import annotations
 
+import threading
+import time
 from typing import Final
 
 from corum.backend import schema
+from corum.daemon.blocking_http import ask_all
+from corum.daemon.settings import Settings
 from corum.datadir.markers import changed_ns, created_ns
 from corum.datadir.stopped import DECODED_MAX, count_writes, has_v2_keys
 from corum.membership.copies import IS_CORRUPT, Copy
-from corum.membership.lineage import Lineage
+from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, STANDING_PATH, Lineage
 from corum.server.core.space import CORRUPT
 from corum.server.node import Node
+from corum.telemetry.logger import Logger
 
 ASK_MS: Final = 2_000
+ROUND_S: Final = 10.0
 
 
 def of_node(node: Node, *, returns: bool) -> Copy:
@@ -44,3 +50,32 @@ def of_node(node: Node, *, returns: bool) -> Copy:
 
 def lineage_of(node: Node) -> Lineage:
     return Lineage.decode(node.context.backend.get(schema.META, schema.REPLACES))
+
+
+def watch_rivals(node: Node, settings: Settings, logger: Logger) -> None:
+    """Report a second cluster beside a recovered one, until all listed machines have joined.
+
+    A member dials only the members that it lists, so two recoveries of one cluster never meet in
+    Raft. Each may hold writes that the other lacks, so neither stops: an operator must choose.
+    """
+    if not lineage_of(node).replaced:
+        return
+    own, gauge = of_node(node, returns=False), node.context.ports.metrics.repairs.rivals
+    tls, listed = settings.peer_tls and settings.peer_tls.client(), settings.flags.members
+    urls = [url for name in listed.keys() - {own.name} for url in listed[name]]
+
+    def look() -> None:
+        rivals: dict[str, str] = {}
+        while urls:
+            time.sleep(ROUND_S)
+            reported, rivals = rivals, {}
+            for url, answer in ask_all([*urls], STANDING_PATH, ASK_MS, tls, settings.local_address):
+                if (found := Copy.decode(answer.body)) and found.cluster == own.cluster:
+                    urls.remove(url)
+                elif found and found.has_leader and own.is_related_to(found):
+                    rivals[f"{found.cluster:x}"] = found.name
+            for other in rivals.keys() - reported:
+                logger("error", SECOND_CLUSTER, other=other, member=rivals[other], remedy=KEEP_ONE)
+            gauge.set(len(rivals))
+
+    threading.Thread(target=look, name="rivals", daemon=True).start()

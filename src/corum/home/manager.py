@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
@@ -15,7 +16,7 @@ from corum.client.sockets import connect_error
 from corum.common import retry as waiting
 from corum.common.files import write_file
 from corum.common.retry import Blocked
-from corum.home import contents, layout
+from corum.home import certificates, contents, keys, layout
 from corum.home.layout import Home, Refused
 from corum.home.roster import (
     ADOPTED_ROLE,
@@ -63,6 +64,19 @@ def temporary_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
         for path, text in zip(paths, (ca, certificate, key), strict=True):
             write_file(path, [text.encode()])
         yield Tls(ca_file=paths[0], cert_file=paths[1], key_file=paths[2])
+
+
+@contextmanager
+def as_root(home: Home, life_s: float) -> Generator[Options]:
+    """Yield root's login, or the machine's own if it lacks the authority's key."""
+    roster, key = contents.own_roster(home), keys.new_key()
+    trust, secrets = roster.trust["clients"], contents.own_secrets(home, roster)
+    if secrets is None:
+        yield home.connection()
+        return
+    root = secrets.authority(trust.current).issue("root", keys.public_of(key), time.time() + life_s)
+    with temporary_login(certificates.anchors(trust.trusted), root, key) as tls:
+        yield home.connection().replace(tls=tls)
 
 
 class ClientMailbox:

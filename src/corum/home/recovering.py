@@ -10,15 +10,12 @@ from copy import deepcopy
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 from typing import Final
 
 from corum import Client, config
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.frames import key_file_content
-from corum.auth.store import ROOT
 from corum.client.errors import ClientError
-from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
 from corum.common.textfiles import pasted
 from corum.common.values import value
@@ -27,7 +24,7 @@ from corum.home.certificates import serial_of
 from corum.home.keys import sealing_key
 from corum.home.layout import Home, Refused, folder_for_keys, lines_of
 from corum.home.machine import ThisMachine
-from corum.home.manager import verified
+from corum.home.manager import as_root, verified
 from corum.home.roster import BACKUP, KEY, PORT, Place, Roster, Secrets
 from corum.home.service import Service
 from corum.home.stores import s3_variables
@@ -40,6 +37,7 @@ from corum.repair.sources import Backups, Content, Source
 from corum.repair.users import users_in
 
 ROOT_LOGIN_S: Final = 86_400
+"""A survivor without a quorum cannot learn the user of a new machine, but it knows root."""
 REBUILT_AHEAD: Final = 1_000
 """Generations to skip after a restore, because a surviving home may be ahead of the backup."""
 
@@ -68,7 +66,7 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
 
         def machine_at(asking: Home) -> Machine:
             flags = _settings(asking, home)
-            login = stack.enter_context(_as_root(asking))
+            login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
             network = Network(secured_settings(flags), login, given.endpoints)
             return stack.enter_context(closing(Machine(flags, network, given.backups, files)))
 
@@ -117,25 +115,10 @@ def _fetch_own(home: Home, source: Source, scratch: Path) -> Content:
     return content
 
 
-@contextmanager
-def _as_root(home: Home) -> Generator[Options]:
-    """A survivor without a quorum cannot learn the user of a new machine, but it knows root."""
-    roster, login = contents.own_roster(home), home.connection()
-    own = contents.own_machine(home, roster)
-    with NamedTemporaryFile("w", suffix=".crt") as file:
-        if login.tls and (secrets := contents.own_secrets(home, roster)):
-            authority = secrets.authority(roster.trust[contents.SIGNERS["login"]].current)
-            file.write(authority.issue(ROOT, own.keys["login"], time.time() + ROOT_LOGIN_S))
-            file.flush()
-            tls = Tls(ca_file=login.tls.ca_file, cert_file=file.name, key_file=login.tls.key_file)
-            login = login.replace(tls=tls)
-        yield login
-
-
 def _survivors_rosters(home: Home) -> list[bytes]:
     """Return the rosters in the data of the members that run, unverified."""
     found: list[bytes] = []
-    with _as_root(home) as login:
+    with as_root(home, ROOT_LOGIN_S) as login:
         for url in (machine.place.client_url for machine in contents.own_roster(home).machines):
             if not connect_error(url):
                 options = login.replace(endpoints=[url], timeout_s=STATUS_S)

@@ -17,14 +17,14 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
-from corum.home import admissions, certificates, contents, keys, layout
+from corum.home import admissions, contents, layout
 from corum.home.layout import Home, Refused
 from corum.home.manager import (
     ClientMailbox,
     Manager,
+    as_root,
     connection,
     remember,
-    temporary_login,
     verified,
 )
 from corum.home.roster import (
@@ -171,7 +171,7 @@ class Steward:
             try:
                 return self._keep(Manager(self._home, self._client(own)), roster, machine, now_s)
             except errors.AUTH_PERMISSION_DENIED:
-                return self._repair_login(own, roster, machine, now_s)
+                return self._repair_login(own, roster, machine)
             except ClientError:
                 self._follow(self._client(everyone), roster, machine)
                 raise
@@ -238,16 +238,12 @@ class Steward:
         if ClientMailbox(client).get(key) != generation:
             client.put(key, generation)
 
-    def _repair_login(self, own: Options, roster: Roster, machine: Machine, now_s: float) -> None:
+    def _repair_login(self, own: Options, roster: Roster, machine: Machine) -> None:
         """Make the machines' users again: a restore or an administrator has deleted this one."""
-        secrets = contents.own_secrets(self._home, roster) or Secrets()
-        trust, key = roster.trust["clients"], keys.new_key()
-        authority = secrets.authority(trust.current)
-        root = authority.issue("root", keys.public_of(key), now_s + REPAIR_LOGIN_S)
         _log.warn("this machine's login is refused; repairing it as root", user=machine.user)
         with (
-            temporary_login(certificates.anchors(trust.trusted), root, key) as tls,
-            Client.from_options(own.replace(tls=tls)) as client,
+            as_root(self._home, REPAIR_LOGIN_S) as root,
+            Client.from_options(own.replace(tls=root.tls)) as client,
         ):
             manager = Manager(self._home, client)
             stored = manager.get(KEY)

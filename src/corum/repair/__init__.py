@@ -6,5 +6,5 @@
 
 Any of the `sources` becomes a cluster through `rebuild`, with `replay`, `salvage` and `users`.
 `waiting` gives a start its real files (`local_data`) and sockets (`network`, `admin`, `beacon`),
-which the simulator replaces. `replacement` is `corum member replace`.
+which the simulator replaces, like `machine`. `replacement` is `corum member replace`.
 """

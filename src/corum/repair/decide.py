@@ -100,7 +100,7 @@ def _used_stranger(f: Facts) -> Member | None:
     if not _is_lone(f) or not _is_elsewhere(f) or flags.discards(f.disk.cluster):
         return None
     is_renamed = any(one.name not in ("", f.config.name) for one in f.disk.members)
-    is_refused = (is_renamed and not flags.repair_only) or (flags.restore and flags.others)
+    is_refused = (is_renamed and not flags.is_like_etcd) or (flags.restore and flags.others)
     return f.disk.members[0] if is_refused else None
 
 
@@ -181,7 +181,7 @@ TABLE: Final[tuple[Row, ...]] = (
     (_used_stranger, "refuse", "{f.config.data_dir} holds the keys of a cluster "
         "({f.disk.cluster:x}) whose only member is {0.name} at {0.peer_urls[0]}, but "
         "--initial-cluster describes another: correct the flags, or move that directory aside"),
-    (lambda f: f.is_forced and f.is_usable and not f.flags.repair_only and [*f.running_listed],
+    (lambda f: f.is_forced and f.is_usable and not f.flags.is_like_etcd and [*f.running_listed],
         "refuse", "--force-new-cluster would start a second cluster beside the member at {0[0]}: "
         "remove the flag, or stop that member"),
     (_is_unexpected, "note loss",

@@ -16,6 +16,7 @@ from corum.common.values import value
 from corum.config import Config
 from corum.daemon.joining import Running
 from corum.datadir import markers
+from corum.datadir.markers import Marker
 from corum.datadir.stopped import Verdict
 from corum.membership.copies import Copy
 from corum.membership.lineage import Successor
@@ -50,8 +51,8 @@ class Flags:
         *,
         repair_only: bool = False,
     ) -> None:
-        self.config, self.restore = config, restore
-        self.repair_only = repair_only and not restore
+        self.config, self.endpoints, self.restore = config, endpoints, restore
+        self.repair_only, self.is_like_etcd = repair_only, repair_only and not restore
         self.own_urls = {*config.initial_advertise_peer_urls, *config.members.get(config.name, ())}
         """The peer URLs, also as --initial-cluster spells them."""
         self.others = {name: urls for name, urls in config.members.items() if name != config.name}
@@ -59,7 +60,7 @@ class Flags:
         own = (*config.advertise_client_urls, *config.listen_client_urls)
         self.foreign_endpoints = set(map(_host_port, endpoints)) - set(map(_host_port, own))
         discovery = config.discovery or config.discovery_srv or config.discovery_endpoints
-        self.leaves_first_start = self.repair_only or bool(discovery and not restore)
+        self.leaves_first_start = bool(repair_only or discovery) and not restore
         self.is_listed = config.name in config.members and not discovery
         self.is_new = config.initial_cluster_state == "new"
         self.token = secrets.token_hex(16) if restore else config.initial_cluster_token
@@ -71,8 +72,8 @@ class Flags:
     def cluster_id(self, token: str) -> int:
         return cluster_id(member_id(urls, token) for urls in self.config.members.values())
 
-    def agreement(self, cluster: int) -> str:
-        return f"{markers.RESTORING if self.restore else markers.FOUNDING}{cluster:x}"
+    def agreement(self, cluster: int) -> Marker:
+        return Marker(f"{markers.RESTORING if self.restore else markers.FOUNDING}{cluster:x}")
 
     def discards(self, cluster: int) -> bool:
         return bool(self.restore and self.restore.store and cluster in self.restore.discarded)
@@ -119,7 +120,7 @@ class Facts:
         self._data, self._network = disk.data, network
         self.is_staged, self.noted = disk.data.is_staged(), disk.data.successor()
         self.has_files, self.has_listened = disk.data.has_files(), beacon.has_listened()
-        self.is_forced = self.config.force_new_cluster and not disk.data.is_force_spent()
+        self.is_forced = self.config.force_new_cluster and not disk.data.read(markers.FORCED)
         self.known = [
             member
             for member in disk.members
@@ -292,7 +293,7 @@ class Facts:
     @cached_property
     def may_found(self) -> bool:
         flags = self.flags
-        if self.noted or flags.objection or flags.repair_only or not flags.is_listed:
+        if self.noted or flags.objection or flags.leaves_first_start or not flags.is_listed:
             return False
         return not self.is_usable if flags.restore else flags.is_new and self.is_unused
 
@@ -305,16 +306,17 @@ class Facts:
         return self.waiting[flags.builder].cluster if flags.builder in self.waiting else 0
 
     def agreement(self, cluster: int) -> str:
-        return self._data.agreement(self.flags.agreement(cluster)) if self.may_found else ""
+        return self._data.read(self.flags.agreement(cluster)) if self.may_found else ""
 
     @cached_property
     def seat(self) -> tuple[int, int] | None:
         """The running cluster that this member has agreed to, and its unused id there."""
         clusters = {answer.cluster for answer in self.running.values()}
-        if len(clusters) != 1 or not self.agreement(cluster := clusters.pop()):
-            return None
-        ids = [member_id(self.config.members[self.config.name], self.flags.token)]
-        if self.flags.restore:
-            listed = self.own_entries([m for one in self.running.values() for m in one.members])
-            ids = [member.id for member in listed if not member.is_learner]
+        cluster = next(filter(self.agreement, clusters), 0)
+        if self.flags.restore:  # a member of the replaced cluster may run too
+            same = [m for a in self.running.values() if a.cluster == cluster for m in a.members]
+            ids = [member.id for member in self.own_entries(same) if not member.is_learner]
+        else:
+            is_only = clusters == {cluster} == {self.new_cluster}
+            ids = [member_id(self.config.members[self.config.name], self.flags.token)] * is_only
         return (cluster, ids[0]) if ids and not self.is_void(cluster, ids[0]) else None

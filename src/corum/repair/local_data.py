@@ -11,13 +11,10 @@ from pathlib import Path
 from typing import Final, Literal
 
 from corum.common.files import remove_file, sync_directory
-from corum.daemon import boot, forcing, storage
+from corum.daemon import boot, storage
 from corum.datadir import markers, stopped
 from corum.datadir.markers import Marker
-from corum.datadir.stopped import (
-    Stopped,
-    Verdict,
-)
+from corum.datadir.stopped import Stopped, Verdict
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
 from corum.membership.lineage import Successor
@@ -55,9 +52,8 @@ class LocalData:
             found = Verdict("damaged", str(error))
         if damage is not None:
             markers.DAMAGED.note(data, damage)
-            found = replace(
-                found if found.state == "good" else Verdict("damaged"), reason=str(damage)
-            )
+            found = found if found.state == "good" else Verdict("damaged")
+            found = replace(found, reason=str(damage))
         if found.reason:
             self._logger("warn", "the data is damaged", error=found.reason)
         elif found.state == "good":
@@ -107,39 +103,28 @@ class LocalData:
 
     def was_damaged(self) -> bool:
         """Whether files were given up here, which proves that a cluster has existed."""
-        is_replaced = markers.SUCCESSOR.path(self.dir).exists()
-        return is_replaced or any(self.dir.path.glob(markers.DAMAGED_FOLDERS))
-
-    def is_force_spent(self) -> bool:
-        return bool(markers.FORCED.read(self.dir))
-
-    def spend_force(self) -> None:
-        """Keep the --force-new-cluster in this member's settings from ever acting."""
-        forcing.note_start(self.dir, has_flag=True)
+        return bool(self.successor()) or any(self.dir.path.glob(markers.DAMAGED_FOLDERS))
 
     def rejoins_too_often(self) -> bool:
         return markers.is_too_often(markers.repairs(self.dir)["rejoin"].times_s)
 
     def count_rejoin(self, cause: str) -> None:
         """Record a rejoin. After a recovery it is no repair, and says nothing about the disk."""
-        if markers.SUCCESSOR.path(self.dir).exists():
+        if self.successor():
             markers.RETURNED.note(self.dir, "after a recovery")
         else:
             markers.record_repair(self.dir, "rejoin", cause)
 
-    def has_rejoined(self) -> bool:
-        return bool(markers.repairs(self.dir)["rejoin"].total or markers.RETURNED.read(self.dir))
+    def read(self, marker: Marker) -> str:
+        return marker.read(self.dir)
 
-    def agreement(self, name: str) -> str:
-        return Marker(name).read(self.dir)
-
-    def agree(self, name: str, terms: str) -> None:
-        Marker(name).write(self.dir, terms)
+    def write(self, marker: Marker, text: str = "") -> None:
+        marker.write(self.dir, text)
 
     def forget_agreements(self) -> None:
         """Call this before the member can vote. A restore goes on record."""
         data, cluster = self.dir, f"{self.cluster_id():x}"
-        is_restored = self.agreement(markers.RESTORING + cluster)
+        is_restored = self.read(Marker(markers.RESTORING + cluster))
         if is_restored and markers.repairs(data)["restore"].detail != cluster:
             markers.record_repair(data, "restore", cluster)
         for prefix in (markers.FOUNDING, markers.RESTORING):

@@ -29,7 +29,7 @@ from corum.repair.choice import Plan
 from corum.repair.local_data import LocalData
 from corum.repair.network import Network
 from corum.repair.rebuild import Built, rebuild
-from corum.repair.sources import Backups, Source, Unusable, read_directory, read_member, reading
+from corum.repair.sources import Backups, Source, read_directory, read_member, reading
 from corum.repair.survey import Refused, Survey, is_unrelated, silent_among
 from corum.repair.users import changes, users_in
 from corum.telemetry.logger import no_log
@@ -43,7 +43,7 @@ ROUNDS_MAX: Final = 3
 
 
 class Machine:
-    """A `recovery.Site`. Methods raise Refused, BackupError, OSError. Call `close`."""
+    """Methods raise Refused, BackupError, OSError. Call `close`."""
 
     def __init__(
         self,
@@ -108,12 +108,10 @@ class Machine:
         known = [one for one in known if self._own_url not in one.peer_urls]
         silent = silent_among(known, [local, *others.values()])
         given = tuple(source.copy for source in self._given)
-        moved = "initial-advertise-peer-urls" in self._config.given and any(
-            m.id == local.member and self._own_url not in m.peer_urls for m in local.members
-        )
-        self._last = Survey(
-            local, others, silent, backups, live, store_error, unrelated, given, moved
-        )
+        seen = Survey(local, others, silent, backups, live, store_error, unrelated, given)
+        old = any(m.id == local.member and self._own_url not in m.peer_urls for m in local.members)
+        is_named = "initial-advertise-peer-urls" in self._config.given
+        self._last = replace(seen, has_moved=old and is_named)
         return self._last
 
     def _ask_all(
@@ -166,13 +164,10 @@ class Machine:
         name, urls = self._config.name, self._config.initial_advertise_peer_urls
         first = self._first or static({name: urls}, secrets.token_hex(16), name, urls)
         new, folder = self._local.staged, self.data.path
-        try:
-            built = rebuild(self._source(source), new, first, plan, folder)
-        except Unusable as error:
-            raise Unusable(f"{error}. Nothing was changed") from error.__cause__
-        built = replace(built, warnings=(*built.warnings, *self._changed_users(source)))
+        built = rebuild(self._source(source), new, first, plan, folder)
+        warnings = (*built.warnings, *self._changed_users(source))
         give_to_owner(folder, new.path, new.wal, folder / V2_KEYS)
-        return built
+        return replace(built, warnings=warnings)
 
     def _source(self, copy: Copy) -> Source:
         for source in (*self._given, *self._saved):

@@ -1,5 +1,4 @@
-"""Asks the other members, on their peer and client URLs, on behalf of a member that has not
-started."""
+"""Asks the other members on behalf of one that has not started."""
 
 from __future__ import annotations
 
@@ -52,10 +51,8 @@ class Network(Admin):
     ) -> Iterator[tuple[str, Answer]]:
         verb, sources = "POST" if body else "GET", {url: self._source(url) for url in urls}
         for source in set(sources.values()):
-            group = [url for url in sources if sources[url] == source]
-            yield from ask_all(
-                group, path, timeout_ms, self._dial_tls, source, body=body, verb=verb
-            )
+            some = [url for url in sources if sources[url] == source]
+            yield from ask_all(some, path, timeout_ms, self._dial_tls, source, body=body, verb=verb)
 
     def _source(self, url: str) -> str | None:
         """Return the address to connect from, which the member compares with the certificate.

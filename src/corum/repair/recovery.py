@@ -17,8 +17,8 @@ from typing import Final, Protocol
 from corum.common import progress
 from corum.common.values import NS_PER_S
 from corum.membership.copies import Copy
-from corum.membership.lineage import Successor
 from corum.repair.choice import Plan, choose, require_no_quorum
+from corum.repair.machine import Machine
 from corum.repair.rebuild import Built
 from corum.repair.survey import Refused, Survey
 
@@ -30,36 +30,20 @@ WATCH_S: Final = 20
 """Within this time an idle agent writes a file, or a standby agent takes over."""
 
 
-class Site(Protocol):
-    """The machine that is recovered. `machine.Machine` documents the methods."""
-
-    def survey(self) -> Survey: ...
-    def now_ns(self) -> int: ...
-    def store_end_ns(self) -> int: ...
-    def wait_a_second(self) -> None: ...
-    def build(self, source: Copy, plan: Plan) -> Built: ...
-    def stop(self, member: Copy, successor: Successor) -> bool: ...
-    def commit(self, successor: Successor) -> None: ...
-    def is_staged(self) -> bool: ...
-    def install(self) -> object: ...
-
-
 class Operator(Protocol):
     def show(self, seen: Survey) -> None: ...
     def say(self, text: str) -> None: ...
     def agrees(self, seen: Survey, plan: Plan) -> bool: ...
-    def watching(self) -> AbstractContextManager[object]:
-        """Show the progress of the block."""
-        ...
+    def watching(self) -> AbstractContextManager[object]: ...
 
 
 def recover(
-    site: Site,
+    site: Machine,
     operator: Operator,
     wanted: str,
     *,
     is_dry_run: bool = False,
-    set_up: Callable[[], Site] | None = None,
+    set_up: Callable[[], Machine] | None = None,
 ) -> Copy | None:
     """Recover from the copy named `wanted`, or from the best. Raises Refused.
 
@@ -96,7 +80,7 @@ def recover(
     return seen.local
 
 
-def _require_idle_store(site: Site) -> None:
+def _require_idle_store(site: Machine) -> None:
     """Raise Refused if the end of the backup advances, which needs a quorum."""
     settled_ns = 0
     for second in range(1, WATCH_S + 1):
@@ -112,7 +96,7 @@ def _require_idle_store(site: Site) -> None:
             )
 
 
-def carry_out(site: Site, seen: Survey, plan: Plan) -> Built:
+def carry_out(site: Machine, seen: Survey, plan: Plan) -> Built:
     """Take the three steps for a plan that was made from `seen`. Raises Refused."""
     built = site.build(plan.source, plan)
     if plan.fallback and built.had < plan.fallback.revision:

@@ -6,7 +6,6 @@ Each step is repeated until the member list shows its result, so lost answers do
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import shlex
 import socket
@@ -17,6 +16,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+import msgspec
+
 from corum import errors
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.results import Member
@@ -24,7 +25,7 @@ from corum.common.addresses import parse
 from corum.common.retry import Blocked, retry
 from corum.common.values import value
 from corum.config.urls import is_ip
-from corum.repair.admin import POLL_S, Admin, View, label
+from corum.repair.admin import Admin, View, label
 
 SETTLE_S: Final = 30.0
 """How long to retry a change. Members refuse changes until all have been connected for 5 s."""
@@ -43,6 +44,12 @@ class Step:
     timeout_s: float = SETTLE_S
 
 
+class Record(msgspec.Struct):
+    old: int
+    name: str
+    old_urls: list[str]
+
+
 class Replacement:
     """A validated plan for replacing one member."""
 
@@ -58,16 +65,16 @@ class Replacement:
         self._old_text = old
         self._view = view = admin.view()
         self._record = _record_path(view.cluster_id, old, urls)
-        recorded_id, recorded_name, recorded_urls = _read_record(self._record)
+        record = _read_record(self._record)
         new = view.at(urls)
         named = [m for m in view.members if old in (m.name, f"{m.member_id:x}")]
         old_ids = {member.member_id for member in named if member != new}
         # The record is kept after the replacement, and a later member may reuse the old name.
-        is_resumed = (recorded_id in old_ids and new is not None) if old_ids else recorded_id != 0
-        self._old_id = recorded_id if is_resumed else self._identify(named, new, name)
+        is_resumed = (record.old in old_ids and new is not None) if old_ids else record.old != 0
+        self._old_id = record.old if is_resumed else self._identify(named, new, name)
         listed = view.by_id(self._old_id)
-        self._old_urls = list(listed.peer_urls) if listed else recorded_urls
-        self._name = name or (new and new.name) or recorded_name or f"{old}-new"
+        self._old_urls = list(listed.peer_urls) if listed else record.old_urls
+        self._name = name or (new and new.name) or record.name or f"{old}-new"
         self._check_new(view, new)
         self._steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
 
@@ -80,19 +87,16 @@ class Replacement:
         """Take the remaining steps, and report each. Raises Blocked, ClientError."""
         with suppress(OSError):  # without the record, a rerun stops and prints instructions
             self._record.parent.mkdir(parents=True, exist_ok=True)
-            record = {"old": self._old_id, "name": self._name, "old_urls": self._old_urls}
-            self._record.write_text(json.dumps(record))
+            record = Record(self._old_id, self._name, self._old_urls)
+            self._record.write_bytes(msgspec.json.encode(record))
         view = self._view
         for step in self._steps:
             new = view.at(self._urls)
             if new is not None and new.is_learner and not view.serves(new):
                 report(start_command(view.members, new, self._name))
+            take = partial(self._take, step)
             view = retry(
-                partial(self._take, step),
-                step.timeout_s,
-                on=TEMPORARY,
-                report=lambda why: report(f"waiting: {why}"),
-                pause_s=POLL_S,
+                take, step.timeout_s, on=TEMPORARY, report=lambda why: report(f"waiting: {why}")
             )
             report(step.result)
         if (rejoined := view.at(self._old_urls)) is not None:
@@ -268,10 +272,7 @@ def _record_path(cluster_id: int, old: str, urls: Sequence[str]) -> Path:
     return Path(home, "corum", f"replace-{digest[:16]}.json")
 
 
-def _read_record(path: Path) -> tuple[int, str, list[str]]:
-    """Return the old member's id (0 without a record), the new name and the old peer URLs."""
-    try:
-        record = json.loads(path.read_text())
-        return int(record["old"]), str(record["name"]), list(record["old_urls"])
-    except (OSError, ValueError, KeyError, TypeError):
-        return 0, "", []
+def _read_record(path: Path) -> Record:
+    with suppress(OSError, msgspec.DecodeError):
+        return msgspec.json.decode(path.read_bytes(), type=Record)
+    return Record(0, "", [])

@@ -43,10 +43,10 @@ class Restoring:
         self._backups = Backups(request.store, request.key_file, request.time_ns)
         self._earlier = int(markers.repairs(data.dir)["restore"].detail or "0", 16)
         if old := markers.OLD_RESTORING.read(data.dir):
-            data.agree(flags.agreement(flags.cluster_id(json.loads(old)["token"])), "")
+            data.write(flags.agreement(flags.cluster_id(json.loads(old)["token"])))
 
     def _has_agreed(self, cluster: int) -> bool:
-        return bool(self._data.agreement(self._flags.agreement(cluster)))
+        return bool(self._data.read(self._flags.agreement(cluster)))
 
     def decline(self, disk: Disk | None) -> None:
         """Log why nothing is restored: the disk has good data, or else a cluster has a quorum."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from corum.common.retry import Blocked
 from corum.common.values import ClusterId, MemberId
-from corum.daemon import faults, host_names
+from corum.daemon import faults, forcing, host_names
 from corum.membership.bootstrap import BootstrapError, FirstList, static
 from corum.repair import join
 from corum.repair.beacon import Beacon, Waiting
@@ -98,7 +98,7 @@ class Start:
             case "agree":
                 self._first_list()
                 terms = restoring.check(self._disk.copy) if restoring else ""
-                data.agree(self._flags.agreement(facts.new_cluster), terms)
+                data.write(self._flags.agreement(facts.new_cluster), terms)
             case "rebuild":
                 assert restoring
                 restoring.rebuild(facts, self._first_list(), self._network)
@@ -133,5 +133,5 @@ class Start:
         if self._loss or data.was_damaged():
             data.count_rejoin(self._loss or LOST)
         if config.force_new_cluster:
-            data.spend_force()
+            forcing.note_start(data.dir, has_flag=True)
         data.create(FirstList(ClusterId(view.cluster_id), MemberId(added), ()))

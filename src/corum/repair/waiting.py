@@ -11,14 +11,13 @@ from typing import Final
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common.retry import Blocked, retry
-from corum.config import Config
 from corum.daemon.settings import Settings, data_dir_of
 from corum.datadir import markers
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
 from corum.repair.admin import NO_PLACE, POLL_S
 from corum.repair.beacon import Beacon
-from corum.repair.facts import Flags, Request
+from corum.repair.facts import Flags
 from corum.repair.local_data import LocalData
 from corum.repair.network import Network, secured_settings
 from corum.repair.start import Start
@@ -32,34 +31,24 @@ Connect = Callable[[Settings, Options, Sequence[str]], Network]
 _log = logs.get("member-run")
 
 
-def prepare(
-    config: Config,
-    connection: Options,
-    given: Sequence[str],
-    restore: Request | None,
-    *,
-    repair_only: bool,
-    connect: Connect | None = None,
-) -> bool:
+def prepare(flags: Flags, login: Options, connect: Connect | None = None) -> bool:
     """Block until etcd can start, and return whether it should have itself promoted.
 
-    `connection` says how to log in, and `given` has the client endpoints that the user named.
     Raises BootstrapError, TlsError, BackendError, WalError, OSError, ValueError.
     """
-    directory = data_dir_of(config)
+    config, directory = flags.config, data_dir_of(flags.config)
     if config.proxy != "off" or directory.contents() in (Contents.PROXY, Contents.BOTH):
-        if repair_only:
+        if flags.repair_only:
             return False
         raise BootstrapError("a proxy is not a member: start it with etcd")
-    if config.discovery and restore is None and directory.contents() is not Contents.MEMBER:
+    if config.discovery and not flags.restore and directory.contents() is not Contents.MEMBER:
         return False  # create nothing: discovery may turn it into a proxy
     settings = secured_settings(config)
-    network = (connect or Network)(settings, connection, given)
+    network = (connect or Network)(settings, login, flags.endpoints)
     directory.create()
     directory.lock()
     data = LocalData(directory, _log, sync=settings.sync)
     with closing(Beacon(settings)) as beacon:
-        flags = Flags(config, given, restore, repair_only=repair_only)
         attempt = partial(_attempt, Start(flags, data, network, beacon, _log))
         retry(attempt, on=(Blocked, ClientError), report=_report, pause_s=POLL_S)
     data.forget_agreements()
@@ -69,7 +58,8 @@ def prepare(
     if config.read_replica or markers.REPLICA.read(directory):
         return False
     # A learner that an operator has added is left for the operator to promote.
-    return not repair_only or data.has_rejoined()
+    has_rejoined = markers.repairs(directory)["rejoin"].total or markers.RETURNED.read(directory)
+    return not flags.repair_only or bool(has_rejoined)
 
 
 def _attempt(start: Start) -> None:

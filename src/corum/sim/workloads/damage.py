@@ -150,7 +150,7 @@ class MemberRun:
     def _nothing(self, *_: object) -> None:
         """These runs have no founding and no recovery."""
 
-    agreement = successor = is_staged = standings = announce = has_listened = _nothing
+    read = successor = is_staged = standings = announce = has_listened = _nothing
 
     def callers(self, *, recent: bool) -> list[str]:
         return []
