@@ -57,7 +57,7 @@ def move(machines: Machines, source: Path, keys: int) -> None:
         machines.settle(name)
         reached(f"{name} votes")
     with machines.client("m3") as client:
-        assert client.count("", prefix=True) > keys
+        assert client.range("", prefix=True, limit=1).count > keys
         print(f"corum's database: {client.status().db_size / 1e9:.2f} GB")
 
 

@@ -31,10 +31,14 @@ fi
 if [ -d .build/conda/conda-meta ]; then action=install; else action=create; fi
 micromamba "$action" -q -y -p "$PWD/.build/conda" -c conda-forge "${conda[@]}"
 
-# Installing the package would also start a Prometheus server.
-if [ ! -x .build/bin/promtool ]; then
-  mkdir -p .build/bin && cd .build/bin
-  apt-get update -qq && apt-get download -qq prometheus
-  dpkg --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool
-  rm prometheus_*.deb
-fi
+# Installing these packages would also start their servers.
+unpack() { # PACKAGE PROGRAM NAME
+  [ ! -x "$3" ] || return 0
+  apt-get update -qq && apt-get download -qq "$1"
+  dpkg --fsys-tarfile "$1"_*.deb | tar -xO "./usr/bin/$2" > "$3"
+  chmod +x "$3"
+  rm "$1"_*.deb
+}
+mkdir -p .build/bin && cd .build/bin
+unpack prometheus promtool promtool
+unpack etcd-server etcd debians-etcd

@@ -19,7 +19,7 @@ from support.clusters import Cluster
 from support.homes import refused, run
 from support.scripts import printed
 from support.servers import Program, Server
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.compat]
 
@@ -192,3 +192,85 @@ def test_the_printed_way_back_keeps_the_writes_made_on_corum(
         printed("\n".join(["set -e", *report["way_back"]]), tmp_path)
         member.program = go_program
         assert moving.get(member.start(), "k") == "v"
+
+
+def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
+    cluster: Cluster, debians: Program, our_program: Program, tmp_path: Path
+) -> None:
+    """It crashes on an entry that it does not know, and again at each start."""
+
+    def root(member: Server) -> corum.Client:
+        return corum.Client(member.endpoint, user="root", password="word", timeout_s=WAIT_S)
+
+    def swap(member: Server) -> list[str]:
+        way_back = until(lambda: ask(member.pid, "--user=root:word")["way_back"])
+        member.stop()
+        member.program = our_program
+        member.start()
+        return way_back
+
+    def all_serve(value: str) -> None:
+        for member in cluster.members.values():
+            with root(member) as client:
+                until(partial(client.put, member.name, value), tolerating=(ClientError,))
+                assert client.get_text("a") == value
+
+    if not debians.version().startswith("3.4"):
+        pytest.skip("this Debian has a newer etcd")
+    a, b, c = (cluster.add(debians, name, "--bcrypt-cost=4") for name in "abc")
+    a.environment = {"ETCD_SNAPSHOT_COUNT": "20", "ETCD_SNAPSHOT_CATCHUP_ENTRIES": "5"}
+    c.environment = {"ETCD_EMULATE_VERSION": "3.4"}
+    cluster.start(list(cluster.members))
+    until(lambda: b'cluster":"3.4' in a.http("GET", "/version")[1])
+    swap(a)
+    moving.lead(cluster, a)
+    with corum.Client(b.endpoint, timeout_s=WAIT_S) as client:
+        client.auth.add_user("root", "word")
+        client.auth.grant_role("root", "root")
+        client.auth.enable()
+    with root(a) as client:
+        for call, text in (
+            (client.auth.is_enabled, "etcd 3.4"),
+            (partial(client.auth.add_user, "app", "word"), "etcd 3.4"),
+            (partial(client.auth.change_password, "root", "other"), "etcd 3.4"),
+            (partial(client.downgrade, "enable", "3.3"), "invalid downgrade"),
+        ):
+            with pytest.raises(ClientError, match=text):
+                call()
+        client.auth.add_user("certified", None)
+        c.stop()
+        until(lambda: client.put("k", "v") and a.log().count("saved snapshot") > 3)
+    c.start()
+    all_serve("mixed")
+    swap(b)
+    way_back = swap(c)
+    with root(a) as client:
+        until(lambda: client.auth.is_enabled(), tolerating=(ClientError,))
+    all_serve("corum")
+    c.stop()
+    printed("\n".join(["set -e", *way_back]), tmp_path)
+    c.program = debians
+    c.start()
+    all_serve("back")
+
+
+def test_changes_of_members_after_the_last_write_of_etcd_3_4_count(
+    cluster: Cluster, debians: Program, our_program: Program
+) -> None:
+    """They are in its database, but beyond its consistent index."""
+    first = cluster.add(debians, "a", "--strict-reconfig-check=false")
+    cluster.start(["a"])
+    assert moving.put(first, "k", "v")
+    second = moving.add(cluster, debians, "b")
+    moving.add(cluster, debians, "c")
+    moving.remove(cluster, "c")
+    first.stop()
+    second.stop()
+    first.program = our_program
+    first.spawn()
+    until(lambda: "became pre-candidate" in first.log())
+    assert not first.healthy()  # it is one of two voters
+    second.start()
+    until(lambda: moving.put(first, "k", "both"))
+    assert moving.get(second, "k") == "both"
+    assert {member["name"] for member in moving.members(first)} == {"a", "b"}

@@ -117,8 +117,8 @@ def test_keys_leases_and_users_are_kept_and_the_source_is_unchanged(
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["directory", "snapshot"])
-@pytest.mark.parametrize("writer", ["newest", "our_program"])
-def test_so_they_are_from_the_newest_etcd_and_from_corum(
+@pytest.mark.parametrize("writer", ["debians", "newest", "our_program"])
+def test_so_they_are_from_other_versions_and_from_corum(
     machines: Machines, go_tools: Path, request: pytest.FixtureRequest, writer: str, kind: str
 ) -> None:
     old = write_old(request.getfixturevalue(writer), machines.folder / "old", go_tools / "etcdctl")

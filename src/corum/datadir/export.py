@@ -84,10 +84,19 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
         for entry in entries:
             replayed.follow(entry)
     replayed.agree(rows)
-    found: Any = json.loads(rows[schema.META][schema.CONF_STATE])
-    conf_state = ConfState(tuple(found["voters"]), tuple(found.get("learners", ())))
     term = entries[-1].term if entries else known.term
-    return Snapshot(index, term, conf_state, v2store.capture(replayed.store).encode())
+    return Snapshot(index, term, _conf_state(rows), v2store.capture(replayed.store).encode())
+
+
+def _conf_state(rows: Rows) -> ConfState:
+    """A database that comes from Go etcd 3.4 has only the member list."""
+    if stored := rows[schema.META].get(schema.CONF_STATE):
+        found: Any = json.loads(stored)
+        return ConfState(tuple(found["voters"]), tuple(found.get("learners", ())))
+    members = [Member.from_json(row) for row in rows[schema.MEMBERS].values()]
+    voters = sorted(member.id for member in members if not member.is_learner)
+    learners = sorted(member.id for member in members if member.is_learner)
+    return ConfState(tuple(voters), tuple(learners))
 
 
 class V2Replay:

@@ -49,6 +49,9 @@ def check_versions(cluster: Cluster) -> Iterator[Finding]:
         if status.version and f"{numbers[0]}.{numbers[1]}" not in versions.EMULATED:
             known = f"{min(versions.EMULATED)} to {max(versions.EMULATED)}"
             yield finding("critical", "version", fact, f"Corum replaces etcd {known}.")
+        if numbers[:2] == (3, 4) and len(cluster.members) > 1:
+            meaning = "While the cluster is mixed, set passwords through a Go member."
+            yield finding("note", "version", fact, meaning)
         if (3, 5, 0) <= numbers <= (3, 5, 2):
             meaning = "Killed under load, it may lose an acknowledged write. Stop it with SIGTERM."
             yield finding("warning", "version", fact, meaning)

@@ -67,7 +67,7 @@ def find(named: str | None) -> Setup:
 
 def _of_process(pid: str) -> Setup:
     folder = PROCESSES / pid
-    if not folder.exists() or (folder / "comm").read_bytes() != b"etcd\n":
+    if not folder.exists() or b"etcd" not in (folder / "comm").read_bytes():
         raise Refused(f"no etcd has the process id {pid}")
     words, pairs = (
         os.fsdecode((folder / name).read_bytes()).rstrip("\0").split("\0")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from corum import errors
@@ -11,10 +13,13 @@ from corum.common.values import NS_PER_S
 from corum.common.versions import INVALID, major_minor, without_patch
 from corum.membership.bootstrap import FIRST_TERM
 from corum.pb import membershippb, rpc
+from corum.server.cluster.cluster_info import VERSION_PATH
 from corum.server.core import operations as op
+from corum.server.core.compatibility import is_before_3_5
 from corum.server.core.context import NodeContext
-from corum.server.core.proposals import Answer, Proposals
+from corum.server.core.proposals import Answer, Proposals, nobody_waits
 from corum.server.core.tasks import Task
+from corum.v2store import MEMBERS_PREFIX, Request
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
@@ -98,8 +103,24 @@ class Versions:
         settled = members.version == self.config.cluster_version and not members.downgrade_target
         return state.is_leader and (len(members) > 1 or not settled)
 
+    def _may_have_old_go(self) -> bool:
+        """Whether a member may run Go etcd 3.4, now or after going back to it."""
+        members = self._members
+        if len(members) == 1:
+            return False
+        known = self._network.peers.go_versions()
+        if any(map(is_before_3_5, known)):
+            return True
+        return is_before_3_5(members.version) and all(major_minor(go) < (3, 6) for go in known)
+
     def _publish(self) -> None:
         config = self.config
+        if self._may_have_old_go():
+            path = f"{MEMBERS_PREFIX}/{self._members.local:x}/attributes"
+            body = {"name": config.name, "clientURLs": list(config.client_urls)}
+            put = Request("PUT", path, json.dumps(body, separators=(",", ":")))
+            self._add_v2(put, self._on_publish_result)
+            return
         request = membershippb.ClusterMemberAttrSetRequest(
             member_ID=self._members.local,
             member_attributes=membershippb.Attributes(
@@ -126,8 +147,15 @@ class Versions:
             )
 
     def _set_version(self, version: str) -> None:
+        if major_minor(version) < (3, 5) and self._may_have_old_go():
+            self._add_v2(Request("PUT", VERSION_PATH, version), nobody_waits)
+            return
         request = membershippb.ClusterVersionSetRequest(ver=version)
         self._proposals.add_own(op.CLUSTER_VERSION_SET, request.SerializeToString(), request)
+
+    def _add_v2(self, request: Request, answer: Answer) -> None:
+        with suppress(errors.TOO_MANY_REQUESTS):  # the next step repeats it
+            self._proposals.add_v2(request, None, answer)
 
     # ---- downgrade
 
@@ -155,6 +183,9 @@ class Versions:
         )
 
     def _set_downgrade(self, target: str | None, answer: Answer) -> None:
+        if any(map(is_before_3_5, self._network.peers.go_versions())):
+            answer(None, errors.NOT_CAPABLE())
+            return
         change = membershippb.DowngradeInfoSetRequest(enabled=target is not None, ver=target or "")
         self._proposals.add_own(op.DOWNGRADE_INFO_SET, change.SerializeToString(), change, answer)
 
@@ -169,7 +200,7 @@ class Versions:
         if version is None:
             raise errors.CLUSTER_VERSION_UNAVAILABLE()
         major, minor = major_minor(version)
-        if target != f"{major}.{minor - 1}":
+        if target != f"{major}.{minor - 1}" or self._may_have_old_go():
             raise errors.INVALID_DOWNGRADE_TARGET_VERSION()
         if members.downgrade_target is not None:
             raise errors.DOWNGRADE_IN_PROCESS()

@@ -23,6 +23,7 @@ from corum.raft import (
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.leader_queries import LeaderQueries
 from corum.server.cluster.v2_members import V2Members
+from corum.server.core.compatibility import is_before_3_5
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Call
@@ -59,6 +60,8 @@ class Reconfiguration:
         self._network = context.ports
         self._on_members_changed = context.ports.members_changed
         self._on_removed = context.ports.removed
+        self._list_may_be_ahead = is_before_3_5(self._members.version)
+        """Go etcd 3.4 stores a change of members without advancing the consistent index."""
         self.strict = context.config.strict_reconfig
         """Whether to refuse changes that could cost the quorum (--strict-reconfig-check)."""
         self.promotions_total = 0
@@ -209,8 +212,7 @@ class Reconfiguration:
                 self._check_replayed(change)
                 writes: Writes = []
             else:
-                self._check(self._members, change)
-                writes = self._change(change)
+                writes = self._checked_change(change)
         except errors.EtcdError as refused:
             error, writes, target = refused, [], 0
             if isinstance(refused, errors.TOO_MANY_LEARNERS):
@@ -225,6 +227,18 @@ class Reconfiguration:
             self._notify(change.type, change.node_id)
         if waiter is not None and waiter.answer is not None:
             waiter.answer(waiter.call, error)
+
+    def _checked_change(self, change: raftpb.ConfChange) -> Writes:
+        """Apply a change to the member list, unless that has it already. Raises EtcdError."""
+        if self._list_may_be_ahead:
+            self._check_replayed(change)
+        try:
+            self._check(self._members, change)
+        except errors.EtcdError:
+            if self._list_may_be_ahead:
+                return []
+            raise
+        return self._change(change)
 
     def _notify(self, kind: int, member: int) -> None:
         """Log an applied change and run the callbacks."""

@@ -11,6 +11,9 @@ level 0. Level 1 applies these entries as Go etcd does, and level 0 may not:
 Level 2 sorts a role's permissions as Go etcd does, and lower levels sort them stably. Grants are
 too common to refuse during an upgrade, so each entry says which sort applies: see `StableGrant`.
 
+Go etcd 3.4 crashes on the requests that 3.5 has added, and takes a password's hash for an empty
+password. Those requests are refused beside it, and `Versions` writes its own in the v2 form.
+
 Any change to the result of applying an entry needs a new level.
 """
 
@@ -23,6 +26,7 @@ from typing import Final, cast
 from google.protobuf.message import DecodeError
 
 from corum import errors
+from corum.common.versions import major_minor
 from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
 from corum.pb.codec.entries import has_header_first, request_head
@@ -39,6 +43,12 @@ NAME_BYTES_MAX: Final = 32_768
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _SHALLOW_BYTES_MAX: Final = 190
 """A message of up to this size cannot reach protobuf's nesting limit of 100."""
+_NEW_IN_3_5: Final = (op.AUTH_STATUS, op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD)
+
+
+def is_before_3_5(version: str | None) -> bool:
+    """3.0 does not count: a cluster has that version until its members have reported theirs."""
+    return (3, 0) < major_minor(version or "") < (3, 5)
 
 
 class Compatibility:
@@ -48,6 +58,7 @@ class Compatibility:
         self._members = members
         self._levels: dict[int, int] = {}
         self._runs_go: dict[int, bool] = {}
+        self._runs_old_go: dict[int, bool] = {}
 
     def member_runs(self, member: int, headers: Mapping[str, str]) -> None:
         """Record a member's level from its peer headers. The header names must be in lower case."""
@@ -55,11 +66,15 @@ class Compatibility:
         level = int(announced[:9]) if announced.isdecimal() else 0
         self._runs_go[member] = "x-corum-version" not in headers
         self._levels[member] = LEVEL if self._runs_go[member] else level
+        is_old = is_before_3_5(headers.get("x-server-version"))
+        self._runs_old_go[member] = self._runs_go[member] and is_old
 
     def check(self, operation: int, message: bytes, request: Request) -> None:
         """Raise an EtcdError unless every member would apply this request in the same way."""
         if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
             raise errors.INVALID_AUTH_MGMT()
+        if operation in _NEW_IN_3_5:
+            self._check_old_go(operation, request)
         for member, listed in self._members.by_id.items():
             # A learner that is down must not stop the voters. Read replicas have at least level 2.
             unreported = LEVEL if listed.is_learner else 0
@@ -67,6 +82,18 @@ class Compatibility:
                 if feature := _needs_level_1(operation, message, request):
                     raise self._refusal(member, feature)
                 return
+
+    def _check_old_go(self, operation: int, request: Request) -> None:
+        if isinstance(request, rpc.AuthUserAddRequest) and request.options.no_password:
+            return
+        unreported = is_before_3_5(self._members.version)
+        for member in self._members.by_id:
+            if member != self._members.local and self._runs_old_go.get(member, unreported):
+                cause = f"member {member:x} may run Go's etcd 3.4"
+                if operation == op.AUTH_STATUS:  # the code with which that version answers
+                    raise errors.EtcdError(errors.UNIMPLEMENTED, f"no AuthStatus: {cause}")
+                text = f"etcdserver: cannot accept a password: {cause}; set it through that member"
+                raise errors.EtcdError(errors.FAILED_PRECONDITION, text)
 
     def grant(self, request: rpc.AuthRoleGrantPermissionRequest) -> Request:
         """Return the request to propose: a `StableGrant` if some member may lack Go's sort.

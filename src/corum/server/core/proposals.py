@@ -16,7 +16,7 @@ from typing import Final, TypeAlias, cast
 from corum import errors
 from corum.common.values import MIB
 from corum.pb import raftpb, rpc
-from corum.pb.codec.entries import entry_data, request_head
+from corum.pb.codec.entries import entry_data, id_field, request_head
 from corum.raft import Entry, EntryType, Message
 from corum.server.core.compatibility import Compatibility, begins_with_header
 from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT, TXN, V2_REQUEST
@@ -24,6 +24,8 @@ from corum.server.core.outbox import Call
 from corum.server.core.request_ids import RequestIds
 from corum.server.core.requests import Request
 from corum.server.core.state import TurnClock
+from corum.server.core.v2_entries import encode as encode_v2
+from corum.v2store import Request as V2Request
 
 APPLY_GAP_MAX: Final = 5_000
 """Proposals are refused beyond this many committed but unapplied entries, as in etcd."""
@@ -183,6 +185,13 @@ class Proposals:
         request_id = self.add_own(op, message, request)
         self.for_leader.append(self.queued[-1])
         return request_id
+
+    def add_v2(self, request: V2Request, call: Call, answer: Answer) -> None:
+        """Queue a v2 request that every member can apply. Raises TOO_MANY_REQUESTS."""
+        request_id, header = self.ids.next()
+        data = encode_v2(request, id_field(header))
+        waiter = self.wait(request_id, call, V2_REQUEST, request, answer)
+        self.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
 
     def add_entry(
         self,

@@ -11,16 +11,13 @@ from typing import Final
 
 from corum import errors, v2store
 from corum.common.values import NS_PER_MS
-from corum.pb.codec.entries import id_field
 from corum.pb.codec.v2_entries import METHODS
-from corum.raft import Entry, EntryType, MemoryStorage
+from corum.raft import MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.core import requests
 from corum.server.core.context import NodeContext
-from corum.server.core.operations import V2_REQUEST
 from corum.server.core.outbox import Call
 from corum.server.core.proposals import Answer, Proposals, nobody_waits
-from corum.server.core.v2_entries import encode
 from corum.server.v2.guard import Guard
 from corum.v2store import Event, Request, V2Error
 
@@ -47,7 +44,7 @@ class V2:
         self._info = info
         self._clock = context.ports
         self._next_sync_ns = 0
-        self.guard = Guard(context, storage, store, self.queue)
+        self.guard = Guard(context, storage, store, proposals.add_v2)
         self.permissions_changed = True
         """Set by writes below `AUTH_PREFIX`; the reader resets it."""
         self.recover(storage.snapshot().data)
@@ -67,15 +64,7 @@ class V2:
         requests.
         """
         if self.guard.open or not self.guard.keeps(request, call, answer):
-            self.queue(request, call, answer)
-
-    def queue(self, request: Request, call: Call, answer: Answer) -> None:
-        """Propose a request that every member can apply."""
-        proposals = self._proposals
-        request_id, header = proposals.ids.next()
-        data = encode(request, id_field(header))
-        waiter = proposals.wait(request_id, call, V2_REQUEST, request, answer)
-        proposals.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
+            self._proposals.add_v2(request, call, answer)
 
     def apply(self, request: Request) -> Event | V2Error | errors.EtcdError | bytes:
         """Apply a committed v2 request. etcd 3.5 also sends member attributes and versions this
