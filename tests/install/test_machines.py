@@ -194,5 +194,5 @@ def test_init_shows_why_the_service_fails_and_can_be_repeated(machines: Machines
     machines.control("up", 1)
     machines.install(1)
     machines.run(1, f"mkdir {folder}; (echo [Service]; echo ReadOnlyPaths=/var) > {folder}/a.conf")
-    assert "Read-only file system" in machines.run(1, INIT, fails=True)
+    assert "read-only file system" in machines.run(1, INIT, fails=True)
     machines.run(1, f"rm -r {folder}; systemctl daemon-reload; {INIT}; corum access list")
