@@ -42,3 +42,4 @@ unpack() { # PACKAGE PROGRAM NAME
 mkdir -p .build/bin && cd .build/bin
 unpack prometheus promtool promtool
 unpack etcd-server etcd debians-etcd
+unpack etcd-client etcdctl debians-etcdctl

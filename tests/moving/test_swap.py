@@ -19,6 +19,7 @@ from support.clusters import Cluster
 from support.homes import refused, run
 from support.scripts import printed
 from support.servers import Program, Server
+from support.tools import need
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.compat]
@@ -217,7 +218,7 @@ def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
 
     if not debians.version().startswith("3.4"):
         pytest.skip("this Debian has a newer etcd")
-    a, b, c = (cluster.add(debians, name, "--bcrypt-cost=4") for name in "abc")
+    a, b, c = (cluster.add(debians, name, "--bcrypt-cost=4", "--enable-v2") for name in "abc")
     a.environment = {"ETCD_SNAPSHOT_COUNT": "20", "ETCD_SNAPSHOT_CATCHUP_ENTRIES": "5"}
     c.environment = {"ETCD_EMULATE_VERSION": "3.4"}
     cluster.start(list(cluster.members))
@@ -274,3 +275,22 @@ def test_changes_of_members_after_the_last_write_of_etcd_3_4_count(
     until(lambda: moving.put(first, "k", "both"))
     assert moving.get(second, "k") == "both"
     assert {member["name"] for member in moving.members(first)} == {"a", "b"}
+
+
+def test_a_cluster_that_etcd_3_4_has_restored_keeps_only_its_own_members(
+    cluster: Cluster, debians: Program, our_program: Program, tmp_path: Path
+) -> None:
+    old, new = (cluster.add(debians, name) for name in ("old", "new"))
+    assert moving.put(old.start(), "k", "v")
+    flags = [flag for flag in new.argv() if flag.startswith(("--name", "--data", "--initial"))]
+    for words in (["save"], ["restore", *flags]):
+        done = servers.etcdctl(need("debians-etcdctl"), old, "snapshot", *words, "db", cwd=tmp_path)
+        assert not done.returncode, done.stderr
+    new.start().stop()
+    new.program, new.environment = our_program, {"ETCD_EMULATE_VERSION": "3.4"}
+    assert [member["name"] for member in moving.members(new.start())] == ["new"]
+    way_back = ask(new.pid)["way_back"]
+    new.stop()
+    printed("\n".join(["set -e", *way_back]), tmp_path)
+    new.program = debians
+    assert moving.get(new.start(), "k") == "v"

@@ -12,22 +12,26 @@ from collections.abc import Mapping, Sequence
 
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.backend.bbolt import commit
 from corum.backend.saved import index_in
 from corum.common.files import PART
 from corum.common.values import ClusterId, MemberId, value
+from corum.common.versions import major_minor
 from corum.daemon import received_databases
 from corum.datadir import markers
 from corum.datadir.force_new_cluster import make_sole_member
 from corum.datadir.stopped import has_lost_entries
 from corum.membership import bootstrap
-from corum.membership.members import Member, Members
+from corum.membership.members import VERSION_KEY, Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.pb.codec.log import decode_metadata, encode_metadata
 from corum.raft import (
+    EntryType,
     HardState,
     LogLost,
     MemoryStorage,
     Snapshot,
+    decode,
 )
 from corum.wal import (
     SEGMENT_BYTES,
@@ -131,6 +135,8 @@ def restart(
         # an older release wrote another index layout, or a crash interrupted the rebuild
         if needs_index(backend):
             rebuild_index(backend)
+        if snapshot is not None and wal.replay is not None:
+            _drop_stale_members(backend, snapshot, wal.replay)
         if force_new_cluster:
             applied = received_databases.consistent_index(backend)
             assert wal.replay is not None
@@ -143,6 +149,24 @@ def restart(
     except BaseException:
         wal.close()
         raise
+
+
+def _drop_stale_members(backend: Backend, snapshot: Snapshot, log: Replay) -> None:
+    """Delete the members that neither the snapshot nor the log has.
+
+    A restore by Go etcd 3.4 leaves the old cluster's in the database. Go reads them from 3.6 on.
+    """
+    version = (backend.get(schema.CLUSTER, VERSION_KEY) or b"").decode(errors="replace")
+    applied = received_databases.consistent_index(backend)
+    if major_minor(version) >= (3, 6) or applied > snapshot.index + len(log.entries):
+        return
+    known = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
+    known |= {decode(entry).node_id for entry in log.entries if entry.type == EntryType.CONF_CHANGE}
+    stale = [member for member in _members(backend) if member.id not in known]
+    if stale and decode_metadata(log.metadata)[0] in known:
+        for member in stale:
+            backend.delete(schema.MEMBERS, b"%x" % member.id)
+        commit(backend, applied, schema.from_u64(backend.get(schema.META, schema.TERM)))
 
 
 def _members(backend: Backend) -> list[Member]:

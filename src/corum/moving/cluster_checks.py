@@ -10,7 +10,7 @@ from corum import Client, errors
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding
 from corum.client import methods
-from corum.client.errors import ClientError
+from corum.client.errors import ClientError, Unimplemented
 from corum.client.options import Options
 from corum.common import versions
 from corum.common.plain_text import printable
@@ -123,9 +123,10 @@ def check_users(cluster: Cluster, options: Options, config: Config) -> Iterator[
 
 
 def _asks_for_logins(client: Client) -> bool:
-    if versions.major_minor(client.status().version) < (3, 5):  # it has no call for this
+    try:
+        return client.auth.is_enabled()
+    except Unimplemented:  # etcd 3.4
         return "root" in client.auth.users()
-    return client.auth.is_enabled()
 
 
 def _roles(client: Client) -> Iterator[Finding]:
