@@ -78,12 +78,18 @@ class Http:
     Methods return any status. They raise ClientError if there is no answer or the login fails.
     """
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, *, idle_max: int = 0) -> None:
+        """With `idle_max`, that many connections to each endpoint stay open until `close`."""
         self._options = options
         self._token = options.token
         self._failover = Failover(self.url(endpoint) for endpoint in options.endpoints)
-        self._connections = Connections(options.tls, connect_timeout_s=options.dial_timeout_s)
+        self._connections = Connections(
+            options.tls, idle_max=idle_max, connect_timeout_s=options.dial_timeout_s
+        )
         self._must_choose = len(options.endpoints) > 1
+
+    def close(self) -> None:
+        self._connections.close()
 
     @property
     def endpoint(self) -> str:

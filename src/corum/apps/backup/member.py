@@ -27,7 +27,7 @@ COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"
 
 _SNAPSHOT_SILENCE_MAX_S: Final = 300
-_ASK_AGAIN_S: Final = 600
+_ASK_AGAIN_S: Final = 60
 """How long a member that has not served /corum/users is treated as Go's etcd."""
 _DECODED_BYTES_MAX: Final = MIB
 
@@ -76,10 +76,11 @@ class Member:
             endpoints=endpoint, keepalive_s=KEEPALIVE_MIN_S, recv_max_bytes=message_bytes_max
         )
         self.session = Session(self.options)
-        self._http, self._ask_at_s = Http(self.options), 0.0
+        self._http, self._ask_at_s = Http(self.options, idle_max=1), 0.0
 
     def close(self) -> None:
         self.session.close()
+        self._http.close()
 
     def position(self) -> Position:
         before = self.session.call(methods.STATUS, rpc.StatusRequest())
@@ -128,6 +129,8 @@ class Member:
                 answer = self._http.request("GET", f"/corum/users{query}")
                 is_temporary = answer.status == 503
                 return None if is_temporary else served_users(answer.json())
+            self._http.close()  # a new one reads the certificates again, as after a rotation
+            self._http = Http(self.options, idle_max=1)
             self._ask_at_s = time.monotonic() + _ASK_AGAIN_S
         return None
 
