@@ -56,7 +56,7 @@ def move(machines: Machines, source: Path, keys: int) -> None:
         machines.start(name)
         machines.settle(name)
         reached(f"{name} votes")
-    with machines.client("m3") as client:
+    with machines.program(machines.folder / "app", through="m3") as client:
         assert client.range("", prefix=True, limit=1).count > keys
         print(f"corum's database: {client.status().db_size / 1e9:.2f} GB")
 
