@@ -193,26 +193,47 @@ def exit_on_signal(number: int, frame: object) -> None:
 @pytest.mark.parametrize(
     "handler", [signal.default_int_handler, exit_on_signal, partial(lambda *_: sys.exit(1))]
 )
-def test_a_stop_by_a_signal_never_fails_a_task(
+def test_stops_by_a_signal_use_no_attempt_unless_they_never_end(
     client: Client, name: str, session: Session, handler: Any
 ) -> None:
+    """A task that hangs may have a watchdog stop each of its workers."""
     tasks = Tasks(client, name, attempts=1, backoff_s=0)
     tasks.submit("", "a")
     before = signal.signal(signal.SIGUSR1, handler)
     try:
-        for _ in range(8):
+        for _ in range(21):
+            assert tasks.status("a") == "waiting"
             with pytest.raises((SystemExit, KeyboardInterrupt)), tasks.take(session, WAIT_S):
                 signal.raise_signal(signal.SIGUSR1)
     finally:
         signal.signal(signal.SIGUSR1, before)
-    assert tasks.take(session, WAIT_S).attempt == 1
+    assert tasks.status("a") == "failed"
+
+
+def test_a_suspect_that_runs_for_long_lets_the_next_begin(
+    client: Client, name: str, session: Session, patch_io: pytest.MonkeyPatch
+) -> None:
+    """It may be waiting for that one's result."""
+    tasks = Tasks(client, name, attempts=2)
+    with Session(client) as dying:
+        for task_id in ("parent", "child"):
+            tasks.submit("", task_id)
+            tasks.take(dying, 0)
+        client.revoke(dying.lease_id)
+    with tasks.take(session, 0):
+        assert drain(tasks, session) == []
+        child = beside(tasks.take, session, WAIT_S)
+        patch_io.setattr("corum.recipes._sync.task_claims.QUARANTINE_S", 0)
+        assert child.result(WAIT_S).task_id == "child"
 
 
 def test_closing_a_session_gives_its_tasks_back(
     client: Client, name: str, session: Session
 ) -> None:
-    tasks = Tasks(client, name, attempts=1)
+    tasks = Tasks(client, name, attempts=1, backoff_s=0)
     tasks.submit("", "a")
+    for _ in range(6):  # these must not make the stop use an attempt
+        tasks.take(session, 0).give_back()
     with Session(client) as stopping:
         task = tasks.take(stopping, 0)
     with pytest.raises(NotHeld):

@@ -64,6 +64,7 @@ else:  # `typing` has defaults from Python 3.13 on
 
 FINISH_S = 20  # how long `finish` tries other members, since giving up repeats the work
 INTERRUPTIONS_MAX = 5  # further ones use attempts, because the task itself may cause them
+STOPS_MAX = 20  # the same for stop signals, which a watchdog sends if a task hangs
 INTERRUPTIONS_UNPAUSED = 2
 WAIT_MAX_S = 100 * 365 * 86_400
 
@@ -334,15 +335,22 @@ class AsyncTasks(Generic[C, R]):
             ended = entry._replace(attempts=attempts, is_open=False)
             await self._postpone(claim, ended, self._pause_s(attempts))
 
-    async def _interrupt(self, claim: AsyncClaim, cause: BaseException | str | None) -> None:
-        """End a run that has neither failed nor finished. Without a `cause`, it never fails."""
+    async def _interrupt(
+        self, claim: AsyncClaim, cause: BaseException | str | None, limit: int = INTERRUPTIONS_MAX
+    ) -> None:
+        """End a run that has neither failed nor finished.
+
+        Without a `cause` it never fails, and counts only until the pauses begin, so that a later
+        stop of a worker stays free.
+        """
         if not claim.fence:
             return
         entry, count = claim.entry, claim.entry.interruptions + 1
-        if cause is not None and count > INTERRUPTIONS_MAX:
+        if cause is not None and count > limit:
             await self._fail(claim, cause, entry.attempts + 1, is_final=False)
             return
-        claim.entry = entry._replace(interruptions=min(count, INTERRUPTIONS_MAX))
+        if cause is not None or count <= INTERRUPTIONS_UNPAUSED:
+            claim.entry = entry._replace(interruptions=count)
         if count <= INTERRUPTIONS_UNPAUSED:
             await claim.leave()
         else:
@@ -396,8 +404,8 @@ class AsyncTask(Generic[C, R]):
 
     async def __aexit__(self, _kind: object = None, error: object = None, *_: object) -> None:
         cause = error if isinstance(error, BaseException) else "the block ended without finish()"
-        if isinstance(error, BaseException) and is_stop_signal(error):
-            await self.give_back()
+        if self._claim and isinstance(error, BaseException) and is_stop_signal(error):
+            await self._tasks._interrupt(self._claim, error, STOPS_MAX)
         elif isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
             await self.fail(error)
         elif self._claim:

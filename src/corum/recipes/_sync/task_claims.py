@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 from itertools import count
-from time import time_ns
+from time import monotonic, time_ns
 from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from corum.client._sync.runtime import graced
 from corum.client._sync.tenure import retrying
@@ -49,9 +49,10 @@ if TYPE_CHECKING:
     from corum.recipes._sync.task_index import TaskIndex
 
 CANDIDATES_MAX = 24  # each is a nested transaction, which uses 4 of etcd's 128 operations
+QUARANTINE_S = 600  # a suspect may run for ever, or wait for the result of another
 _in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
-_quarantine: WeakSet[Claim] = WeakSet()
-"""The claim on the one suspect task that this process may run (`Entry.is_suspect`)."""
+_quarantine: WeakKeyDictionary[Claim, float] = WeakKeyDictionary()
+"""This process's claims on suspect tasks (`Entry.is_suspect`), and when each began."""
 _quarantine_guard = Guard()
 
 
@@ -88,18 +89,21 @@ class Claim:
     @property
     def is_quarantine_taken(self) -> bool:
         with _quarantine_guard:
-            return any(not claim._tenure.is_over for claim in list(_quarantine))
+            return any(
+                monotonic() - began_s < QUARANTINE_S and not claim._tenure.is_over
+                for claim, began_s in list(_quarantine.items())
+            )
 
     def enter_quarantine(self) -> bool:
         with _quarantine_guard:
             if not self.is_quarantine_taken:
-                _quarantine.add(self)
+                _quarantine[self] = monotonic()
             return self in _quarantine
 
     def leave_quarantine(self) -> None:
         if self in _quarantine:
             with _quarantine_guard:
-                _quarantine.discard(self)
+                _quarantine.pop(self, None)
             self._index.glances_until_s = 0  # the next suspect may wait in a held page
 
     def announce(self, deadline: Deadline) -> None:

@@ -65,6 +65,7 @@ else:  # `typing` has defaults from Python 3.13 on
 
 FINISH_S = 20  # how long `finish` tries other members, since giving up repeats the work
 INTERRUPTIONS_MAX = 5  # further ones use attempts, because the task itself may cause them
+STOPS_MAX = 20  # the same for stop signals, which a watchdog sends if a task hangs
 INTERRUPTIONS_UNPAUSED = 2
 WAIT_MAX_S = 100 * 365 * 86_400
 
@@ -331,15 +332,22 @@ class Tasks(Generic[C, R]):
             ended = entry._replace(attempts=attempts, is_open=False)
             self._postpone(claim, ended, self._pause_s(attempts))
 
-    def _interrupt(self, claim: Claim, cause: BaseException | str | None) -> None:
-        """End a run that has neither failed nor finished. Without a `cause`, it never fails."""
+    def _interrupt(
+        self, claim: Claim, cause: BaseException | str | None, limit: int = INTERRUPTIONS_MAX
+    ) -> None:
+        """End a run that has neither failed nor finished.
+
+        Without a `cause` it never fails, and counts only until the pauses begin, so that a later
+        stop of a worker stays free.
+        """
         if not claim.fence:
             return
         entry, count = claim.entry, claim.entry.interruptions + 1
-        if cause is not None and count > INTERRUPTIONS_MAX:
+        if cause is not None and count > limit:
             self._fail(claim, cause, entry.attempts + 1, is_final=False)
             return
-        claim.entry = entry._replace(interruptions=min(count, INTERRUPTIONS_MAX))
+        if cause is not None or count <= INTERRUPTIONS_UNPAUSED:
+            claim.entry = entry._replace(interruptions=count)
         if count <= INTERRUPTIONS_UNPAUSED:
             claim.leave()
         else:
@@ -391,8 +399,8 @@ class Task(Generic[C, R]):
 
     def __exit__(self, _kind: object = None, error: object = None, *_: object) -> None:
         cause = error if isinstance(error, BaseException) else "the block ended without finish()"
-        if isinstance(error, BaseException) and is_stop_signal(error):
-            self.give_back()
+        if self._claim and isinstance(error, BaseException) and is_stop_signal(error):
+            self._tasks._interrupt(self._claim, error, STOPS_MAX)
         elif isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
             self.fail(error)
         elif self._claim:
