@@ -1,6 +1,8 @@
 """Reads, watches and locks leave a silent member together. Writes and slow reads stay."""
 
 import asyncio
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 
@@ -84,7 +86,7 @@ def test_the_asyncio_client_moves_too(cluster: LocalCluster, follower: str) -> N
 
 
 class Busy:
-    """A member whose reads wait for `go`. Its health checks do too if `stalls`."""
+    """A member whose reads and events wait for `go`. Its health checks do too if `stalls`."""
 
     def __init__(self, go: threading.Event, *, stalls: bool) -> None:
         self.reads = 0
@@ -93,6 +95,7 @@ class Busy:
         self._read: grpc.ServicerContext | None = None
         self.methods = {
             "KV/Range": grpc.unary_unary_rpc_method_handler(self._range),
+            "Watch/Watch": grpc.stream_stream_rpc_method_handler(self._watch),
             "grpc.health.v1.Health/Check": grpc.unary_unary_rpc_method_handler(self._check),
         }
 
@@ -100,6 +103,14 @@ class Busy:
         self.reads, self._read = self.reads + 1, context
         until(lambda: self._go.is_set() or not context.is_active())
         return rpc.RangeResponse(count=7).SerializeToString()
+
+    def _watch(self, requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+        request = next(requests)
+        yield rpc.WatchResponse(created=True).SerializeToString()
+        self._range(request, context)
+        response = rpc.WatchResponse()
+        response.events.add(kv={"key": b"k", "mod_revision": 7})
+        yield response.SerializeToString()
 
     def _check(self, _: bytes, context: grpc.ServicerContext) -> bytes:
         if self._read and self._read.is_active():
@@ -128,6 +139,35 @@ def test_a_large_read_finishes(patch_io: pytest.MonkeyPatch, stalls: bool) -> No
             assert (first.reads, second.reads) == (1, 0)
         go.set()
         assert read.result(WAIT_S).count == 7
+
+
+def test_a_large_watch_response_arrives(patch_io: pytest.MonkeyPatch) -> None:
+    """On a slow link the checks queue behind it, at each member in turn."""
+    for name, time_s in (("ROUND_S", 0.02), ("QUIET_S", 0.02), ("ANSWER_S", 0.2)):
+        patch_io.setattr(health, name, time_s)
+    go = threading.Event()
+    first, second = Busy(go, stalls=True), Busy(go, stalls=True)
+    with (
+        serving(first.methods) as one,
+        serving(second.methods) as two,
+        Client([one, two], dial_timeout_s=WAIT_S, **PATIENT) as client,
+    ):
+        events = beside(client.watch("k").receive)
+        until(lambda: max(first.checks_s + second.checks_s, default=0) > 0.5)
+        go.set()
+        assert events.result(WAIT_S)[0].key == b"k"
+
+
+@pytest.mark.process
+def test_a_client_closes_after_its_event_loop(cluster: LocalCluster) -> None:
+    program = """
+import asyncio, sys, corum
+loop, client = asyncio.new_event_loop(), corum.AsyncClient(sys.argv[1:], timeout_s=60)
+loop.run_until_complete(client.get("k"))
+loop.close()
+asyncio.run(client.aclose())
+"""
+    subprocess.run([sys.executable, "-c", program, *cluster.endpoints], check=True)
 
 
 def test_a_quiet_watch_would_resume_at_a_recent_revision() -> None:

@@ -4,6 +4,9 @@ A late answer proves nothing, because a large read takes its time. So a member t
 while it is needed gets gRPC's health check. It is silent if it fails that check, still sends
 nothing, and another member passes it. The session then moves everything to that member.
 
+A large answer can delay the check, too, and would do so again at the next member. So each move
+doubles the time for checks, until none has been slow for a while.
+
 The check is an ordinary call: etcd closes a connection that sends HTTP/2 pings this often.
 """
 
@@ -22,7 +25,8 @@ if TYPE_CHECKING:
 ROUND_S = 0.5  # a member that owes an answer is checked after a round without any
 QUIET_S = 2.0  # a member that only has open streams is checked after this time
 ANSWER_S = 1.5  # the time for a check, or a third of the client's timeout if that is less
-DOUBLINGS_MAX = 4
+DOUBLINGS_MAX = 8
+CALM_S = 10.0  # without a slow check, the doublings end after this time
 IDLE_ROUNDS_MAX = 20  # then the background job ends, until the next call
 
 
@@ -34,8 +38,8 @@ class Health:
 
     def __init__(self, session: Session) -> None:
         self._session = ref(session)
-        self.calls: dict[object, tuple[int, int]] = {}
-        """For each unanswered call, its endpoint and how many silent members it has left.
+        self.calls: dict[object, int] = {}
+        """The endpoint of each unanswered call.
 
         A verdict removes the member's calls, so a write that keeps waiting causes no more checks.
         """
@@ -44,6 +48,8 @@ class Health:
         self.doubted: set[int] = set()
         """The endpoints at which a call, a renewal or a watch has failed or is overdue."""
         self._heard_s: dict[int, float] = {}
+        self._doublings = 0
+        self._calm_at_s = 0.0
         self._running: dict[None, object] = {}
         self._job: tuple[Background, Mailbox[None]] | None = None
 
@@ -61,8 +67,11 @@ class Health:
         """End the job. Close the session's connections first, which ends a check."""
         if self._job is not None:
             job, stop = self._job
-            stop.put(None)
-            await job.aclose()
+            try:
+                stop.put(None)
+                await job.aclose()
+            except RuntimeError:  # the client's event loop has ended
+                return
 
     def _claim(self) -> bool:
         token = object()
@@ -92,7 +101,7 @@ class Health:
             return {}
         quiet_s = QUIET_S if session.options.keepalive_s else float("inf")
         limits_s = {stream.index: quiet_s for stream in session.streams()}
-        return limits_s | {index: ROUND_S for index, _ in self.calls.copy().values()}
+        return limits_s | dict.fromkeys(self.calls.copy().values(), ROUND_S)
 
     async def _round(self) -> bool:
         """Judge the endpoints that are due. Returns whether any is in use."""
@@ -119,15 +128,20 @@ class Health:
 
     async def _judge(self, session: Session, index: int) -> None:
         answer_s = min(ANSWER_S, max((session.options.timeout_s or float("inf")) / 3, ROUND_S))
-        # A read that stalls each member in turn must finish somewhere.
-        moves = max((left for at, left in self.calls.copy().values() if at == index), default=0)
-        if await session.answers(index, answer_s * 2 ** min(moves, DOUBLINGS_MAX)):
+        began_s = monotonic()
+        if began_s > self._calm_at_s:
+            self._doublings = 0
+        has_passed = await session.answers(index, answer_s * 2**self._doublings)
+        if was_slow := monotonic() - began_s >= answer_s / 2:
+            self._calm_at_s = monotonic() + CALM_S
+        if has_passed:
             return
         for other in session.others(index):
             if await session.answers(other, answer_s):
                 if not self._has_sent(session, index):
-                    for call, (at, _) in self.calls.copy().items():
+                    for call, at in self.calls.copy().items():
                         if at == index:
                             self.calls.pop(call, None)
+                    self._doublings = min(self._doublings + was_slow, DOUBLINGS_MAX)
                     session.move(index, other)
                 return

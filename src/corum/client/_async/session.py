@@ -203,16 +203,15 @@ class Session:
         request: bytes,
         metadata: Metadata,
         timeout_s: float | None,
-        moves: int = 0,
     ) -> bytes:
-        """Make one attempt. `moves` counts the silent members that it has left. Raises RpcError."""
+        """Make one attempt. Raises RpcError."""
         if len(self._endpoints) == 1:
             channel = self._channel(index)
             return await self._network.unary(channel, method.path, request, metadata, timeout_s)
         channel = self._channel(index, for_reads=method.repeatable)
         health, call = self._health, object()
         try:
-            health.calls[call] = index, moves
+            health.calls[call] = index
             health.start()
             answer = await self._network.unary(channel, method.path, request, metadata, timeout_s)
         except RpcError as error:
@@ -234,11 +233,10 @@ class Session:
         """Retry until success or a final error. `failed` describes a failed first attempt."""
         await self._login(end_ns)
         renewable = self.options.user is not None
-        causes, moves = Causes(), 0
+        causes = Causes()
         while True:
             if failed is not None:
                 index, used, error = failed
-                moves += error.text == SILENT
                 if self._recover(index, error, causes, method.repeatable, renewable):
                     renewable = False
                     self.expire(used[0][1] if used else None)
@@ -246,7 +244,7 @@ class Session:
             index = await self._endpoint(end_ns, causes)
             metadata = self._metadata
             try:
-                answer = await self._unary(index, method, request, metadata, _left_s(end_ns), moves)
+                answer = await self._unary(index, method, request, metadata, _left_s(end_ns))
             except RpcError as error:
                 failed = index, metadata, error
             else:

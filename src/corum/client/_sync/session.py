@@ -202,16 +202,15 @@ class Session:
         request: bytes,
         metadata: Metadata,
         timeout_s: float | None,
-        moves: int = 0,
     ) -> bytes:
-        """Make one attempt. `moves` counts the silent members that it has left. Raises RpcError."""
+        """Make one attempt. Raises RpcError."""
         if len(self._endpoints) == 1:
             channel = self._channel(index)
             return self._network.unary(channel, method.path, request, metadata, timeout_s)
         channel = self._channel(index, for_reads=method.repeatable)
         health, call = self._health, object()
         try:
-            health.calls[call] = index, moves
+            health.calls[call] = index
             health.start()
             answer = self._network.unary(channel, method.path, request, metadata, timeout_s)
         except RpcError as error:
@@ -233,11 +232,10 @@ class Session:
         """Retry until success or a final error. `failed` describes a failed first attempt."""
         self._login(end_ns)
         renewable = self.options.user is not None
-        causes, moves = Causes(), 0
+        causes = Causes()
         while True:
             if failed is not None:
                 index, used, error = failed
-                moves += error.text == SILENT
                 if self._recover(index, error, causes, method.repeatable, renewable):
                     renewable = False
                     self.expire(used[0][1] if used else None)
@@ -245,7 +243,7 @@ class Session:
             index = self._endpoint(end_ns, causes)
             metadata = self._metadata
             try:
-                answer = self._unary(index, method, request, metadata, _left_s(end_ns), moves)
+                answer = self._unary(index, method, request, metadata, _left_s(end_ns))
             except RpcError as error:
                 failed = index, metadata, error
             else:
