@@ -84,6 +84,7 @@ def test_a_weekday_or_a_date_without_a_year_is_the_last_one(text: str, meant: st
         "2026-07-04 09.45", "2026-07-04 09,45", "2026-07-04 09-12", "2026-07-04 09:45.30",
         "2026-07-04+02:00", "2026-07-04 09:45:30:10", "Monday 2026-07-04 09:45", "month 09:45",
         "13:00 AM", "14:30-15:00", "Jul 09:451", "1,5h ago", "1 30m ago", "-5m ago", "3M ago",
+        "2M 1w ago",
     ],
 )  # fmt: skip
 def test_an_unclear_time_is_refused(text: str) -> None:

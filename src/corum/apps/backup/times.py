@@ -37,7 +37,7 @@ _DATES: Final = ("%Y-%m-%d", "%b %d %Y", "%d %b %Y", "%B %d %Y", "%d %B %Y")
 
 def parse_period(text: str) -> int:
     """Parse a Go duration, "7d" or "1 hour 30 minutes" into nanoseconds. Raises ValueError."""
-    if re.fullmatch(r"\s*[\d.]+\s*M\s*", text):
+    if re.search(r"\d\s*M(?![A-Za-z])", text) and not re.search(r"(?i)\d\s*[hs]", text):
         raise ValueError("M may mean minutes or months: write m, or a number of days")
     text = re.sub(r"\ban? ", "1 ", " ".join(text.lower().removeprefix("+").split()))
     if not text or _AMOUNT.sub("", text):
