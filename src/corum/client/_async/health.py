@@ -20,7 +20,20 @@ from corum.client.errors import ClientError
 from corum.common.hints import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from corum.client._async.session import Session
+    from typing import Protocol
+
+    from corum.client._async.runtime import Stream
+    from corum.client.options import Options
+
+    class Session(Protocol):
+        options: Options
+        is_closed: bool
+
+        def streams(self) -> list[Stream]: ...
+        def others(self, index: int) -> list[int]: ...
+        async def answers(self, index: int, timeout_s: float) -> bool: ...
+        def move(self, silent: int, other: int) -> None: ...
+
 
 ROUND_S = 0.5  # a member that owes an answer is checked after a round without any
 QUIET_S = 2.0  # a member that only has open streams is checked after this time
