@@ -49,7 +49,7 @@ def test_the_chart_installs_and_its_pods_meet_the_restricted_standard(api: ApiSe
         words = ("--no-hooks", "--reuse-values", "corum", CHART, f"--set={value}")
         done = helm("upgrade", *words, kubeconfig=api.kubeconfig)
         assert complaint in done.stderr if complaint else not done.returncode, done.stderr
-    with corum.Client(api.store.endpoint) as client:
+    with corum.Client(api.store) as client:
         assert client.get("/registry/statefulsets/store/corum") is not None
         assert client.get("/registry/statefulsets/store/corum-read") is not None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import itertools
 import json
 import shutil
 import ssl
@@ -22,12 +23,14 @@ from support.waiting import WAIT_S, beside, until
 TOKEN = "token-of-this-test"
 NAMESPACE = "/api/v1/namespaces/store"
 PODS = f"{NAMESPACE}/pods"
+MAPS = f"{NAMESPACE}/configmaps"
 MEMBERS = "/apis/apps/v1/namespaces/store/statefulsets/corum"
 POLL_S = 0.2
 
 
 class ApiServer:
-    def __init__(self, folder: Path, store: servers.Server) -> None:
+    def __init__(self, folder: Path, store: str) -> None:
+        """`store` has the members' URLs, with commas between them."""
         self.store, self.port = store, servers.free_port()
         authority = Authority(folder, "ca")
         cert, key = authority.issue("api", "api")
@@ -48,7 +51,7 @@ class ApiServer:
         self.kubeconfig = folder / "kubeconfig"
         self.kubeconfig.write_text(json.dumps(config))
         self.argv = [
-            need("kube-apiserver"), f"--etcd-servers={store.client_url}",
+            need("kube-apiserver"), f"--etcd-servers={store}",
             "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
             f"--secure-port={self.port}", "--endpoint-reconciler-type=none",
             f"--tls-cert-file={cert}", f"--tls-private-key-file={key}", f"--cert-dir={folder}",
@@ -101,17 +104,59 @@ def started(argv: list[object], log: Path, **environment: str) -> Iterator[subpr
 
 
 @contextlib.contextmanager
+def ready(api: ApiServer) -> Iterator[ApiServer]:
+    log = api.kubeconfig.with_name("api.log")
+    with started(api.argv, log) as process:
+        until(
+            lambda: process.poll() is not None or api.call("/readyz")[0] == 200,
+            timeout_s=4 * WAIT_S,
+            every_s=POLL_S,
+        )
+        assert process.poll() is None, log.read_text()[-3_000:]
+        yield api
+
+
+@contextlib.contextmanager
 def api_server(folder: Path, program: servers.Program) -> Iterator[ApiServer]:
-    with servers.running(program, folder / "store") as store:
-        api, log = ApiServer(folder, store), folder / "api.log"
-        with started(api.argv, log) as process:
-            until(
-                lambda: process.poll() is not None or api.call("/readyz")[0] == 200,
-                timeout_s=4 * WAIT_S,
-                every_s=POLL_S,
-            )
-            assert process.poll() is None, log.read_text()[-3_000:]
-            yield api
+    with (
+        servers.running(program, folder / "store") as store,
+        ready(ApiServer(folder, store.client_url)) as api,
+    ):
+        yield api
+
+
+@contextlib.contextmanager
+def writing(api: ApiServer) -> Iterator[dict[str, str]]:
+    """Create objects all the time, and yield the versions of those that were acknowledged."""
+    written: dict[str, str] = {}
+    stop = threading.Event()
+
+    def write() -> None:
+        for number in itertools.takewhile(lambda _: not stop.wait(0.2), range(10_000)):
+            status, text = api.call(f"{MAPS}?timeout=5s", {"metadata": {"name": f"n{number}"}})
+            if status == 201:
+                written[f"n{number}"] = json.loads(text)["metadata"]["resourceVersion"]
+
+    writer = beside(write)
+    try:
+        yield written
+    finally:
+        stop.set()
+        writer.result(2 * WAIT_S)
+
+
+def await_writes(written: dict[str, str]) -> None:
+    count = len(written)
+    until(lambda: len(written) > count + 2, timeout_s=4 * WAIT_S)
+
+
+def await_listed(api: ApiServer, written: dict[str, str]) -> None:
+    def has_all(query: str) -> bool:
+        found = [item["metadata"] for item in api.read(MAPS + query)["items"]]
+        return set(written.items()) <= {(data["name"], data["resourceVersion"]) for data in found}
+
+    for query in ("", "?resourceVersion=0"):  # the second list comes from the watch cache
+        until(lambda query=query: has_all(query), tolerating=(AssertionError,), every_s=0.5)
 
 
 def tag(pod: Manifest) -> str:

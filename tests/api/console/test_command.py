@@ -279,5 +279,5 @@ def test_the_objects_of_a_real_api_server_are_shown(
                 "data": {"password": base64.b64encode(password).decode()},
             }
             assert api.call(f"/api/v1/namespaces/prod/secrets{name}", secret, verb)[0] < 300
-        with console("--read-only", "--endpoints", api.store.endpoint) as link:
+        with console("--read-only", "--endpoints", api.store) as link:
             check_secret(page, link)

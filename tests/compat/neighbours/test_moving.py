@@ -1,13 +1,11 @@
 """The commands of docs/operating/moving.md, from three members of Go's etcd under real programs."""
 
 import contextlib
-import itertools
 import json
 import re
 import shlex
 import ssl
 import subprocess
-import threading
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -17,7 +15,7 @@ import yaml
 
 import corum
 from compat.neighbours.conftest import FOLDER, Foreign, install
-from compat.neighbours.test_patroni import Node, base, fail_over, wait_for  # noqa: F401
+from compat.neighbours.test_patroni import Node, await_renewals, base, fail_over, wait_for  # noqa: F401
 from corum import errors
 from corum.client.errors import ClientError
 from corum.client.http import Http
@@ -25,12 +23,12 @@ from corum.client.options import Options
 from support import kubeadm
 from support.clusters import Cluster
 from support.homes import CORUM, Machines, free_ports, ok, run
-from support.kubernetes import NAMESPACE, ApiServer, started
+from support.kubernetes import ApiServer, await_listed, await_writes, ready, writing
 from support.production import TlsServer
 from support.scripts import printed
 from support.servers import REPOSITORY, Program, Server, free_port, ours
 from support.tools import need
-from support.waiting import WAIT_S, beside, until
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.compat, pytest.mark.timeout(1_500)]
 
@@ -40,7 +38,6 @@ LOOK, ASK, INIT, KEEP_CERTIFICATE, *INVITES, NEW_CERTIFICATE = re.findall(
 )
 [EXPORT] = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 NAMES = ("m1", "m2", "m3")
-MAPS = f"{NAMESPACE}/configmaps"
 
 
 class Reader:
@@ -132,44 +129,17 @@ def start_as_kubeadm(reader: Reader, program: Program, root: Path) -> None:
     reader.old.start(NAMES)
 
 
-@contextlib.contextmanager
-def writing(api: ApiServer) -> Iterator[dict[str, str]]:
-    """Create objects all the time, and yield the versions of those that were acknowledged."""
-    written: dict[str, str] = {}
-    stop = threading.Event()
-
-    def write() -> None:
-        for number in itertools.takewhile(lambda _: not stop.wait(0.2), range(10_000)):
-            status, text = api.call(f"{MAPS}?timeout=5s", {"metadata": {"name": f"n{number}"}})
-            if status == 201:
-                written[f"n{number}"] = json.loads(text)["metadata"]["resourceVersion"]
-
-    writer = beside(write)
-    try:
-        yield written
-    finally:
-        stop.set()
-        writer.result(2 * WAIT_S)
-
-
 def test_kubernetes_moves_in_without_a_restart_of_its_api_server(
     reader: Reader, newest: Program, tmp_path: Path
 ) -> None:
     def serves() -> None:
-        count = len(written)
-        until(lambda: len(written) > count + 2, timeout_s=4 * WAIT_S)
-
-    def has_all(query: str) -> bool:
-        found = [item["metadata"] for item in api.read(MAPS + query)["items"]]
-        return set(written.items()) <= {(data["name"], data["resourceVersion"]) for data in found}
+        await_writes(written)
 
     start_as_kubeadm(reader, newest, tmp_path)
     first, login = reader.old.members["m1"], reader.login
-    api = ApiServer(tmp_path, first)
-    api.argv += [f"--etcd-servers={reader.new.url(name)}" for name in NAMES[1:]]
+    api = ApiServer(tmp_path, ",".join(map(reader.new.url, NAMES)))
     api.argv += [f"--etcd-{name.replace('cacert', 'ca')}file={login[name]}" for name in login]
-    with started(api.argv, tmp_path / "api.log"):
-        until(lambda: api.call("/readyz")[0] == 200, timeout_s=4 * WAIT_S, every_s=0.5)
+    with ready(api):
         api.create_namespace()
         with writing(api) as written:
             reader.look()
@@ -186,8 +156,7 @@ def test_kubernetes_moves_in_without_a_restart_of_its_api_server(
             serves()
             reader.grow()
             serves()
-        for query in ("", "?resourceVersion=0"):  # the second list comes from the watch cache
-            until(lambda query=query: has_all(query), tolerating=(AssertionError,), every_s=0.5)
+        await_listed(api, written)
     check_old_peer_is_refused(reader, tmp_path / kubeadm.PKI / "etcd")
     check_ways_back(reader, newest, len(written))
 
@@ -255,21 +224,14 @@ def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
         )
 
     def serves() -> None:
-        def rounds() -> int:
-            return (one.folder / "log").read_text().count("the leader with the lock")
-
-        count = rounds()
-        wait_for("renewals", lambda: rounds() > count + 1, nodes)
+        await_renewals(nodes)
         assert one.sql(state) == before, one.tail()
 
     packages = ("patroni[etcd3]==4.1.5", "psycopg2-binary")
     foreign = Foreign(install(FOLDER.with_name("patroni-4.1.5"), packages), ours())
     start_with_passwords(reader, go_program)
-    first, state = (
-        reader.old.members["m1"],
-        "select pg_postmaster_start_time(), pg_is_in_recovery()",
-    )
-    one, two = nodes = [Node(foreign, first, "etcd3", name, base) for name in ("one", "two")]
+    state = "select pg_postmaster_start_time(), pg_is_in_recovery()"
+    one, two = nodes = [Node(foreign, {}, "etcd3", name, base) for name in ("one", "two")]
     with contextlib.ExitStack() as stack:
         for node in nodes:
             stack.callback(node.crash)

@@ -44,7 +44,7 @@ CONFIG = """\
 scope: {scope}
 name: {name}
 restapi: {{listen: '127.0.0.1:{rest}', connect_address: '127.0.0.1:{rest}'}}
-{api}: {{host: '127.0.0.1:{etcd}'}}
+{api}: {etcd}
 bootstrap:
   dcs: {{ttl: {ttl}, loop_wait: 2, retry_timeout: 10, maximum_lag_on_failover: 1048576}}
   initdb: [{{encoding: UTF8}}, {{auth-local: trust}}, {{auth-host: trust}}]
@@ -80,7 +80,7 @@ def unprivileged() -> str | None:
 class Node:
     """One Patroni with its PostgreSQL."""
 
-    def __init__(self, foreign: Foreign, etcd: Server, api: str, name: str, base: Path):
+    def __init__(self, foreign: Foreign, etcd: dict[str, str], api: str, name: str, base: Path):
         self.name, self.foreign = name, foreign
         self.rest, self.port = free_port(), free_port()
         self.folder = base / name
@@ -88,7 +88,7 @@ class Node:
         self.config = self.folder / "patroni.yml"
         self.config.write_text(
             CONFIG.format(
-                scope=SCOPE, name=name, rest=self.rest, port=self.port, etcd=etcd.client_port,
+                scope=SCOPE, name=name, rest=self.rest, port=self.port, etcd=json.dumps(etcd),
                 folder=self.folder, bin=postgres_folder(), api=api, ttl=TTL_S,
             )
         )  # fmt: skip
@@ -159,7 +159,9 @@ def base() -> Iterator[Path]:
 
 
 @contextlib.contextmanager
-def replicating(foreign: Foreign, etcd: Server, api: str, base: Path) -> Iterator[list[Node]]:
+def replicating(
+    foreign: Foreign, etcd: dict[str, str], api: str, base: Path
+) -> Iterator[list[Node]]:
     """Start a primary, and a standby that has received its row."""
     one, two = nodes = [Node(foreign, etcd, api, name, base) for name in ("one", "two")]
     try:
@@ -174,6 +176,16 @@ def replicating(foreign: Foreign, etcd: Server, api: str, base: Path) -> Iterato
             node.crash()
 
 
+def await_renewals(nodes: list[Node]) -> None:
+    """Wait until the primary has held its lock for two more rounds."""
+
+    def rounds() -> int:
+        return (nodes[0].folder / "log").read_text().count("the leader with the lock")
+
+    count = rounds()
+    wait_for("renewals", lambda: rounds() > count + 1, nodes)
+
+
 def fail_over(nodes: list[Node]) -> None:
     one, two = nodes
     one.crash()
@@ -185,7 +197,7 @@ def test_patroni_elects_a_primary_and_fails_over(
     foreign: Foreign, our_server: Server, base: Path
 ) -> None:
     """The standby receives the primary's rows, and takes over with them when the primary dies."""
-    with replicating(foreign, our_server, "etcd", base) as nodes:
+    with replicating(foreign, {"host": our_server.endpoint}, "etcd", base) as nodes:
         assert value_of(our_server, "leader") == "one"
         fail_over(nodes)
         assert value_of(our_server, "leader") == "two"
@@ -217,7 +229,7 @@ def test_a_sick_read_replica_neither_stops_the_primary_nor_prevents_a_failover(
     packages = (f"patroni[etcd3]=={version}", "psycopg2-binary", *VERSIONS[version])
     foreign = Foreign(install(FOLDER.with_name(f"patroni-{version}"), packages), our_program)
     replica = cluster.replicas[0]
-    with replicating(foreign, replica, "etcd3", base) as nodes:
+    with replicating(foreign, {"host": replica.endpoint}, "etcd3", base) as nodes:
         primary, started = nodes[0], "select pg_postmaster_start_time(), pg_is_in_recovery()"
         before = primary.sql(started)
         cluster.inject(fault, replica, HANG_MS)
