@@ -67,6 +67,24 @@ def extend(home: Home, line: str) -> None:
     home.write(layout.SETTINGS, home.read(layout.SETTINGS) + f"{line}\n".encode())
 
 
+def test_shell_syntax_is_reported_but_does_not_stop_a_home_that_ran_with_it(home: Home) -> None:
+    def reported() -> list[str]:
+        outcomes = promises.evaluate(promises.Site(home, roster, None, time.time()))
+        return [f.severity for one in outcomes for f in one.findings if "etcd.env:" in f.fact]
+
+    roster = contents.own_roster(home)
+    before = contents.start_settings(home, roster)
+    assert not reported()
+    extend(home, 'A=pa$s\nB="a`b"\nC=~/x\nD=1;2\nE=1 F=2\nexport PATH=$PATH:/x\nno-name=1')
+    literal = {"A": "pa$s", "B": "a`b", "C": "~/x", "D": "1;2", "E": "1 F=2"}
+    assert contents.start_settings(home, roster) == before | literal
+    assert reported() == ["warning"] * 7
+    extend(home, "G='")
+    assert "critical" in reported()
+    with pytest.raises(layout.Refused, match="expected one NAME=value"):
+        home.settings()
+
+
 def test_a_copy_of_a_home_names_only_its_own_files(home: Home, tmp_path: Path) -> None:
     copy = Home(shutil.copytree(home.path, tmp_path / "copy"))
     for name in (layout.SETTINGS, layout.LOGIN, layout.BACKUP_SETTINGS):

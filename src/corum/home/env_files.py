@@ -1,9 +1,11 @@
-"""Reads `NAME=value` files as a shell does, and refuses what a shell would expand or run."""
+"""Reads `NAME=value` files as a shell does, but expands and runs nothing."""
 
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Container
+from contextlib import suppress
 from typing import Final
 
 _PART: Final = re.compile(
@@ -18,24 +20,36 @@ _PART: Final = re.compile(
 _NAME: Final = re.compile(r"[ \t]*(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=(?![ \t]*~)", re.ASCII)
 _END: Final = re.compile(r"[ \t]*(?:#.*)?\n")
 _COMMENT: Final = re.compile(r"[ \t]*(?:[#;].*)?\n")
+_LITERAL: Final = re.compile(r"([^=\n]*)=(.*)\n")
+ADVICE: Final = (
+    "Nothing is expanded: write the value out, and put it in single quotes if it has one of $ ` ; ~"
+)
 
 
-def parse(text: str) -> dict[str, str]:
-    """Raises ValueError, whose text begins with the line's number and never quotes a value."""
+def parse(text: str, literal_lines: list[int] | None = None) -> dict[str, str]:
+    """Raises ValueError, whose text begins with the line's number and never quotes a value.
+
+    A value that a shell would expand or run is refused. With `literal_lines` it is taken literally,
+    as 0.5.0 takes it, and its line's number is appended.
+    """
     text = text.removeprefix("\ufeff").replace("\r\n", "\n") + "\n"
     found: dict[str, str] = {}
     at = 0
     while at < len(text):
         end = _COMMENT.match(text, at)
         if not end and (name := _NAME.match(text, at)):
-            found[name[1]], at = _value(text, name.end())
-            end = _END.match(text, at)
+            content, after = _value(text, name.end())
+            if end := _END.match(text, after):
+                found[name[1]] = content
+        line = 0 if end else text.count("\n", 0, at) + 1
+        if not end and literal_lines is not None and (plain := _LITERAL.match(text, at)):
+            with suppress(ValueError):
+                content, end = " ".join(shlex.split(plain[2])), plain
+                literal_lines.append(line)
+                if (variable := plain[1].strip()).isidentifier():  # not `export PATH=$PATH:/x`
+                    found[variable] = content
         if not end:
-            line = text.count("\n", 0, at) + 1
-            raise ValueError(
-                f"{line}: expected one NAME=value. Nothing is expanded: write the value out, and "
-                "put it in single quotes if it has one of $ ` ; ~"
-            )
+            raise ValueError(f"{line}: expected one NAME=value. {ADVICE}")
         at = end.end()
     return found
 

@@ -139,7 +139,7 @@ class Home:
         if content is None:
             raise self.unused()
         try:
-            return env_files.parse(os.fsdecode(content))
+            return env_files.parse(os.fsdecode(content), literal_lines=[])
         except ValueError as error:
             raise Refused(f"{self.file(name)}:{error}") from None
 

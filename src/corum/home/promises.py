@@ -5,6 +5,7 @@ A check yields a finding for each breach, and raises an error if it cannot run.
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Callable, Iterator
 from itertools import product
@@ -19,7 +20,7 @@ from corum.client.sockets import connect_error
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S, value
-from corum.home import access, certificates, contents, layout, saving
+from corum.home import access, certificates, contents, env_files, layout, saving
 from corum.home.admissions import member_at
 from corum.home.certificates import DAY_S
 from corum.home.layout import Home, Refused
@@ -289,6 +290,22 @@ def _unconnected(site: Site, others: dict[int, Place]) -> Iterator[Finding]:
             )  # fmt: skip
 
 
+def _settings(site: Site) -> Iterator[Finding]:
+    path, lines = site.home.file(layout.SETTINGS), list[int]()
+    try:
+        env_files.parse(os.fsdecode(site.home.read(layout.SETTINGS) or b""), lines)
+    except ValueError as error:
+        yield Finding(
+            "critical", "settings", site.own.place.name, f"cannot read {path}:{error}",
+            "Its next start fails.", ("# Correct that line.",),
+        )  # fmt: skip
+    for line in lines:
+        yield Finding(
+            "warning", "settings", site.own.place.name, f"has shell syntax in {path}:{line}",
+            "The value is taken literally, or ignored after `export`.", (f"# {env_files.ADVICE}",),
+        )  # fmt: skip
+
+
 AUTHENTICATION: Final = Promise("authentication", "authentication is on", _authentication)
 PROMISES: Final = (
     AUTHENTICATION,
@@ -296,4 +313,5 @@ PROMISES: Final = (
     Promise("backup", "each voter can save the backup", _backup),
     Promise("certificates", "the certificates are valid", _certificates),
     Promise("members", "every machine votes, or serves as a replica", _members),
+    Promise("settings", "this machine's settings are understood", _settings),
 )
