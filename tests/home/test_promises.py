@@ -118,6 +118,21 @@ def test_a_program_gets_its_lost_user_back_and_keeps_its_files(machines: Machine
     assert findings("the removed user billing exists again")
 
 
+def test_changed_permissions_are_reported_until_they_are_set_or_kept(machines: Machines) -> None:
+    changed = "program shop have changed"
+    ok("access", "add", "shop", "--read-prefix", "/s/")
+    with machines.client("m1") as root:
+        root.auth.permit("shop", "read", "/s/", "/z")
+        assert changed in run("access", "add", "shop").output
+        follow(*findings(f"{changed} to: read"))
+        assert changed not in run("access", "list").output
+        root.auth.grant_role("shop", "root")
+        assert changed in run("access", "list").output
+        kept = run("access", "add", "shop", "--common-name", "shop").output
+        assert "admin" in kept
+        assert changed not in kept
+
+
 def test_an_existing_common_name_gets_permissions_and_other_users_keep_theirs(
     machines: Machines,
 ) -> None:

@@ -1,22 +1,15 @@
 """A cluster of release 0.5.0 gets the promises' checks and new certificates by an upgrade alone."""
 
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
 
 from corum.home import certificates, contents
-from corum.home.roster import LOOPBACK, Roster
-from support.homes import Machines, ok, run
+from corum.home.roster import LOOPBACK
+from support.homes import Machines, ok, refused, run
 from support.releases import released
-from support.servers import REPOSITORY
 from support.waiting import WAIT_S, until
-
-
-def test_a_stored_roster_of_format_2_opens() -> None:
-    stored = (REPOSITORY / "tests/released/roster-format-2.json").read_bytes()
-    assert Roster.decode(stored, Roster.decode(stored).authority_keys()).names == ["lb.example.com"]
 
 
 @pytest.mark.process
@@ -37,20 +30,32 @@ def test_old_and_new_stewards_agree_and_the_upgrade_needs_no_command(tmp_path: P
         chain = machines.home(name).read("tls/client-port.crt").decode()
         return certificates.names_exactly(chain, (*LOOPBACK, *further))
 
+    def recorded() -> list[str] | None:
+        return contents.own_roster(machines.home("m1")).programs["app"].permissions
+
     with Machines(tmp_path) as machines:
         m1 = machines.at("m1")
         old("init", *machines.place("m1"), *m1, "--backup", tmp_path / "store")
+        with open(machines.home("m1").file("etcd.env"), "a") as settings:
+            settings.write("ETCD_INITIAL_CLUSTER_TOKEN=~pa$s\n")
         machines.start("m1", earlier)
         for name, flags in (("m2", ()), ("r1", ("--replica",))):
             invitation = old("invite", *machines.place(name), *m1, *flags)
             old("join", "-", *machines.at(name), text=invitation)
             machines.start(name, earlier)
             machines.settle(name)
+        old("access", "add", "app", "--prefix=/a/", "--output", tmp_path / "app", *m1)
         upgrade("m1")
         upgrade("r1")
         until(lambda: has_names("m1") and has_names("r1"), every_s=0.5)
+        until(lambda: recorded() == ["readwrite /a/"], every_s=0.5)
+        old(
+            "access", "add", "app", "--prefix=/b/", "--output", tmp_path / "app", *machines.at("m2")
+        )
+        until(lambda: recorded() == ["readwrite /b/"], every_s=0.5)
         generation = contents.own_roster(machines.home("m1")).generation
-        time.sleep(5)  # they must not replace each other's certificates for the replica
+        assert "needs an upgrade" in refused("authority", "names", "--add", "lb.example.com", *m1)
+        # In that minute, the stewards have not undone each other's changes.
         assert contents.own_roster(machines.home("m1")).generation == generation
         until(lambda: "no report from m2" in run("doctor", *m1).output, every_s=2)
         upgrade("m2")

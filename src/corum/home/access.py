@@ -79,7 +79,20 @@ def enrol(
             auth.add_role(ADOPTED_ROLE + user)
     if permissions is not None:
         _grant(manager, user, permissions)
+    if permissions is not None or common_name is not None:  # a renewal approves no change
+        record_permissions(manager, user)
     return user
+
+
+def record_permissions(manager: Manager, user: str | None = None) -> None:
+    """Note in the roster what this user may do, and what the programs of 0.5.0 may."""
+
+    def edit(roster: Roster, _: Secrets) -> None:
+        for program in roster.programs.values():
+            if program.user == user or (program.issued and program.permissions is None):
+                program.permissions = permissions_of(manager.client, program.user)
+
+    manager.change(edit)
 
 
 def user_of(name: str, life: int) -> str:
@@ -263,9 +276,14 @@ def permissions_of(client: Client, user: str) -> list[str]:
         for role in client.auth.roles_of(user):
             permitted = [] if role == "root" else client.auth.permissions_of(role)
             found += ["admin"] * (role == "root")
-            found += [f"{how} {_shown(key)}" for how, key, _ in permitted]
+            found += [f"{how} {_shown(key, end)}" for how, key, end in permitted]
     return found
 
 
-def _shown(key: bytes) -> str:
-    return "all keys" if key in (b"", b"\0") else key.decode(errors="backslashreplace")
+def _shown(key: bytes, end: bytes) -> str:
+    first, last = (one.decode(errors="backslashreplace") for one in (key, end))
+    if end == b"\0":
+        return "all keys" if key in (b"", b"\0") else f"all keys from {first}"
+    if (key, end) == key_range(key, None, prefix=True):
+        return first
+    return f"from {first} up to {last}" if end else f"only {first}"

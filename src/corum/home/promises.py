@@ -25,7 +25,7 @@ from corum.home.admissions import member_at
 from corum.home.certificates import DAY_S
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager
-from corum.home.roster import Machine, Place, Roster
+from corum.home.roster import Machine, Place, Program, Roster
 from corum.home.service import Service
 
 REPORT_S: Final = 60
@@ -125,14 +125,8 @@ def _users(site: Site) -> Iterator[Finding]:
             )  # fmt: skip
     current = {program.user for program in roster.programs.values()}
     for name, program in sorted(roster.programs.items()):
-        user = program.user
-        if user and user not in marked and not (user in users and client.auth.roles_of(user)):
-            yield Finding(
-                "critical", "users", "", f"the program {name} has lost its user or its role",
-                "Its calls are refused. A recovery to an earlier time does that, or etcdctl.",
-                (f"corum access add {name} --common-name {shlex.quote(user)} --prefix PREFIX",
-                 f"# If it is not needed: corum access remove {name}"),
-            )  # fmt: skip
+        if program.user and program.user not in marked:
+            yield from _permissions(client, name, program)
         earlier = {access.user_of(name, life + 1) for life in range(program.lives)} - current
         for ended in sorted(earlier & users):
             yield Finding(
@@ -140,6 +134,27 @@ def _users(site: Site) -> Iterator[Finding]:
                 "Its certificates stay revoked, but any other with that name has its permissions.",
                 (_login(site), f"etcdctl user delete {ended}"),
             )  # fmt: skip
+
+
+def _permissions(client: Client, name: str, program: Program) -> Iterator[Finding]:
+    found, given = access.permissions_of(client, program.user), program.permissions
+    add = f"corum access add {name} --common-name {shlex.quote(program.user)}"
+    cause = "A recovery to an earlier time does that, or etcdctl."
+    cause += f" It was given: {printable(', '.join(given))}." if given else ""
+    if not found:
+        yield Finding(
+            "critical", "users", "", f"the program {name} has lost its user or its permissions",
+            f"Its calls are refused. {cause}",
+            (f"{add} --prefix PREFIX", f"# If it is not needed: corum access remove {name}"),
+        )  # fmt: skip
+    elif given is not None and set(found) != set(given):
+        yield Finding(
+            "warning", "users", "",
+            f"the permissions of the program {name} have changed to: {printable(', '.join(found))}",
+            cause,
+            ("# If it has got another role: etcdctl user revoke-role USER ROLE",
+             f"{add} --prefix PREFIX", f"# To keep the change: {add}"),
+        )  # fmt: skip
 
 
 def _backup(site: Site) -> Iterator[Finding]:

@@ -148,6 +148,8 @@ class Program:
     """How often the name was added. Each time it gets another user, so old logins stay invalid."""
     issued: list[Issued]
     """Empty for a program that has brought certificates of its own."""
+    permissions: list[str] | None = None
+    """As `access add` left them. Release 0.5.0 ignores this field, and drops it when it signs."""
 
 
 @dataclass
@@ -215,7 +217,7 @@ class Roster:
     def end(self, program: Program) -> None:
         """Revoke a program's certificates, and forget its user."""
         self.revoked += program.issued
-        program.user, program.issued = "", []
+        program.user, program.issued, program.permissions = "", [], None
 
     def dismiss(self, leaving: Iterable[Machine | Invited]) -> None:
         """Remove machines and invitations, and revoke their certificates for the client port.

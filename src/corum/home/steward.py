@@ -17,7 +17,7 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
-from corum.home import admissions, contents, layout
+from corum.home import access, admissions, contents, layout
 from corum.home.layout import Home, Refused
 from corum.home.manager import (
     ClientMailbox,
@@ -70,6 +70,7 @@ def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s:
     members = manager.client.members()
     with suppress(errors.NO_SPACE):
         manager.finish_removals()
+        access.record_permissions(manager)
     manager.change(lambda new, secrets: admissions.tend(new, secrets, members, settled, now_s))
     manager.match_users()
 
