@@ -16,6 +16,9 @@ FOLDER = REPOSITORY / "docs/operating/monitoring"
 RULES = yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"][0]["rules"]
 GONE = "1 1 1 stale"
 DAY_S = 86_400
+BREACHES = '0 corum_home_promise_breaches promise="users" severity='
+UNCHECKED = 'corum_home_promise_unchecked promise="users"'
+EXPIRY = '0 corum_home_certificate_expiry_timestamp_seconds kind="program" name="app"'
 
 
 def slow(histogram: str) -> dict[str, str]:
@@ -34,6 +37,12 @@ HEALTHY = {
     "0 corum_scrub_interval_seconds": f"{DAY_S}x20",
     "0 corum_scrub_last_success_timestamp_seconds": "1x20",
     '0 corum_last_repair_timestamp_seconds kind="rejoin"': "0x20",
+    "0 corum_disk_full": "0x20",
+    "0 corum_home_checked_timestamp_seconds": "0+60x20",
+    f'{BREACHES}"warning"': "0x20",
+    f'{BREACHES}"critical"': "0x20",
+    f"0 {UNCHECKED}": "0x20",
+    EXPIRY: f"{31 * DAY_S}x20",
     "agent corum_backup_age_seconds": "2x20",
     "agent corum_backup_incomplete": "0x20",
     "agent corum_backup_gaps_total": "0x20",
@@ -90,6 +99,14 @@ TROUBLES = [
     ({"agent corum_backup_incomplete": "1x20"}, "BackupIncomplete"),
     ({"agent corum_backup_data_replaced": "1x20"}, "DataReplaced"),
     ({"agent corum_backup_gaps_total": "0 1x19"}, "BackupGap"),
+    ({"0 corum_disk_full": "1x20"}, "DiskFull"),
+    ({f'{BREACHES}"critical"': "1x20"}, "PromiseBroken"),
+    ({f'{BREACHES}"warning"': "1x20"}, "PromiseAtRisk"),
+    ({f'{BREACHES}"warning"': "0x14 1x5"}, ""),  # a machine joins or restarts
+    ({f"0 {UNCHECKED}": "1x20"}, "PromiseUnchecked"),
+    (REPLICAS | {f"3 {UNCHECKED}": "1x20"}, ""),  # only voters can check the users
+    ({"0 corum_home_checked_timestamp_seconds": "0x20"}, "StewardSilent"),
+    ({EXPIRY: f"{29 * DAY_S}x20"}, "CertificateExpires"),
 ]
 
 
