@@ -18,14 +18,15 @@ from corum.apps.doctor.pages import Page, read_page
 from corum.apps.doctor.samples import Samples
 from corum.client import methods
 from corum.client.errors import PermissionDenied
-from corum.client.options import Tls
+from corum.client.http import Http
+from corum.client.options import Options, Tls
 from corum.client.sockets import handshake
 from corum.home import checkup, contents, keys, layout
 from corum.home.manager import temporary_login
 from corum.pb import rpc
 from support.homes import Machines, ok, refused, run
 from support.servers import plain_environment
-from support.waiting import WAIT_S, until
+from support.waiting import WAIT_S, beside, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -131,6 +132,20 @@ def test_changed_permissions_are_reported_until_they_are_set_or_kept(machines: M
         kept = run("access", "add", "shop", "--common-name", "shop").output
         assert "admin" in kept
         assert changed not in kept
+
+
+def test_writes_over_json_go_on_while_users_change(machines: Machines) -> None:
+    def add_others() -> None:
+        for number in range(3):
+            ok("access", "add", f"next{number}", "--prefix", "/n/")
+
+    ok("access", "add", "writer", "--prefix", "k")
+    tls = Tls(ca_file="writer/ca.crt", cert_file="writer/client.crt", key_file="writer/client.key")
+    http, adding = Http(Options(machines.url("m1"), tls=tls)), beside(add_others)
+    while not adding.done():
+        answer = http.request("POST", "/v3/kv/put", '{"key": "aw=="}', timeout_s=WAIT_S)
+        assert answer.status == 200, answer.body
+    adding.result()
 
 
 def test_an_existing_common_name_gets_permissions_and_other_users_keep_theirs(

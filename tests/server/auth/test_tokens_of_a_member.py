@@ -78,6 +78,16 @@ def test_unknown_tokens_are_invalid(token: str) -> None:
         member.who(token)
 
 
+def test_a_certificates_write_outlasts_a_change_of_users_but_not_its_permission() -> None:
+    member = Member(client_cert_auth=True)
+    store, proposer = member.auth.store, member.who(peer=certified("u"))
+    store.user_add("another", b"hash")
+    store.check_write(proposer, b"k")
+    store.user_revoke_role("u", "root")
+    with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+        store.check_write(proposer, b"k")
+
+
 def test_unused_tokens_expire_on_ticks() -> None:
     """Each use restarts the TTL."""
     member = Member(tokens=lambda: SimpleTokens(5 * NS_PER_S))
@@ -147,8 +157,7 @@ def test_a_jwt_with_a_future_revision_waits_for_catch_up() -> None:
 def test_a_certificate_names_the_user_only_with_client_cert_auth() -> None:
     """The call must also have no token, and the certificate must have a common name."""
     member = Member(client_cert_auth=True)
-    you = Identity("u", member.auth.store.revision)
-    assert member.who(peer=certified("u")) == you
+    assert member.who(peer=certified("u")).user == "u"
     assert member.who(peer=certified(None)) == NOBODY
     assert member.who(peer=None) == NOBODY
     with pytest.raises(errors.INVALID_AUTH_TOKEN):

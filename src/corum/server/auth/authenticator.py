@@ -59,6 +59,12 @@ R = TypeVar("R")
 
 EARLY_MAX: Final = 10_000
 REJECTED_MAX: Final = 1_000
+CERTIFICATE_LEAD: Final = 10_000
+"""How many changes of users may overtake a write that a certificate has logged in.
+
+All members, also Go's, refuse only older auth revisions, and check the permissions when they apply.
+Such a client has no token to renew: after that refusal, Patroni fails until it is restarted.
+"""
 _REVOKING: Final = (
     op.AUTH_ENABLE,
     op.AUTH_USER_DELETE,
@@ -206,7 +212,7 @@ class Auth:
         # As in etcd, an empty common name is an unknown user over gRPC, but no user over HTTP.
         if name is None or (not name and meta[CONNECTION] == HTTP_CONNECTION):
             return NOBODY
-        return Identity(name, self.store.revision)
+        return Identity(name, self.store.revision + CERTIFICATE_LEAD)
 
     def _check_early(self, token: str) -> None:
         """Raise EarlyToken if the token's entry may still reach this member."""
