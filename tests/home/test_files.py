@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corum.home import contents, env_files, layout, promises, service, steps, stores
+from corum.home import contents, env_files, layout, promises, results, service, steps, stores
 from corum.home.certificates import Authority
 from corum.home.layout import Home
 from corum.home.machine import ThisMachine
@@ -83,6 +83,12 @@ def test_shell_syntax_is_reported_but_does_not_stop_a_home_that_ran_with_it(home
     assert "critical" in reported()
     with pytest.raises(layout.Refused, match="expected one NAME=value"):
         home.settings()
+
+
+def test_a_remedy_is_a_report_of_its_own_because_recover_escapes_line_ends(home: Home) -> None:
+    extend(home, "A=$B")
+    results.conclude(home, None, (lines := []).append)
+    assert lines[-1].startswith("  # Nothing is expanded")
 
 
 def test_a_copy_of_a_home_names_only_its_own_files(home: Home, tmp_path: Path) -> None:

@@ -87,7 +87,7 @@ def add(
             means = f"the settings in {folder / 'env'}"
         else:
             add = partial(programs.enrol, manager, name, permissions, common_name)
-            means = "its own certificates"
+            means = "the certificates that it has"
         user = manager.repeat(add)
         click.echo(f"{name} logs in as the user {user} with {means}.")
         granted = manager.repeat(partial(programs.permissions_of, manager.client, user))
@@ -192,7 +192,8 @@ def rotate(
     with managing(home) as manager:
         if waiting := Rotation(manager, side, click.echo, timeout_s).run(supplied, force=force):
             click.echo(
-                "Give these programs new files, and when they use them, run this command again:"
+                "Give these programs new files, and restart those that read ca.crt only once, "
+                "such as kube-apiserver. Then run this command again:"
             )
             for name in waiting:
                 click.echo(f"  corum access add {name}")

@@ -27,8 +27,9 @@ def conclude(
     outcomes = promises.evaluate(site)
     for outcome in outcomes:
         for breach in outcome.breaches:
-            steps = "".join(f"\n  {step}" for step in breach.next_steps)
-            report(f"Warning: {breach.summary}. {breach.meaning}{steps}")
+            report(f"Warning: {breach.summary}. {breach.meaning}")
+            for step in breach.next_steps:
+                report(f"  {step}")
         if outcome.unchecked and client:
             report(f"Note: {outcome.unchecked}.")
     for outcome in outcomes:
