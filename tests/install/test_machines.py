@@ -189,10 +189,11 @@ def test_a_unit_of_the_operators_own_stays(machines: Machines) -> None:
     machines.run(1, f"systemctl is-active corum; apt-get purge -qq corum; test -f {own}")
 
 
-def test_init_shows_why_the_service_fails_and_can_be_repeated(machines: Machines) -> None:
+def test_init_shows_why_the_service_fails_and_it_keeps_trying(machines: Machines) -> None:
     folder = "/etc/systemd/system/corum.service.d"
     machines.control("up", 1)
     machines.install(1)
     machines.run(1, f"mkdir {folder}; (echo [Service]; echo ReadOnlyPaths=/var) > {folder}/a.conf")
     assert "read-only file system" in machines.run(1, INIT, fails=True)
-    machines.run(1, f"rm -r {folder}; systemctl daemon-reload; {INIT}; corum access list")
+    machines.run(1, f"rm -r {folder}; systemctl daemon-reload")
+    machines.wait(1, "corum access list")
