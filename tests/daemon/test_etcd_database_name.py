@@ -18,7 +18,8 @@ from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
 from corum.daemon.received_databases import Received, consistent_index
 from corum.datadir.database import defragment_lmdb, repair_index
-from corum.datadir.stopped import taken_over_index
+from corum.datadir.export import export
+from corum.datadir.stopped import Stopped, taken_over_index
 from corum.wal import DataDir
 from support import servers
 from support.go_files import golden
@@ -90,6 +91,14 @@ def test_an_unreadable_file_in_the_place_of_the_link_is_set_aside(data: DataDir)
 def test_a_database_of_go_etcd_that_is_copied_through_the_link_is_imported(data: DataDir) -> None:
     data.bbolt.write_bytes(golden("go-3.5.1-deep.db"))
     assert start(data) == taken_over_index(data) > 400
+
+
+def test_tools_read_the_database_that_a_start_would_use(data: DataDir, tmp_path: Path) -> None:
+    data.bbolt.unlink()
+    data.bbolt.write_bytes(golden("go-3.5.1-deep.db"))
+    with pytest.raises(ValueError, match="is newer"):
+        export(data, DataDir(tmp_path / "exported"), with_v2=False)
+    assert Stopped(data).applied == start(data) > 400
 
 
 def test_the_link_that_an_earlier_release_has_renamed_excuses_no_short_log(data: DataDir) -> None:

@@ -29,14 +29,14 @@ from corum.wal import DataDir, WalBehindBackend
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
 DAMAGED: Final = "stopped by damaged data"
-RESTORE: Final = (
-    "restore a backup (corum recover, or corum member run --restore-from), or save what is intact "
-    "(etcdutl salvage)"
+RESTORE: Final = "run `corum recover`, or save what is intact (etcdutl salvage)"
+_BY_HAND: Final = (
+    "in a cluster that was set up by hand, you can also remove it (etcdctl member remove), move "
+    "its data directory aside and add it again"
 )
 REPLACE_FILES: Final = (
     "start this member with `corum member run`, which checks its files, and rebuilds the index or "
-    "rejoins the cluster; or remove it (etcdctl member remove), move its data directory aside and "
-    f"add it again; if it is the only member and does not start, {RESTORE}"
+    f"rejoins the cluster; {_BY_HAND}; if it is the only member and does not start, {RESTORE}"
 )
 CHECK_DISK: Final = (
     "check the disk (dmesg, smartctl), then start this member again: it has every acknowledged "
@@ -44,14 +44,12 @@ CHECK_DISK: Final = (
 )
 REJOIN: Final = (
     "this member has lost data and must not vote under its old id: check --data-dir, or start it "
-    "with `corum member run`, or remove it "
-    "(etcdctl member remove), add it again and start it with an empty data directory"
+    f"with `corum member run`; {_BY_HAND}"
 )
 DIVERGED: Final = (
     "other members have lost synced writes: check their disks' write caches and --unsafe-no-fsync. "
     "Only this member may still have those writes, and `etcdutl salvage` saves its keys. "
-    "`corum member run` sets its files aside and rejoins; or remove it (etcdctl member remove), "
-    "move its data directory aside and add it again"
+    f"`corum member run` sets its files aside and rejoins; {_BY_HAND}"
 )
 RESTORE_DATABASE: Final = (
     "restore the database into a new data directory (etcdutl snapshot restore --skip-hash-check "

@@ -18,7 +18,14 @@ from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
 from corum.common.files import write_file
 from corum.datadir.rewriting import NOTHING, image_with, new_directory
-from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
+from corum.datadir.stopped import (
+    Log,
+    consistent_index,
+    database_of,
+    read_log,
+    request_of,
+    v2_store_of,
+)
 from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.pb.codec.raft_values import ConfState, Entry, EntryType, Snapshot
@@ -43,6 +50,8 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
     """
     if not source.backend.exists():
         raise ValueError(f"{source.backend} does not exist: this is not a corum data directory")
+    if database_of(source) != source.backend:
+        raise ValueError(f"{source.bbolt} is newer than corum's database: start the member first")
     with new_directory(target, source):
         write_file(target.bbolt, [_UNFINISHED])
         log = read_log(source)

@@ -145,9 +145,11 @@ def test_replaced_data_is_reported_until_it_is_restored(
         until(lambda: agent.metrics.newest and not agent.metrics.problem())
 
 
-@pytest.mark.parametrize("has_moved", [False, True])
-def test_the_agent_follows_a_cluster_that_a_recovery_has_made(
-    has_moved: bool, our_server: Server, log: Log
+@pytest.mark.parametrize(
+    ("has_moved", "is_unattended"), [(False, False), (True, False), (True, True)]
+)
+def test_the_agent_follows_a_recovery_but_keeps_what_a_restore_may_have_cloned(
+    has_moved: bool, is_unattended: bool, our_server: Server, log: Log
 ) -> None:
     with agent_thread(log, our_server.endpoint), Client(our_server.endpoint) as client:
         wait_saved(log, client)
@@ -157,13 +159,14 @@ def test_the_agent_follows_a_cluster_that_a_recovery_has_made(
     endpoints = ("lost-machine:2379",) if has_moved else last.endpoints
     log.append(replace(last, sequence=last.sequence + 1, timeline=timeline, endpoints=endpoints))
     with closing(LmdbBackend(DataDir(our_server.data_dir).backend)) as backend:
-        backend.put(schema.META, schema.REPLACES, Lineage((0xABC,)).encode().encode())
+        lineage = Lineage((0xABC,), is_unattended=is_unattended)
+        backend.put(schema.META, schema.REPLACES, lineage.encode().encode())
         commit(backend, consistent_index(backend), 2)
     with agent_thread(
         log, our_server.start().endpoint, accepts_new_cluster=has_moved, takeover_s=0
     ):
         until(lambda: log.head().timeline.number == 2)
-    assert not log.head().kept
+    assert bool(log.head().kept) == is_unattended
 
 
 def test_a_gap_replaces_no_data_if_the_last_agent_read_from_a_member_of_this_cluster(

@@ -101,7 +101,7 @@ def test_a_sole_member_refuses_and_names_the_restore(tmp_path: Path) -> None:
         assert server.spawn().wait(WAIT_S) == 1
         (line,) = fatal_lines(server)
         assert str(segment) in line["error"]
-        assert "--restore-from" in line["remedy"]
+        assert "corum recover" in line["remedy"]
         assert segment.exists()
 
 
