@@ -65,3 +65,24 @@ def test_a_backend_that_closes_leaves_no_half_copy(tmp_path: Path) -> None:
         change(backend, Random(1), 10)
         assert backend.defragment().next_slice()() is None
     assert sorted(one.name for one in tmp_path.iterdir()) == ["db", "db-lock"]
+
+
+def test_the_copy_overtakes_commits_that_are_larger_than_a_slice(tmp_path: Path) -> None:
+    thresholds = Thresholds(rewrite_bytes=20_000)
+    with closing(LmdbBackend(tmp_path / "db", thresholds=thresholds, durable=False)) as backend:
+        job = backend.defragment()
+        assert job is not None
+        for number in range(20):
+            for row in range(20 if number else 200):
+                backend.put(schema.KEY, b"%04d/%04d" % (number, row), bytes(5_000))
+            commit(backend, 1, 1)
+            if (copy := job.next_slice()) is None:
+                break
+            assert copy() is None
+        else:
+            pytest.fail("the copy does not end")
+        expected = content(backend)
+        assert job.run() is None
+        backend.defragmented(job)
+        job.free()
+        assert content(backend) == expected

@@ -84,7 +84,7 @@ class _Batch:
         except lmdb.Error as error:
             if is_broken(file.env):
                 return BackendError(f"{backend.path}: {error}")
-            return as_error(error, backend.path, MIB + self._bytes())
+            return as_error(error, backend.path, MIB + self.size_bytes())
         except BackendError as error:
             return error
         except OSError as error:
@@ -106,7 +106,7 @@ class _Batch:
                 self.written.setdefault(name, []).extend(data)
             yield name, data
 
-    def _bytes(self) -> int:
+    def size_bytes(self) -> int:
         return sum(len(k) + len(v or b"") for data in self._data.values() for k, v in data.items())
 
 
@@ -156,7 +156,7 @@ class LmdbBackend(LayeredBackend):
         assert self._committed.meta.commit > before.meta.commit, "the batch was not written"
         if isinstance(self._defragmenting, Rewrite):
             assert batch.written is not None, "the batch is older than the rewrite"
-            self._defragmenting.note(batch.written)
+            self._defragmenting.note(batch.written, batch.size_bytes())
         size = self._measure()
         if size > self._size:
             self._size, self._grown_at = size, self._committed.meta.commit

@@ -42,6 +42,8 @@ FREE_BYTES: Final = 16 * MIB
 _JOB_WAIT_S: Final = 1.0
 _ROW_COST_BYTES: Final = 128
 _READ_ROWS: Final = 1_024
+_GROWTH_MAX: Final = 32
+"""To overtake the commits, a slice grows by twice their bytes, up to this many times its size."""
 _ORDER: Final = sorted(DATABASES, key=lambda name: name != schema.KEY)
 """The revisions come first, because they take longest and commits seldom change earlier ones."""
 
@@ -62,6 +64,7 @@ class _Changes:
 
     def __init__(self) -> None:
         self.keys: dict[str, list[bytes]] = {}
+        self.size_bytes = 0
         self.incomplete: set[str] = set()
         """The databases of which `keys` has lost all but the smallest."""
 
@@ -97,9 +100,10 @@ class Rewrite:
         self._readers: list[Lock] = []
         """The short jobs on the old file. One that outlasts `free` would free it all at once."""
 
-    def note(self, written: Mapping[str, list[bytes]]) -> None:
-        """Take the keys that a commit has written, on the loop."""
+    def note(self, written: Mapping[str, list[bytes]], size_bytes: int) -> None:
+        """Take the keys and the size of a commit, on the loop."""
         assert not self.is_complete, "a commit came after the last slice"
+        self._changes.size_bytes += size_bytes
         for name, keys in written.items():
             self._changes.add(name, keys, self._thresholds.rewrite_changes_max)
 
@@ -156,7 +160,8 @@ class Rewrite:
         for name, written in changes.keys.items():
             keys = sorted({key for key in written if key < places[name]})
             yield name, dict(zip(keys, tables[name].get_many(keys), strict=True))
-        left_bytes = self._thresholds.rewrite_bytes
+        least_bytes = self._thresholds.rewrite_bytes
+        left_bytes = min(least_bytes + 2 * changes.size_bytes, _GROWTH_MAX * least_bytes)
         for name in _ORDER:
             data: Data = {}
             while left_bytes > 0:

@@ -26,7 +26,7 @@ class Thresholds:
     After a crash, the next start reads all of them again.
     """
     rewrite_bytes: int = 4 * MIB
-    """Bytes that one slice of a defragmentation copies and syncs. The log's syncs wait for it."""
+    """Bytes that a slice of a defragmentation copies when idle. The log's syncs wait for it."""
     rewrite_changes_max: int = 250_000
     """Changed keys of one table that may wait for the next slice of a defragmentation."""
     views_max: int = 256
