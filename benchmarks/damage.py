@@ -117,6 +117,7 @@ def damage(kind: str, files: dict[Path, bytes], earlier: dict[Path, bytes], rng:
             file.seek(at)
             if kind == "deleted":
                 path.unlink()
+                path.with_suffix("").unlink(missing_ok=True)  # the second name of db.lmdb
             elif kind == "truncated":
                 file.truncate()
             else:
