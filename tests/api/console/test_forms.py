@@ -116,6 +116,20 @@ def test_root_can_log_in_after_turning_on(page: Page, client: corum.Client, befo
     page.sees("Log out")
 
 
+def test_turning_on_keeps_roots_roles_also_after_a_failure(
+    page: Page, client: corum.Client
+) -> None:
+    client.auth.add_role("newer-than-the-page")
+    client.auth.grant_role("root", "newer-than-the-page")
+    page.tab.route("**/auth/user/add", lambda route: route.abort(), times=1)
+    turn_on(page, "secret")
+    page.sees("cannot be reached")
+    page.click("Turn on")
+    page.sees("Clients must log in.")
+    with corum.Client(client.endpoints, user="root", password="secret") as root:
+        assert list(root.auth.roles_of("root")) == ["newer-than-the-page", "root"]
+
+
 def test_the_login_dialog_keeps_its_input_during_an_election(page: Page) -> None:
     page.run("import('./login.mjs').then((one) => void one.login({ isFromOtherMember: true }))")
     page.fill("name", "ro")

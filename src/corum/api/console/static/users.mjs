@@ -77,12 +77,14 @@ function authCard(isOn, users, draw) {
         : button("Turn off…", off),
     );
   }
+  let roles; // kept for another attempt, because a failed one may have deleted root
   const on = () =>
     ask({
       title: "Turn authentication on",
       text: [
         "Every client will need to log in.",
-        "This password replaces root's. Without it or root's certificate, you cannot undo this.",
+        "This password replaces root's. If programs log in as root, type the one that they use.",
+        "Without root's password or certificate, you cannot undo this.",
       ],
       fields: [
         { ...PASSWORD, label: "Password for root" },
@@ -92,7 +94,8 @@ function authCard(isOn, users, draw) {
       isDanger: true,
       run: async ({ password, again }) => {
         if (password !== again) throw new Error("The passwords differ.");
-        await renewRoot(root.roles, password);
+        roles ??= (await call("auth/user/get", { name: "root" })).roles ?? [];
+        await renewRoot(roles, password);
         await call("auth/enable");
         await logIn("root", password).catch((error) =>
           notify(`Authentication is on, but the login failed: ${error.message}`, "bad"),
@@ -100,7 +103,10 @@ function authCard(isOn, users, draw) {
         await draw();
       },
     });
-  const isReady = root?.roles?.includes("root");
+  const advice = COMMAND?.hasHome
+    ? "“corum doctor” shows how to turn it on."
+    : !root?.roles?.includes("root") &&
+      "To turn it on, add a user called root first, with the role root.";
   return card(
     "Authentication",
     h(
@@ -109,9 +115,7 @@ function authCard(isOn, users, draw) {
       badge("off", "warn"),
       " Anyone who can connect can read and change everything.",
     ),
-    isReady
-      ? button("Turn on…", on)
-      : note("To turn it on, add a user called root first, with the role root."),
+    advice ? note(advice) : button("Turn on…", on),
   );
 }
 
