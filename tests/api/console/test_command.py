@@ -19,6 +19,7 @@ from corum.api.http.gateway import PATHS
 from corum.pb.varints import sized
 from support import homes, kubernetes, production, servers
 from support.production import PASSWORD, Production
+from support.tools import need
 from support.waiting import WAIT_S, until
 
 from .browser import Page, new_page
@@ -179,6 +180,42 @@ def test_without_a_login_the_page_asks_for_one(page: Page) -> None:
         page.sees("corum console cannot be reached")
 
 
+@pytest.mark.compat
+def test_the_users_page_works_on_debians_etcd(page: Page, tmp_path: Path) -> None:
+    """That is 3.4 in Debian 12, which cannot be asked whether authentication is on."""
+    with (
+        servers.running(servers.Program("go", (str(need("debians-etcd")),)), tmp_path) as server,
+        corum.Client(server.endpoint) as client,
+        console("--endpoints", server.endpoint) as link,
+    ):
+        client.auth.add_user("root", None)
+        client.auth.grant_role("root", "root")
+        page.open(f"{link}#/users")
+        page.click("Turn on…")
+        page.fill("password", PASSWORD)
+        page.fill("again", PASSWORD)
+        page.click("Turn on")
+        page.sees("Clients must log in.")
+        page.sees("Log out")
+
+
+@pytest.mark.compat
+def test_a_port_without_http_is_not_taken_for_a_lost_quorum(
+    page: Page, newest: servers.Program, tmp_path: Path
+) -> None:
+    cluster, port = Production(tmp_path), servers.free_port()
+    member = cluster.add(newest, "m1", f"--listen-client-http-urls=https://127.0.0.1:{port}")
+    member.http_port = port
+    try:
+        cluster.start(["m1"])
+        with console(variables=cluster.environment()) as link:
+            page.open(f"{link}#/usage")
+            assert not page.run("import('./api.mjs').then((api) => api.isLeaderless())")
+            page.sees("--listen-client-http-urls")
+    finally:
+        member.kill()
+
+
 def test_a_member_behind_a_tunnel_is_reached_at_the_given_endpoint(
     page: Page, our_program: servers.Program, tmp_path: Path
 ) -> None:
@@ -222,6 +259,11 @@ def test_a_home_shows_its_backup_and_certificates_also_with_members_down(
             page.fill("value", "x&y=é")
             page.click("Create")
             page.sees("x&y=é")
+            with machines.client("m2") as client:
+                client.auth.disable()
+                page.click("Users")
+                page.sees("shows how to turn it on")  # the button would give root a password
+                client.auth.enable()
             machines.kill("m1")
             page.sees("may be out of date")
             page.go("#/keys?key=a")

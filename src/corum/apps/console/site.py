@@ -26,6 +26,7 @@ from corum.apps.console import calls, watches
 from corum.apps.console.members import ANY, Members
 from corum.apps.http_server import JSON, TEXT, Request, Response
 from corum.apps.threads import in_thread
+from corum.client.errors import Unavailable
 from corum.client.options import Options
 from corum.common.values import JsonObject
 
@@ -33,6 +34,9 @@ T = TypeVar("T")
 
 THREADS_MAX: Final = 64
 READ_ONLY: Final = "This console is read-only: corum console was started with --read-only"
+NO_HTTP: Final = (
+    "No answer by HTTP: the member is down, or --listen-client-http-urls gives HTTP another port"
+)
 WRONG_LINK: Final = b"Open the whole link that corum console has printed. Each run has a new one.\n"
 _MEMBER: Final = re.compile(r"/members/([0-9]{1,20})(/.*)")
 _PUBLIC: Final = ("/metrics", "/health")
@@ -118,7 +122,11 @@ class Site:
             form or None,
             timeout_s=calls.LONG_S if path == reports.USAGE else calls.CALL_S,
         )
-        answer = await self._in_thread(fetch)
+        try:
+            answer = await self._in_thread(fetch)
+        except Unavailable as error:  # a 503 for /health would mean that the quorum is lost
+            failure = gateway.failure(error.code, f"{NO_HTTP} ({error})", calls.FORMAT)
+            return replace(_response(failure), status=502)
         index = ("x-etcd-index", answer.headers.get("x-etcd-index", "0"))
         return Response(answer.body, TEXT, answer.status, (*_PRIVATE, index))
 

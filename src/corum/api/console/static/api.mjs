@@ -329,8 +329,13 @@ export async function isAuthOn(options) {
     return (await call("auth/status", {}, options)).enabled ?? false;
   } catch (error) {
     if (isDenied(error)) return true;
-    throw error;
+    if (!/unknown method/.test(error.message)) throw error;
   }
+  // etcd 3.4 tells it only by the way in which it refuses a login.
+  const refusal = await call("auth/authenticate", {}, options).catch((error) => error);
+  if (/authentication is not enabled/.test(refusal.message)) return false;
+  if (/authentication failed/.test(refusal.message)) return true;
+  throw refusal;
 }
 
 /** Prompt for a login if authentication is on, even if the first calls would not need one. */
