@@ -109,3 +109,11 @@ def test_commands_print_what_they_understood(tmp_path: Path) -> None:
     assert "means Saturday 2026-07-04 21:45:00 CET (2026-07-04T20:45:00.000Z)." in said
     said = CliRunner().invoke(backup, ["run", "--retention=1 day, 2 hours"]).output
     assert "--retention '1 day, 2 hours' means 26h0m0s." in said
+
+
+@pytest.mark.parametrize(
+    "text", ["2026-03-04-09:00:00Z", "2026-03-04/09:00Z", "2026-03-04T10+01:00"]
+)
+def test_other_separators_and_a_whole_hour_are_understood(text: str) -> None:
+    """`date +%F-%T` and `date -Ihours` print such times."""
+    assert parse_time(text) == parse_time("2026-03-04T09:00:00Z")

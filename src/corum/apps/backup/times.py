@@ -24,7 +24,8 @@ _UNITS: Final = {
 _AMOUNT: Final = re.compile(r"(\d+\.?\d*|\.\d+) ?([^\W\d]+),? ?(?:and )?")
 _ISO: Final = re.compile(
     r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)"
-    r"([T _]\d\d(Z|:?\d\d(:?\d\d([.,]\d+)?)?( ?(Z|[+-](0\d|1[0-4])(:?\d\d)?))?)?)?"
+    r"(([T _]|[-/](?=\d\d:))\d\d"
+    r"(Z|[+-](0\d|1[0-4]):\d\d|:?\d\d(:?\d\d([.,]\d+)?)?( ?(Z|[+-](0\d|1[0-4])(:?\d\d)?))?)?)?"
 )
 """`fromisoformat` alone takes more: it reads 09.45 as 09:00:00.45, and 09-45 as a time zone."""
 _CLOCK: Final = re.compile(
