@@ -174,3 +174,11 @@ def test_a_kv_write_that_needs_a_damaged_value_is_refused_before_the_log(
     damage_values(member.node.stores.kv)
     call = queue(member, KV + method, **fields)
     assert (member.node.proposals.queued, member.services.out.failures[0][0]) == ([], call)
+
+
+def test_a_member_warns_if_it_has_a_leader_but_does_not_get_ready(member: Member) -> None:
+    depose(member)
+    member.node.state.published = False
+    member.turn(2_000)
+    member.turn(8_000)
+    assert "failed to publish local member to cluster through raft" in member.lines
