@@ -67,6 +67,8 @@ class Operator(Site):
         self.rng, self.all = self.world.rng, list(self.hosts.values())
         self.acknowledged: list[Write] = []
         self.given_up: set[Write] = set()
+        self.late: list[Write] = []
+        """Those that a cluster has acknowledged after it was replaced."""
         self.abandoned: set[int] = set()
         """Clusters that the operator has replaced."""
         self.stale: set[Host] = set()
@@ -169,6 +171,7 @@ class Operator(Site):
                     clusters.add(header.cluster_id)
                     if header.cluster_id in self.abandoned:
                         assert self.may_split, "a replaced cluster takes writes"
+                        self.late.append(self.acknowledged[-1])
         assert len(clusters) <= 1 or self.fabric.cut, "two clusters take writes"
         return clusters
 
@@ -318,6 +321,10 @@ def test_init_and_join_are_interrupted_at_each_step_and_one_cluster_keeps_all_wr
 
 
 def lose_disk(host: Host) -> None:
+    """What a replaced cluster has written out of reach goes with its last disk."""
+    site, cluster = host.site, host.cluster_id()
+    if [one for one in site.all if one.cluster_id() == cluster] == [host]:
+        site.given_up |= {write for write in site.late if write.cluster == cluster}
     host.power_off()
     host.data = host.noted = host.staged = None
     host.is_staged_ready = host.has_damaged_files = False
