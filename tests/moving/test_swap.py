@@ -250,6 +250,8 @@ def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
     all_serve("corum")
     c.stop()
     printed("\n".join(["set -e", *way_back]), tmp_path)
+    with root(a) as client, pytest.raises(ClientError, match=r"etcd 3\.4"):
+        client.auth.is_enabled()  # its entry would wait for the member that is away
     c.program = debians
     c.start()
     all_serve("back")

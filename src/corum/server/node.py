@@ -105,7 +105,7 @@ class Node:
     def _make_queues(self, ids: RequestIds) -> None:
         """Create the queues in which calls wait for Raft, and the quota that limits them."""
         config, stores = self.context.config, self.stores
-        self.compatibility = Compatibility(self.members)
+        self.compatibility = Compatibility(self.members, self.context.ports)
         signature = partial(own_mark, stores.users)
         self.proposals = Proposals(
             self.state,

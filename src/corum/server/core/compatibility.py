@@ -32,6 +32,7 @@ from corum.pb import raft_internal, rpc
 from corum.pb.codec.entries import has_header_first, request_head
 from corum.pb.text import bytes_of
 from corum.server.core import operations as op
+from corum.server.core.peering import Network
 from corum.server.core.requests import Request, StableGrant
 
 LEVEL: Final = 2
@@ -54,8 +55,9 @@ def is_before_3_5(version: str | None) -> bool:
 class Compatibility:
     """The entry levels of the other members."""
 
-    def __init__(self, members: Members) -> None:
+    def __init__(self, members: Members, network: Network) -> None:
         self._members = members
+        self._network = network
         self._levels: dict[int, int] = {}
         self._runs_go: dict[int, bool] = {}
         self._runs_old_go: dict[int, bool] = {}
@@ -86,13 +88,16 @@ class Compatibility:
     def _check_old_go(self, operation: int, request: Request) -> None:
         if isinstance(request, rpc.AuthUserAddRequest) and request.options.no_password:
             return
-        unreported = is_before_3_5(self._members.version)
+        allows_old = is_before_3_5(self._members.version)
         for member in self._members.by_id:
-            if member != self._members.local and self._runs_old_go.get(member, unreported):
+            # A member that is away may be on its way back to Go's etcd.
+            is_away = allows_old and not self._network.peers.active_since(member)
+            may_be_old = is_away or self._runs_old_go.get(member, allows_old)
+            if may_be_old and member != self._members.local:
                 cause = f"member {member:x} may run Go's etcd 3.4"
                 if operation == op.AUTH_STATUS:  # the code with which that version answers
                     raise errors.EtcdError(errors.UNIMPLEMENTED, f"no AuthStatus: {cause}")
-                text = f"etcdserver: cannot accept a password: {cause}; set it through that member"
+                text = f"etcdserver: cannot accept a password: {cause}; use a Go member, or wait"
                 raise errors.EtcdError(errors.FAILED_PRECONDITION, text)
 
     def grant(self, request: rpc.AuthRoleGrantPermissionRequest) -> Request:
