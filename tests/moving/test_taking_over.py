@@ -1,6 +1,7 @@
 """`corum init --from`, on data that Go's etcd and a home have written."""
 
 import hashlib
+import json
 import os
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ import pytest
 import corum
 from corum import errors
 from corum.apps.backup.v2_keys import V2Keys
+from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.results import KeyValue
 from corum.home import contents
@@ -46,7 +48,12 @@ def write_old(program: Program, folder: Path, etcdctl: Path) -> Old:
         corum.Client(member.endpoint, timeout_s=WAIT_S) as client,
     ):
         if has_v2:
-            assert member.http("PUT", "/v2/keys/old", b"value=two", headers=FORM)[0] == 201
+            # Changes of members use up v2 indexes, unless they are refused.
+            with pytest.raises(ClientError, match="already exists"):
+                client.add_member([member.peer_url])
+            made = json.loads(member.http("PUT", "/v2/keys/old", b"value=one", headers=FORM)[1])
+            swap = b"value=two&prevIndex=%d" % made["node"]["modifiedIndex"]
+            assert member.http("PUT", "/v2/keys/old", swap, headers=FORM)[0] == 200
         client.auth.add_user("app", "word")
         client.auth.add_role("writer")
         client.auth.permit("writer", "readwrite", "/app/", prefix=True)
@@ -106,6 +113,7 @@ def check_taken_over(machines: Machines, old: Old, source: Path) -> None:
         with pytest.raises(errors.COMPACTED), app.watch("/app/a", revision=seen) as events:
             next(iter(events))
     assert (b'"two"' in v2_value(machines, "m1", "old")) == (old.has_v2 and source.is_dir())
+    assert b"outdated and cleared" in v2_value(machines, "m1", f"old?wait=true&waitIndex={seen}")
 
 
 @pytest.mark.parametrize("kind", ["directory", "snapshot"])

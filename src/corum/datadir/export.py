@@ -18,17 +18,9 @@ from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
 from corum.common.files import write_file
 from corum.datadir.rewriting import NOTHING, image_with, new_directory
-from corum.datadir.stopped import (
-    Log,
-    consistent_index,
-    database_of,
-    read_log,
-    request_of,
-    v2_store_of,
-)
+from corum.datadir.stopped import Log, consistent_index, database_of, read_log, v2_store_after
 from corum.membership.members import Member
-from corum.pb import raftpb
-from corum.pb.codec.raft_values import ConfState, Entry, EntryType, Snapshot
+from corum.pb.codec.raft_values import ConfState, Snapshot
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, REMOVED_PREFIX, Request
 from corum.v2store.store import Store
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
@@ -88,13 +80,10 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
     entries = [entry for entry in log.replay.entries if entry.index <= index]
     if index > known.index and (not entries or entries[-1].index != index):
         raise ValueError(f"the log ends before the backend's entry {index}")
-    replayed = V2Replay(v2_store_of(log.snapshot) if with_v2 else Store())
-    if with_v2:
-        for entry in entries:
-            replayed.follow(entry)
-    replayed.agree(rows)
+    store = v2_store_after(log.snapshot, entries) if with_v2 else Store()
+    _correct_members(store, rows)
     term = entries[-1].term if entries else known.term
-    return Snapshot(index, term, _conf_state(rows), v2store.capture(replayed.store).encode())
+    return Snapshot(index, term, _conf_state(rows), v2store.capture(store).encode())
 
 
 def _conf_state(rows: Rows) -> ConfState:
@@ -108,58 +97,25 @@ def _conf_state(rows: Rows) -> ConfState:
     return ConfState(tuple(voters), tuple(learners))
 
 
-class V2Replay:
-    """A v2 store that replays the member's entries, so the indexes that v2 clients hold stay
-    valid."""
-
-    def __init__(self, store: Store) -> None:
-        self.store = store
-
-    def follow(self, entry: Entry) -> None:
-        """Apply a committed entry. Raises ValueError if it is damaged."""
-        if entry.type == EntryType.CONF_CHANGE:
-            change = raftpb.ConfChange.FromString(entry.data)
-            if change.type == raftpb.ConfChangeRemoveNode:
-                self._delete(f"{MEMBERS_PREFIX}/{change.node_id:x}")
-                self._put(f"{REMOVED_PREFIX}/{change.node_id:x}", "removed")
-            else:
-                self._put(*_raft_attributes(Member.from_json(change.context)))
-            return
-        request = request_of(entry)
-        if isinstance(request, Request):
-            v2store.apply(self.store, request, now_ns=0)
-        elif request is not None and request.HasField("cluster_member_attr_set"):
-            update = request.cluster_member_attr_set
-            attributes = update.member_attributes
-            self._put(*_attributes(update.member_ID, attributes.name, attributes.client_urls))
-        elif request is not None and request.HasField("cluster_version_set"):
-            self._put(_VERSION, request.cluster_version_set.ver)
-
-    def agree(self, rows: Rows) -> None:
-        """Correct the member list from the backend: the log may be incomplete or hold refused
-        changes. Values that are already set are not written again."""
-        members = [Member.from_json(row) for row in rows.get(schema.MEMBERS, {}).values()]
-        wanted = dict(_raft_attributes(member) for member in members)
-        wanted |= dict(_attributes(m.id, m.name, m.client_urls) for m in members if m.started)
-        for key in rows.get(schema.MEMBERS_REMOVED, {}):
-            wanted[f"{REMOVED_PREFIX}/{key.decode()}"] = "removed"
-        version = rows.get(schema.CLUSTER, {}).get(b"clusterVersion")
-        if version is not None:
-            wanted[_VERSION] = version.decode()
-        find = self.store.tree.find_or_none
-        listed = find(MEMBERS_PREFIX, 0)
-        for name in set((listed and listed.children) or ()) - {f"{one.id:x}" for one in members}:
-            self._delete(f"{MEMBERS_PREFIX}/{name}")
-        for path, text in wanted.items():
-            if (node := find(path, 0)) is None or node.value != text:
-                self._put(path, text)
-
-    def _put(self, path: str, text: str) -> None:
-        v2store.apply(self.store, Request("PUT", path, text), now_ns=0)
-
-    def _delete(self, path: str) -> None:
-        request = Request("DELETE", path, dir=True, recursive=True)
-        v2store.apply(self.store, request, now_ns=0)
+def _correct_members(store: Store, rows: Rows) -> None:
+    """Correct the member list from the backend: the log may be incomplete or hold refused
+    changes. Values that are already set are not written again."""
+    members = [Member.from_json(row) for row in rows.get(schema.MEMBERS, {}).values()]
+    wanted = dict(_raft_attributes(member) for member in members)
+    wanted |= dict(_attributes(m.id, m.name, m.client_urls) for m in members if m.started)
+    for key in rows.get(schema.MEMBERS_REMOVED, {}):
+        wanted[f"{REMOVED_PREFIX}/{key.decode()}"] = "removed"
+    version = rows.get(schema.CLUSTER, {}).get(b"clusterVersion")
+    if version is not None:
+        wanted[_VERSION] = version.decode()
+    find = store.tree.find_or_none
+    listed = find(MEMBERS_PREFIX, 0)
+    for name in set((listed and listed.children) or ()) - {f"{one.id:x}" for one in members}:
+        request = Request("DELETE", f"{MEMBERS_PREFIX}/{name}", dir=True, recursive=True)
+        v2store.apply(store, request, now_ns=0)
+    for path, text in wanted.items():
+        if (node := find(path, 0)) is None or node.value != text:
+            v2store.apply(store, Request("PUT", path, text), now_ns=0)
 
 
 def _raft_attributes(member: Member) -> tuple[str, str]:

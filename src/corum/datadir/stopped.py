@@ -6,6 +6,7 @@ Nothing here writes. A torn last write, left by a crash or a running member, is 
 from __future__ import annotations
 
 import struct
+import sys
 import time
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
@@ -17,7 +18,7 @@ from typing import Any, Final, Literal
 
 from google.protobuf.message import DecodeError
 
-from corum import v2store
+from corum import errors, v2store
 from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.bbolt import BboltError
 from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, value_in
@@ -422,9 +423,32 @@ def v2_store_of(snapshot: Snapshot | None) -> Store:
 
 def current_v2_store(log: Log, consistent_index: int) -> Store:
     """Return the v2 store after every committed entry. Raises ValueError."""
-    store = v2_store_of(log.snapshot)
-    for request in v2_requests(log.committed(consistent_index)):
-        v2store.apply(store, request, now_ns=0)
+    return v2_store_after(log.snapshot, log.committed(consistent_index))
+
+
+def v2_store_after(snapshot: Snapshot | None, entries: Sequence[Entry]) -> Store:
+    """Replay entries into a snapshot's v2 store. Raises ValueError.
+
+    Members and versions use up indexes too. Without them, a write with `prevIndex` would fail.
+    """
+    store, limits = v2_store_of(snapshot), Members(ClusterId(0), MemberId(0))
+    limits.learners_max = sys.maxsize  # the files do not hold this setting
+    members = V2Members(store, limits, lambda: 0)
+    for entry in entries:
+        request = request_of(entry)
+        if entry.type == EntryType.CONF_CHANGE:
+            change = raftpb.ConfChange.FromString(entry.data)
+            with suppress(errors.EtcdError):
+                members.check_replayed(change)
+                members.mirror(change)
+        elif isinstance(request, Request):
+            v2store.apply(store, request, now_ns=0)
+        elif request is not None and request.HasField("cluster_member_attr_set"):
+            update = request.cluster_member_attr_set
+            named = update.member_attributes
+            members.member_named(update.member_ID, named.name, list(named.client_urls))
+        elif request is not None and request.HasField("cluster_version_set"):
+            members.version_set(request.cluster_version_set.ver)
     return store
 
 

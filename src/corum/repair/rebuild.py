@@ -20,6 +20,8 @@ from corum.membership.bootstrap import FirstList
 from corum.membership.lineage import REPLACED_MAX, Lineage, Successor
 from corum.repair.choice import Plan, next_revision
 from corum.repair.sources import Source, reading
+from corum.v2store.history import EventHistory
+from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir
 
 
@@ -58,7 +60,9 @@ def rebuild(
             revision = plan.revision if plan else next_revision([source.copy], time.time_ns())
             revision = max(revision, found.revision + 1)
             progress.report("Writing the new data", 0)
-            write_member(new, first, content.database, revision - last_change, content.v2)
+            v2 = content.v2 or V2Store()  # its watchers must read again, too
+            v2.index, v2.hub.history = max(v2.index, revision), EventHistory()
+            write_member(new, first, content.database, revision - last_change, v2)
         warnings = tuple(content.warnings)
         if (scratch / V2_KEYS).exists():
             path = (scratch / V2_KEYS).rename((v2_folder or new.path) / V2_KEYS)

@@ -9,7 +9,7 @@ from typing import Final
 from corum import errors
 from corum.backend import schema
 from corum.common.values import NS_PER_S
-from corum.membership.members import Member, Members, Writes, write_rows
+from corum.membership.members import Member, Writes, write_rows
 from corum.pb import raftpb
 from corum.raft import (
     ConfChange,
@@ -22,7 +22,7 @@ from corum.raft import (
 )
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.leader_queries import LeaderQueries
-from corum.server.cluster.v2_members import V2Members
+from corum.server.cluster.v2_members import V2Members, added_by, check_change
 from corum.server.core.compatibility import is_before_3_5
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
@@ -209,7 +209,7 @@ class Reconfiguration:
             if removes and tuple(self._state.conf_state.voters) == (target,):
                 raise errors.MEMBER_NOT_ENOUGH_STARTED()  # Raft needs a voter; etcd panics here
             if replayed:
-                self._check_replayed(change)
+                self._v2_members.check_replayed(change)
                 writes: Writes = []
             else:
                 writes = self._checked_change(change)
@@ -223,7 +223,7 @@ class Reconfiguration:
         if not replayed:
             self._store(writes)
         if error is None:
-            self._mirror(change)
+            self._v2_members.mirror(change)
             self._notify(change.type, change.node_id)
         if waiter is not None and waiter.answer is not None:
             waiter.answer(waiter.call, error)
@@ -231,9 +231,9 @@ class Reconfiguration:
     def _checked_change(self, change: raftpb.ConfChange) -> Writes:
         """Apply a change to the member list, unless that has it already. Raises EtcdError."""
         if self._list_may_be_ahead:
-            self._check_replayed(change)
+            self._v2_members.check_replayed(change)
         try:
-            self._check(self._members, change)
+            check_change(self._members, change)
         except errors.EtcdError:
             if self._list_may_be_ahead:
                 return []
@@ -254,47 +254,10 @@ class Reconfiguration:
             self._handover.removed()
             self._on_removed()
 
-    def _mirror(self, change: raftpb.ConfChange) -> None:
-        """Copy the change to the v2 store.
-
-        Unlike the backend, the v2 store also needs replayed changes.
-        """
-        mirror = self._v2_members
-        if change.type == raftpb.ConfChangeRemoveNode:
-            mirror.member_removed(change.node_id)
-            return
-        member = Member.from_json(change.context)
-        if change.type == raftpb.ConfChangeUpdateNode:  # the change contains only peer URLs
-            known = mirror.members_then().by_id.get(member.id)
-            member.is_learner = known is not None and known.is_learner
-        mirror.member_added(member)
-
     def _store(self, writes: Writes) -> None:
         write_rows(self._backend, writes)
         conf_state = conf_state_json(self._state.conf_state)
         self._backend.put(schema.META, schema.CONF_STATE, conf_state)
-
-    def _check_replayed(self, change: raftpb.ConfChange) -> None:
-        """Validate a replayed change against the v2 store's member list, as etcd does.
-
-        The backend's list is ahead of the log during a replay. It would reject changes that were
-        accepted, and Raft would then count removed members.
-        """
-        then = self._v2_members.members_then()
-        if then.by_id:  # a snapshot without a v2 store has no member list
-            self._check(then, change)
-
-    def _check(self, members: Members, change: raftpb.ConfChange) -> None:
-        """Raise an error for an invalid change (etcd: `ValidateConfigurationChange`)."""
-        kind = change.type
-        if kind == raftpb.ConfChangeRemoveNode:
-            members.get(change.node_id)
-        elif kind == raftpb.ConfChangeUpdateNode:
-            members.check_update(Member.from_json(change.context))
-        elif json.loads(change.context).get("isPromote"):
-            members.check_promote(change.node_id)
-        else:
-            members.check_add(_added(change))
 
     def _change(self, change: raftpb.ConfChange) -> Writes:
         """Apply a validated change to the member list, and return the backend writes."""
@@ -306,7 +269,7 @@ class Reconfiguration:
             return members.update(Member.from_json(change.context))
         if json.loads(change.context).get("isPromote"):
             return members.promote(change.node_id)
-        return members.add(_added(change))
+        return members.add(added_by(change))
 
 
 def _removes(entry: Entry, member: int) -> bool:
@@ -318,13 +281,6 @@ def _removes(entry: Entry, member: int) -> bool:
     except RaftError:
         return False  # Raft replaces a change that it cannot decode by an empty entry
     return change.type == ConfChangeType.REMOVE_NODE and change.node_id == member
-
-
-def _added(change: raftpb.ConfChange) -> Member:
-    """Return the member that a change adds."""
-    member = Member.from_json(change.context)
-    member.is_learner = change.type == raftpb.ConfChangeAddLearnerNode
-    return member
 
 
 def _error_in(result: object) -> BaseException | None:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from corum import v2store
 from corum.common.values import JsonObject
 from corum.membership.members import Member, Members
+from corum.pb import raftpb
 from corum.v2store import Request, V2Error
 
 
@@ -20,6 +21,30 @@ class V2Members:
         self._store = store
         self._members = members
         self._unix_time_ns = unix_time_ns
+
+    def check_replayed(self, change: raftpb.ConfChange) -> None:
+        """Validate a replayed change against the v2 store's member list, as etcd does.
+
+        The backend's list is ahead of the log during a replay. It would reject changes that were
+        accepted, and Raft would then count removed members.
+        """
+        then = self.members_then()
+        if then.by_id:  # a snapshot without a v2 store has no member list
+            check_change(then, change)
+
+    def mirror(self, change: raftpb.ConfChange) -> None:
+        """Copy the change to the v2 store.
+
+        Unlike the backend, the v2 store also needs replayed changes.
+        """
+        if change.type == raftpb.ConfChangeRemoveNode:
+            self.member_removed(change.node_id)
+            return
+        member = Member.from_json(change.context)
+        if change.type == raftpb.ConfChangeUpdateNode:  # the change contains only peer URLs
+            known = self.members_then().by_id.get(member.id)
+            member.is_learner = known is not None and known.is_learner
+        self.member_added(member)
 
     def member_added(self, member: Member) -> None:
         """Store a member's peer URLs where v2 clients expect them."""
@@ -76,3 +101,23 @@ class V2Members:
         text = json.dumps(body, separators=(",", ":"))
         request = Request("PUT", path, text, prev_exist=exists)
         v2store.apply(self._store, request, self._unix_time_ns())
+
+
+def check_change(members: Members, change: raftpb.ConfChange) -> None:
+    """Raise an error for an invalid change (etcd: `ValidateConfigurationChange`)."""
+    kind = change.type
+    if kind == raftpb.ConfChangeRemoveNode:
+        members.get(change.node_id)
+    elif kind == raftpb.ConfChangeUpdateNode:
+        members.check_update(Member.from_json(change.context))
+    elif json.loads(change.context).get("isPromote"):
+        members.check_promote(change.node_id)
+    else:
+        members.check_add(added_by(change))
+
+
+def added_by(change: raftpb.ConfChange) -> Member:
+    """Return the member that a change adds."""
+    member = Member.from_json(change.context)
+    member.is_learner = change.type == raftpb.ConfChangeAddLearnerNode
+    return member
