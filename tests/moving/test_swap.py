@@ -243,6 +243,7 @@ def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
         until(lambda: client.put("k", "v") and a.log().count("saved snapshot") > 3)
     c.start()
     all_serve("mixed")
+    until(lambda: "may permit more" in facts(ask(b.pid, "--user=root:word"), "warning"))
     swap(b)
     way_back = swap(c)
     with root(a) as client:

@@ -192,6 +192,7 @@ def test_a_damaged_source_is_named_and_leaves_no_home(machines: Machines, old: O
     for name in (*damaged, "no-log", "bad-log", "missing"):
         assert str(folder / name) in refused(*init(machines, folder / name)), name
         assert not machines.home("m1").path.exists(), name
+    assert "--wal-dir" in refused(*init(machines, folder / "no-log"))
 
 
 def test_an_interrupted_run_is_finished_only_with_the_same_source(

@@ -10,7 +10,7 @@ from corum import Client, errors
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding
 from corum.client import methods
-from corum.client.errors import ClientError, Unimplemented
+from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
 from corum.common.plain_text import printable
@@ -40,6 +40,11 @@ def check_members(cluster: Cluster, config: Config) -> Iterator[Finding]:
     if len(voters) < 3:
         meaning = "Clients are not served while the member restarts and converts its database."
         yield finding("note", "members", "the cluster has fewer than three voters", meaning)
+
+
+def oldest_version(cluster: Cluster) -> tuple[int, int]:
+    known = (versions.major_minor(status.version) for _, status in cluster.statuses)
+    return min(known, default=versions.INVALID)
 
 
 def check_versions(cluster: Cluster) -> Iterator[Finding]:
@@ -105,28 +110,30 @@ def _hashes(cluster: Cluster, options: Options) -> dict[str, int] | None:
 def check_users(cluster: Cluster, options: Options, config: Config) -> Iterator[Finding]:
     if not cluster.serving:
         return
+    oldest = oldest_version(cluster)
     try:
         with Client.from_options(options.replace(endpoints=cluster.serving[0].endpoint)) as client:
             if len(cluster.members) > 1:
                 yield from _roles(client)
-            has_v2 = "enable-v2" in config.given and config.serves_v2
-            is_on = (has_v2 or config.root_password) and _asks_for_logins(client)
+            # A newer member would put AuthStatus into the log, where it crashes etcd 3.4.
+            can_ask = oldest >= (3, 5) and len(cluster.statuses) >= len(cluster.members)
+            is_on = client.auth.is_enabled() if can_ask else "root" in client.auth.users()
     except ClientError as error:
         yield _unchecked("users and roles", str(error))
         return
     if config.root_password and not is_on:
         fact = f"{images.PASSWORD} is set, but authentication is off"
         yield finding("critical", "users", fact, "Corum would not start. Remove the variable.")
+    if is_on and oldest < (3, 7):
+        meaning = (
+            "In corum, as in etcd 3.7, only the role root may compact. Leases, the member list "
+            "and the status need a login."
+        )
+        yield finding("warning", "users", "an etcd before 3.7 may permit more", meaning)
+    has_v2 = "enable-v2" in config.given and config.serves_v2
     if has_v2 and is_on and not config.enable_v2_guests:
         meaning = "Corum asks v2 clients for a login too, unless ETCD_ENABLE_V2_GUESTS is true."
         yield finding("warning", "users", "the v2 API and v3 authentication are on", meaning)
-
-
-def _asks_for_logins(client: Client) -> bool:
-    try:
-        return client.auth.is_enabled()
-    except Unimplemented:  # etcd 3.4
-        return "root" in client.auth.users()
 
 
 def _roles(client: Client) -> Iterator[Finding]:

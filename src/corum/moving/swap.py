@@ -89,8 +89,7 @@ def examine(
 
 
 def _oldest(cluster: Cluster) -> str:
-    numbers = min(versions.major_minor(status.version) for _, status in cluster.statuses)
-    return ".".join(map(str, numbers))
+    return ".".join(map(str, cluster_checks.oldest_version(cluster)))
 
 
 def _next_steps(

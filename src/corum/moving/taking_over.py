@@ -55,6 +55,8 @@ def machine_with(home: Home, location: str, key_file: Path | None) -> Generator[
     try:
         with quiet(), sources.opened(location, key_file) as source:
             if fault := source.copy.fault:
+                if (old := DataDir(Path(location))).snap.exists() and not old.wal.exists():
+                    raise Refused(f"{fault}: link the member's --wal-dir there, or take a snapshot")
                 raise Refused(
                     f"{location} is damaged: {fault}. Take another member's data or a snapshot, or "
                     "save what is intact with `etcdutl salvage`"
