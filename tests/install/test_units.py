@@ -1,5 +1,7 @@
 """The Debian package's units and scripts, as text and with stand-ins for systemd's commands."""
 
+import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -31,3 +33,18 @@ def test_an_upgrade_restarts_the_services_and_waits_only_a_while(tmp_path: Path)
     after_reload = calls[calls.index("systemctl daemon-reload") :]
     for unit in ("etcd", "corum", "corum-backup"):
         assert f"timeout 90 deb-systemd-invoke restart {unit}.service" in after_reload
+
+
+def test_a_masked_unit_stays_masked_and_does_not_fail_the_installation(tmp_path: Path) -> None:
+    """Debian's own helper works on a folder that stands for the root."""
+    if not (systemctl := shutil.which("systemctl")) or not shutil.which("deb-systemd-helper"):
+        pytest.skip("needs Debian with systemd's commands")
+    for folder in ("bin", "etc/systemd/system", "lib/systemd/system"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "bin/systemctl").symlink_to(systemctl)
+    shutil.copy(REPOSITORY / "tools/debian/etcd.service", tmp_path / "lib/systemd/system")
+    (mask := tmp_path / "etc/systemd/system/etcd.service").symlink_to(os.devnull)
+    script = (REPOSITORY / "tools/debian/postinst").read_text() + "enable_plain_member"
+    variables = {"DPKG_ROOT": str(tmp_path), "DPKG_MAINTSCRIPT_PACKAGE": "corum"}
+    subprocess.run(["/bin/sh", "-c", script], env=os.environ | variables, check=True)
+    assert list(mask.parent.iterdir()) == [mask]
