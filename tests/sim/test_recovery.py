@@ -321,10 +321,11 @@ def test_init_and_join_are_interrupted_at_each_step_and_one_cluster_keeps_all_wr
 
 
 def lose_disk(host: Host) -> None:
-    """What a replaced cluster has written out of reach goes with its last disk."""
-    site, cluster = host.site, host.cluster_id()
-    if [one for one in site.all if one.cluster_id() == cluster] == [host]:
-        site.given_up |= {write for write in site.late if write.cluster == cluster}
+    """A replaced cluster's late write goes with the only disk that still holds it."""
+    site = host.site
+    if host.data and (late := {one for one in site.late if one.cluster == host.cluster_id()}):
+        elsewhere = (site._held_by(one.name) for one in site.all if one.data and one is not host)
+        site.given_up |= (late & site._held_by(host.name)).difference(*elsewhere)
     host.power_off()
     host.data = host.noted = host.staged = None
     host.is_staged_ready = host.has_damaged_files = False
