@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -236,7 +238,14 @@ def test_an_outdated_copy_of_the_store_is_not_restored(tmp_path: Path, backup: A
 
 
 def test_faulty_options_are_refused_only_when_a_restore_is_due(tmp_path: Path, backup: Any) -> None:
-    faulty = replace(backup[0], time="09.45", fault="not a time")
-    with pytest.raises(BootstrapError, match="not a time"):
+    faulty = replace(backup[0], store="")
+    with pytest.raises(BootstrapError, match="need --restore-from"):
         run(machines(tmp_path, faulty))
     assert run(machines(tmp_path)) == run(machines(tmp_path, faulty)) != {0}
+
+
+def test_an_invalid_time_is_a_usage_error() -> None:
+    words = ("member", "run", "--restore-from=store", "--time=soon", "--", "--version")
+    done = subprocess.run([Path(sys.executable).with_name("corum"), *words], capture_output=True)
+    assert done.returncode == 2
+    assert b"is not a time" in done.stderr

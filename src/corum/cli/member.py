@@ -120,12 +120,8 @@ def _restore_request(options: dict[str, Any]) -> Request | None:
         discarded = tuple(int(text, 16) for text in ids)
     except ValueError:
         raise click.UsageError("--discard-cluster takes a cluster's id in hex") from None
-    time_ns, fault = None, "" if store else "--time and --discard-cluster need --restore-from"
-    try:
-        time_ns = moment(time) if time else None
-    except click.BadParameter as error:
-        fault = f"--time: {error.message}"
-    return Request(store or "", options["key_file"], time or "", time_ns, discarded, fault)
+    time_ns = moment(time) if time else None
+    return Request(store or "", options["key_file"], time or "", time_ns, discarded)
 
 
 def _become_etcd(

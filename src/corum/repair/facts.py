@@ -28,7 +28,7 @@ from corum.repair.network import Network
 
 @value
 class Request:
-    """The options of --restore-from. Faulty ones must not keep a member with good data down."""
+    """The options of --restore-from."""
 
     store: str
     key_file: Path | None = None
@@ -37,7 +37,6 @@ class Request:
     time_ns: int | None = None
     discarded: tuple[int, ...] = ()
     """The ids of clusters whose data may be replaced."""
-    fault: str = ""
 
 
 class Flags:
