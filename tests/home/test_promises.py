@@ -195,6 +195,7 @@ def test_removals_work_on_a_full_cluster_and_are_finished_later(machines: Machin
     ok("access", "add", "filler", "--admin")
     ok("join", "-", *machines.at("m2"), text=machines.invite("m2"))
     assert findings("m2 has keys of this cluster, but is no member")
+    assert "invite it again" not in run("invite", *machines.place("m2")).output
     home = machines.home("m1")
     with machines.client("m1") as root:
         root.add_member([f"https://127.0.0.1:{machines.ports['m2'] + 1}"], learner=True)

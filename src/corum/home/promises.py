@@ -266,9 +266,15 @@ def _expiring(expiry: Expiry, days: float) -> Finding:
 def _members(site: Site) -> Iterator[Finding]:
     members, own = site.cluster().members(), site.own.place
     others: dict[int, Place] = {}
+    invited = {one.place for one in site.roster.invited if not one.is_used}
     for place in (machine.place for machine in site.roster.machines):
         member = member_at(members, place)
-        if member is None:  # a recovery drops the other members, but not their machines
+        if member is None and place in invited:
+            yield Finding(
+                "note", "members", place.name, "is invited again, and has not joined yet",
+                "Its old keys can log in until then.", ("# On that machine: corum join -",),
+            )  # fmt: skip
+        elif member is None:  # a recovery drops the other members, but not their machines
             yield Finding(
                 "warning", "members", place.name, "has keys of this cluster, but is no member",
                 "Its disk can still log in, and no authority can be rotated without it.",
