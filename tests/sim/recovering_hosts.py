@@ -472,6 +472,9 @@ class Host(Home):
         backups = (self.site.backup[0],) if self.site.backup else ()
         return Survey(self.standing(), others, members, backups)
 
+    def changed_users(self, source: Copy) -> list[str]:
+        return []
+
     def build(self, source: Copy, plan: Plan) -> Built:
         self.effect()
         if source.state == "backup":

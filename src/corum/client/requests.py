@@ -66,6 +66,16 @@ def key_range(
     return begin, b"" if end is None else to_bytes(end)
 
 
+def range_in_words(key: bytes, end: bytes) -> str:
+    """Describe a result of `key_range`. Rosters store these words."""
+    first, last = (one.decode(errors="backslashreplace") for one in (key, end))
+    if end == b"\0":
+        return "all keys" if key in (b"", b"\0") else f"all keys from {first}"
+    if (key, end) == key_range(key, None, prefix=True):
+        return first
+    return f"from {first} up to {last}" if end else f"only {first}"
+
+
 class RangeOptions(TypedDict, total=False):
     """Options of a range besides its keys; see `range_request`."""
 

@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from corum import Client, errors
 from corum.apps.doctor.findings import CERTIFICATE_WARNING_DAYS
-from corum.client.requests import key_range
+from corum.client.requests import key_range, range_in_words
 from corum.common.files import make_directories, replacing
 from corum.common.values import MIB, value
 from corum.home import certificates, contents, env_files, keys
@@ -276,14 +276,5 @@ def permissions_of(client: Client, user: str) -> list[str]:
         for role in client.auth.roles_of(user):
             permitted = [] if role == "root" else client.auth.permissions_of(role)
             found += ["admin"] * (role == "root")
-            found += [f"{how} {_shown(key, end)}" for how, key, end in permitted]
+            found += [f"{how} {range_in_words(key, end)}" for how, key, end in permitted]
     return found
-
-
-def _shown(key: bytes, end: bytes) -> str:
-    first, last = (one.decode(errors="backslashreplace") for one in (key, end))
-    if end == b"\0":
-        return "all keys" if key in (b"", b"\0") else f"all keys from {first}"
-    if (key, end) == key_range(key, None, prefix=True):
-        return first
-    return f"from {first} up to {last}" if end else f"only {first}"

@@ -234,7 +234,7 @@ def _losses(survey: Survey, source: Copy) -> Iterator[str]:
         yield from (f"{part} of {source.name}" for part in [_beyond_snapshot(source)] if part)
     if source.state == "backup":
         yield f"every write after {format_time(source.time_ns)}"
-        yield "later changes of users: new programs are locked out, withdrawn permissions return"
+        yield "later changes of users, passwords and permissions"
     else:
         since = f" ({format_time(source.time_ns)})" if source.time_ns else ""
         yield f"any write after revision {source.revision}{since} that never reached {source.name}"

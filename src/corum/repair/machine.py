@@ -165,9 +165,8 @@ class Machine:
         first = self._first or static({name: urls}, secrets.token_hex(16), name, urls)
         new, folder = self._local.staged, self.data.path
         built = rebuild(self._source(source), new, first, plan, folder)
-        warnings = (*built.warnings, *self._changed_users(source))
         give_to_owner(folder, new.path, new.wal, folder / V2_KEYS)
-        return replace(built, warnings=warnings)
+        return built
 
     def _source(self, copy: Copy) -> Source:
         for source in (*self._given, *self._saved):
@@ -179,19 +178,22 @@ class Machine:
             return Source(copy, partial(read_directory, self.data, node_config_of(self._config)))
         return Source(copy, partial(read_member, copy, self._network))
 
-    def _changed_users(self, source: Copy) -> list[str]:
-        """Compare the new data's users with those of the newest copy, unless that is the source."""
-        seen, new = self._last, self._local.staged
+    def changed_users(self, source: Copy) -> list[str]:
+        """Compare the source's users with those of the newest copy."""
+        seen = self._last
         sound = [one for one in (source, seen.local, *seen.backups, *seen.given) if not one.fault]
         newest = max(sound, key=lambda one: (one.reach, one.index), default=source)
         if newest is source:
             return []
         try:
-            with reading(newest.name), TemporaryDirectory(dir=new.path) as scratch:
-                before = users_in(self._source(newest).fetch(Path(scratch, "newest")).database)
+            return list(changes(self._users_of(newest), self._users_of(source)))
         except (Refused, OSError) as error:
-            return [f"users and permissions may have changed, but were not compared: {error}"]
-        return list(changes(before, users_in(new.backend)))
+            return [f"users and permissions may change, but were not compared: {error}"]
+
+    def _users_of(self, copy: Copy) -> dict[str, set[str]]:
+        folder = self.data.path if self.data.path.is_dir() else None
+        with reading(copy.name), TemporaryDirectory(prefix="scratch-", dir=folder) as scratch:
+            return users_in(self._source(copy).fetch(Path(scratch, "database")).database)
 
     def _begin(self) -> None:
         """Keep out a second recovery, and the member unless it runs already."""

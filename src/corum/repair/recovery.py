@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import Final, Protocol
 
 from corum.common import progress
@@ -65,6 +66,8 @@ def recover(
             operator.say(f"The backup is recent. Checking for {WATCH_S} s that nothing writes it.")
             with operator.watching():
                 _require_idle_store(site)
+    with operator.watching():
+        plan = replace(plan, warnings=(*plan.warnings, *site.changed_users(plan.source)))
     if not operator.agrees(seen, plan) or is_dry_run:
         return None
     site = set_up() if set_up else site

@@ -9,8 +9,9 @@ from typing import Final
 from corum.auth.store import ROOT
 from corum.backend import schema
 from corum.backend.saved import open_saved
+from corum.client.requests import range_in_words
 from corum.datadir.stopped import rows_in
-from corum.pb.codec.records import Permission, decode_role, decode_user
+from corum.pb.codec.records import decode_role, decode_user
 
 _KINDS: Final = {0: "read", 1: "write", 2: "readwrite"}
 
@@ -20,13 +21,11 @@ def users_in(database: Path) -> dict[str, set[str]]:
     with open_saved(database) as saved:
         roles = [decode_role(row) for _, row in rows_in(saved, schema.AUTH_ROLES)]
         users = [decode_user(row) for _, row in rows_in(saved, schema.AUTH_USERS)]
-    granted = {role.name: set(map(_words, role.permissions)) for role in roles} | {ROOT: {"admin"}}
+    granted = {
+        role.name: {f"{_KINDS.get(p.kind)} {range_in_words(*p.bounds)}" for p in role.permissions}
+        for role in roles
+    } | {ROOT: {"admin"}}
     return {user.name: {p for role in user.roles for p in granted.get(role, ())} for user in users}
-
-
-def _words(permission: Permission) -> str:
-    keys = b" to ".join(filter(None, (permission.key, permission.range_end)))
-    return f"{_KINDS.get(permission.kind)} {keys.decode(errors='backslashreplace')}"
 
 
 def changes(before: Mapping[str, set[str]], after: Mapping[str, set[str]]) -> Iterator[str]:
@@ -34,11 +33,11 @@ def changes(before: Mapping[str, set[str]], after: Mapping[str, set[str]]) -> It
     for user in sorted({*before, *after}):
         had, has = before.get(user, set()), after.get(user, set())
         if user not in after:
-            yield f"the user {user} is gone, and its programs are locked out. It had: {_list(had)}"
+            yield f"the user {user} will be gone, and its programs locked out. It has: {_list(had)}"
         elif had - has:
-            yield f"the user {user} has lost: {_list(had - has)}"
+            yield f"the user {user} will lose: {_list(had - has)}"
         if has - had:
-            yield f"the user {user} has withdrawn permissions again: {_list(has - had)}"
+            yield f"the user {user} will get withdrawn permissions back: {_list(has - had)}"
 
 
 def _list(permissions: set[str]) -> str:

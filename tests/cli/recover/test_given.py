@@ -15,7 +15,7 @@ from corum.home.recovering import Change, Given
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from support.backups import wait_saved
-from support.homes import Machines, ok, refused
+from support.homes import Machines, ok, refused, run
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(6 * WAIT_S)]
@@ -83,10 +83,9 @@ def test_a_bucket_of_the_same_name_at_another_endpoint_is_another_store(
 def test_going_back_in_time_names_the_programs_whose_access_changes(
     machines: Machines, lost: Path
 ) -> None:
-    said = ok("recover", *machines.at("m1"), "--yes", "--time", (lost / "time").read_text())
-    assert (
-        "the user billing is gone, and its programs are locked out. It had: readwrite /b/" in said
-    )
+    done = run("recover", *machines.at("m1"), "--time", (lost / "time").read_text(), text="n\n")
+    before, _ = done.output.split("Recover?")
+    assert "billing will be gone, and its programs locked out. It has: readwrite /b/\n" in before
 
 
 def test_a_home_takes_its_own_snapshot_but_not_another_clusters(
@@ -96,7 +95,7 @@ def test_a_home_takes_its_own_snapshot_but_not_another_clusters(
         client.snapshot(other := machines.folder / "other.db")
     assert "corum init --from" in refused("recover", *machines.at("m1"), "--yes", "--from", other)
     said = ok("recover", *machines.at("m1"), "--yes", "--from", lost / "saved.db")
-    assert "the user app has withdrawn permissions again: readwrite /secret/" in said
+    assert "the user app will get withdrawn permissions back: readwrite /secret/" in said
 
 
 def test_a_sole_machine_moves_to_another_address(machines: Machines, lost: Path) -> None:
