@@ -12,7 +12,7 @@ from typing import Final
 
 from corum.common.values import value
 from corum.home import layout
-from corum.home.layout import Home
+from corum.home.layout import Home, Refused
 
 RESTART_S: Final = 10
 """The pause after a failure."""
@@ -53,6 +53,11 @@ def agent_command(home: Home) -> AgentCommand | None:
     """
     if not home.has(layout.BACKUP_SETTINGS):
         return None
+    if (original := home.original()) and _store_of(original) == _store_of(home):
+        raise Refused(
+            f"{home.path} is a copy of {original.path}, and must not save to the same store. If it "
+            f"replaces that home, rename {original.path}"
+        )
     settings, backup = home.variables(layout.SETTINGS), home.variables(layout.BACKUP_SETTINGS)
     own = {"ETCDCTL_ENDPOINTS": settings["ETCD_ADVERTISE_CLIENT_URLS"]}
     # The authorities vouch for the cluster, whose id changes with a recovery.
@@ -60,3 +65,10 @@ def agent_command(home: Home) -> AgentCommand | None:
     arguments += ["--metrics-addr", backup["CORUM_BACKUP_METRICS"]]
     arguments += shlex.split(settings.get("CORUM_BACKUP_ARGS", ""))
     return AgentCommand(arguments, home.variables(layout.LOGIN) | own | backup)
+
+
+def _store_of(home: Home) -> set[str]:
+    found = home.variables(layout.BACKUP_SETTINGS) if home.has(layout.BACKUP_SETTINGS) else {}
+    return {
+        found[name] for name in found if name.startswith(("CORUM_BACKUP_STORE", "AWS_ENDPOINT"))
+    }

@@ -121,8 +121,8 @@ class Home:
 
         Raises Refused.
         """
-        found, original = self.variables(SETTINGS), Home(self._origin(self._stored(SETTINGS)))
-        if os.access(original.file(SETTINGS), os.R_OK) and not original.path.samefile(self.path):
+        found = self.variables(SETTINGS)
+        if original := self.original():
             theirs = original.variables(SETTINGS)
             for name in {"ETCD_DATA_DIR", "ETCD_WAL_DIR"} & found.keys() & theirs.keys():
                 folder = os.path.realpath(found[name])
@@ -133,6 +133,12 @@ class Home:
                         f"has moved, rename {original.path}"
                     )
         return found
+
+    def original(self) -> Home | None:
+        """Return the home of which this is a copy, if that is still in place. Raises Refused."""
+        found = Home(self._origin(self._stored(SETTINGS)))
+        exists = os.access(found.file(SETTINGS), os.R_OK)
+        return found if exists and not found.path.samefile(self.path) else None
 
     def _stored(self, name: str) -> dict[str, str]:
         content = self.read(name)

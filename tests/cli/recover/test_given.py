@@ -11,6 +11,7 @@ import pytest
 import corum
 from corum.apps.backup.times import format_time
 from corum.home import contents, layout
+from corum.home.companions import agent_command
 from corum.home.recovering import Change, Given
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
@@ -59,9 +60,21 @@ def test_the_recovered_cluster_saves_to_the_store_that_was_given(
     words = ("--from=backup", "--store", store, "--key-file", lost / "m1/backup.key", "--yes")
     said = ok("recover", *machines.at(name), *(machines.place(name) * (name == "new")), *words)
     assert f"will save its backup to {store}" in said
-    assert home.variables(layout.BACKUP_SETTINGS)["CORUM_BACKUP_STORE"] == str(store)
+    assert agent_command(home).arguments[0] == str(store)
     for file in ("tls/clients-ca.key", "tls/members-ca.key", "backup.key"):
         assert home.read(file) == (lost / "m1" / file).read_bytes()
+
+
+def test_a_copied_home_saves_to_the_same_store_only_once_its_original_is_gone(
+    machines: Machines, lost: Path
+) -> None:
+    with pytest.raises(layout.Refused, match="must not save to the same store"):
+        agent_command(machines.home("m1"))
+    renamed = (lost / "m1").rename(lost / "renamed")
+    try:
+        assert agent_command(machines.home("m1")).arguments[0] == str(lost / "store")
+    finally:
+        renamed.rename(lost / "m1")
 
 
 def test_a_bucket_of_the_same_name_at_another_endpoint_is_another_store(
