@@ -174,7 +174,7 @@ def test_comparisons_pause_before_each_further_range(ends: list[str], pauses: in
 def test_a_long_comparison_and_a_long_range_take_several_steps() -> None:
     store = store_of(numbered(40), chunk_keys=4)
     plan = plan_of(txn([compare("k", "version", "=", 1, "l")], [get("k", "l")]))
-    assert counted(choose_in_steps(store.reads, plan))[0] >= 10
+    assert counted(choose_in_steps(store.reads, plan))[0] >= 9  # the pauses between ten chunks
     assert counted(Preparation(store, is_awaited=True).prepare(plan.success))[0] >= 10
 
 
