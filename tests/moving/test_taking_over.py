@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,7 +21,10 @@ from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.results import KeyValue
 from corum.home import contents
+from corum.home.certificates import Authority
+from corum.home.keys import new_key, public_of
 from corum.home.machine import ThisMachine
+from corum.home.manager import temporary_login
 from support import servers
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.servers import Program
@@ -161,6 +165,48 @@ def test_a_homes_backup_gives_its_keys_but_not_its_machines_or_its_store(
     assert b'"two"' in v2_value(machines, "new", "dir/old")
     assert not roster.store
     assert files_in(store) == before
+
+
+def grant_as_stranger(machines: Machines, name: str, authority: Authority) -> None:
+    """Make a call that needs no permission, with a certificate whose common name is no user."""
+    key = new_key()
+    chain = authority.issue("old-peer", public_of(key), time.time() + 3_600)
+    machines.settle(name)
+    with (
+        temporary_login(authority.chain, chain, key) as tls,
+        corum.Client(machines.url(name), tls=tls, timeout_s=WAIT_S) as client,
+    ):
+        client.lease(60)
+
+
+def test_only_a_cluster_that_moved_in_refuses_unknown_users_and_so_do_its_later_machines(
+    machines: Machines, old: Old
+) -> None:
+    def check_refused(name: str) -> None:
+        with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+            grant_as_stranger(machines, name, authority)
+
+    authority, folder = Authority.create("old", time.time()), machines.folder
+    (folder / "ca.crt").write_text(authority.chain)
+    (folder / "ca.key").write_text(authority.key)
+    own_ca = "--clients-ca", folder / "ca.crt", "--clients-ca-key", folder / "ca.key"
+    machines.found("plain", *own_ca)
+    grant_as_stranger(machines, "plain", authority)
+    machines.kill("plain")
+
+    machines.found("m1", *own_ca, "--from", old.snapshot)
+    check_refused("m1")
+    ok("backup", "use", folder / "store", *machines.at("m1"))
+    until(lambda: run("backup", "list", *machines.at("m1")).exit_code == 0)
+    machines.add("m2")
+    check_refused("m2")
+    machines.kill("m1", "m2")
+    backup = "--store", folder / "store", "--key-file", folder / "m1/backup.key"
+    ok("recover", "--yes", *machines.place("new"), *machines.at("new"), *backup)
+    machines.start("new")
+    check_refused("new")
+    # 0.5.0 would accept format 1, and sign the next roster without the setting.
+    assert json.loads((folder / "new/roster.json").read_bytes())["roster"]["format"] == 2
 
 
 @pytest.mark.parametrize("writer", ["go_program", "our_program"])

@@ -247,9 +247,10 @@ def start_settings(home: Home, roster: Roster) -> dict[str, str]:
     place = own_machine(home, roster).place
     found = {
         "ETCD_GATEWAY_CERT_AUTH": "true",
-        "ETCD_REFUSE_UNKNOWN_USERS": "true",  # a supplied CA has signed for others
         "ETCD_EXTRA_METRICS_FILE": home.file(layout.METRICS),
     }
+    if roster.has_moved_in:
+        found["ETCD_REFUSE_UNKNOWN_USERS"] = "true"
     if place.host != place.listen_host and (address := _own_address(place.host)):
         found["ETCD_PEER_LOCAL_ADDRESS"] = address
     found |= home.settings()

@@ -20,7 +20,7 @@ from corum.home.certificates import Authority
 from corum.home.layout import Refused
 
 FORMAT: Final = 2
-"""Format 2 adds `names`. A roster without any is written as format 1, which 0.5.0 reads."""
+"""Format 2 adds `names` and `has_moved_in`. Without them a roster has format 1, for 0.5.0."""
 LOOPBACK_IPS: Final = ("127.0.0.1", "::1")
 LOOPBACK: Final = ("localhost", *LOOPBACK_IPS)
 PREFIX: Final = "_corum/"
@@ -205,6 +205,8 @@ class Roster:
     """The secrets, encrypted for each voter's user and for `BACKUP`."""
     names: list[str] = field(default_factory=list[str])
     """Further names by which clients reach the members, such as a balancer's."""
+    has_moved_in: bool = False
+    """Made by `init --from`: the clients' authority may have signed for the old members, too."""
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -260,9 +262,10 @@ class Roster:
         revoked = clients.revoke(one.serial for one in self.revoked)
         self.revocation_list = b64encode(revoked).decode()
         signer = secrets.authority(self.trust["members"].current)
-        content = {"format": FORMAT if self.names else 1, **asdict(self)}
-        if not self.names:
-            del content["names"]
+        content = {"format": FORMAT, **asdict(self)}
+        if not (self.names or self.has_moved_in):
+            content["format"] = 1
+            del content["names"], content["has_moved_in"]
         return signed("roster", content, signer.key)
 
     @staticmethod

@@ -113,6 +113,7 @@ def init(
         home.write(layout.FOUNDING, unfinished)
         machine = new_machine(place, contents.make_keys(home), has_voted=True)
         roster, secrets = Roster(token_hex(8), {}, [machine], names=list(names)), Secrets()
+        roster.has_moved_in = bool(source)
         for side in SIDES:
             authority = supplied.get(side) or Authority.create(side, host.now_s())
             roster.trust[side] = Trust(secrets.keep(authority))
