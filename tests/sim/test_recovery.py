@@ -198,7 +198,7 @@ class Operator(Site):
                 self.may_split |= any("No answer" in text for text in plan.warnings)
                 self.stale.discard(host)
 
-    watching = nullcontext
+    watching, is_dry_run = nullcontext, False
 
     def show(self, seen: Survey) -> None: ...
 

@@ -56,13 +56,13 @@ def _place_options(command: F) -> F:
 
 
 @contextmanager
-def plain_errors() -> Generator[None]:
+def plain_errors(*further: type[Exception]) -> Generator[None]:
     try:
         yield
     except PermissionError as error:
         advice = "run the command as root or as the home's owner, or give --home"
         raise click.ClickException(f"{error}: {advice}") from None
-    except (Refused, ClientError, OSError) as error:
+    except (Refused, ClientError, OSError, *further) as error:
         raise click.ClickException(str(error)) from None
 
 

@@ -21,6 +21,7 @@ from corum.cli.connection import (
     login_options,
     member_home,
 )
+from corum.cli.homes import plain_errors
 from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system import rename_process
 
@@ -101,12 +102,9 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
 
 def _start_at_home(home: Home, flags: tuple[str, ...]) -> int:
     from corum.home import running
-    from corum.home.layout import Refused
 
-    try:
+    with plain_errors():
         connection, given = running.enter(home, flags)
-    except (Refused, OSError) as error:
-        raise click.ClickException(str(error)) from None
     return _become_etcd(flags, connection, given, None, False, partial(running.OwnPlace, home))
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Generator
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -58,39 +57,29 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
     Without a home, give the member's settings as to etcd: ETCD_* variables, or flags after --.
     """
-    from corum.home.recovering import recover_home
-
-    home = member_home(bool(flags)) or (Home(layout.DEFAULT) if options["address"] else None)
-    if home and flags:
-        raise click.UsageError(f"the settings are in {home.file(layout.SETTINGS)}: give no more")
-    with _reported():
-        given = _given(options, home)
-        terminal = _Terminal(given.is_dry_run, options["yes"])
-        if home:
-            local = recover_home(home, given, terminal)
-        else:
-            local = _by_hand(flags, connection_of(options), given, terminal)
-        if local:
-            _finish(local, home, flags)
-
-
-@contextmanager
-def _reported() -> Generator[None]:
     from corum.apps.backup.errors import BackupError
     from corum.config import ConfigError
     from corum.daemon.tls import TlsError
+    from corum.home.recovering import recover_home
     from corum.membership.bootstrap import BootstrapError
     from corum.repair.survey import Refused
     from corum.telemetry import logs
 
+    home = member_home(bool(flags)) or (Home(layout.DEFAULT) if options["address"] else None)
+    if home and flags:
+        raise click.UsageError(f"the settings are in {home.file(layout.SETTINGS)}: give no more")
     logs.configure(level="warn")
-    try:
-        with plain_errors():
-            yield
-    except ConfigError as error:
-        raise click.ClickException(f"the member's settings are invalid: {error.text}") from None
-    except (Refused, BackupError, TlsError, BootstrapError) as error:
-        raise click.ClickException(str(error)) from None
+    with plain_errors(Refused, BackupError, TlsError, BootstrapError):
+        given, terminal = _given(options, home), _Terminal(options["dry_run"], options["yes"])
+        try:
+            if home:
+                local = recover_home(home, given, terminal)
+            else:
+                local = _by_hand(flags, connection_of(options), given, terminal)
+            if local:
+                _finish(local, home, flags)
+        except ConfigError as error:
+            raise Refused(f"the member's settings are invalid: {error.text}") from None
 
 
 def _given(options: dict[str, Any], home: Home | None) -> Given:
@@ -118,7 +107,6 @@ def _given(options: dict[str, Any], home: Home | None) -> Given:
         options["name"],
         None if source_of("port") is ParameterSource.DEFAULT else options["port"],
         () if source_of("endpoints") in ignored else options["endpoints"].replace(",", " ").split(),
-        options["dry_run"],
     )
 
 
@@ -144,7 +132,7 @@ def _by_hand(
         sources.named(given.wanted, given.key_file) as files,
         closing(Machine(config, network, given.backups, files)) as machine,
     ):
-        return recovery.recover(machine, terminal, given.wanted, is_dry_run=given.is_dry_run)
+        return recovery.recover(machine, terminal, given.wanted)
 
 
 @value

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import io
 import os
 from collections.abc import Generator, Iterable
@@ -121,6 +122,17 @@ def give_to_owner(of: Path, *paths: Path) -> None:
             for name in (*folders, *files):
                 give(name, fd)
         give(path)
+
+
+@contextmanager
+def locked(folder: Path, flags: int = 0) -> Generator[None]:
+    """Hold an exclusive lock on a directory."""
+    fd = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | flags)
+        yield
+    finally:
+        os.close(fd)
 
 
 def make_directories(path: Path, mode: int = 0o700) -> None:

@@ -25,10 +25,10 @@ from corum.datadir.stopped import (
     Log,
     applied_term,
     consistent_index,
-    current_v2_store,
     database_of,
     read_log,
     request_of,
+    v2_store_after,
 )
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
@@ -95,7 +95,8 @@ def _write(data: DataDir, backend: Backend, copy: Copy) -> Done:
         rebuild_index(backend)
     store = Store(backend)
     now_ns = time.time_ns()
-    keys = of_tree(current_v2_store(log, index).tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
+    tree = v2_store_after(log.snapshot, log.committed(index)).tree
+    keys = of_tree(tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
     keys = [key for key in keys if not key.expire_ns or key.expire_ns > now_ns]
     wanted = [key for key in keys if copy.overwrite or store.get(_v3(key, copy)) is None]
     ends = leases(wanted)

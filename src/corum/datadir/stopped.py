@@ -168,7 +168,7 @@ class Stopped:
 
     def v2_store(self) -> Store | None:
         """Return the v2 store after all entries of the log. Raises ValueError."""
-        return self.log and current_v2_store(self.log, self._first + len(self._entries))
+        return self.log and v2_store_after(self.log.snapshot, self._entries)
 
     def copy(self, name: str = "") -> Copy:
         """Describe the data. Damage becomes its `fault`."""
@@ -405,25 +405,12 @@ def count_writes(entries: Sequence[Entry]) -> int:
     return sum(bool(effect_of(one)) for one in entries[:DECODED_MAX]) + len(entries[DECODED_MAX:])
 
 
-def v2_requests(entries: list[Entry]) -> Iterator[Request]:
-    """Yield the v2 requests in `entries`."""
-    for entry in entries:
-        request = request_of(entry)
-        if isinstance(request, Request):
-            yield request
-
-
 def v2_store_of(snapshot: Snapshot | None) -> Store:
     """Return the v2 store in a `.snap` file; an empty one if there is none. Raises ValueError."""
     store = Store()
     if snapshot is not None and len(snapshot.data) > len(b"{}"):
         v2store.recover(store, snapshot.data)
     return store
-
-
-def current_v2_store(log: Log, consistent_index: int) -> Store:
-    """Return the v2 store after every committed entry. Raises ValueError."""
-    return v2_store_after(log.snapshot, log.committed(consistent_index))
 
 
 def v2_store_after(snapshot: Snapshot | None, entries: Sequence[Entry]) -> Store:

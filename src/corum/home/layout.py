@@ -16,7 +16,7 @@ from threading import current_thread, main_thread
 from typing import Final
 
 from corum.client.options import FLAGS, Options
-from corum.common.files import as_owner_of, make_directories, remove_file, write_file
+from corum.common.files import as_owner_of, locked, make_directories, remove_file, write_file
 from corum.home import env_files
 
 DEFAULT: Final = Path("/var/lib/etcd")
@@ -171,17 +171,6 @@ class Home:
         """Return how this machine logs in to its cluster. Raises Refused."""
         found = self.variables(LOGIN)
         return Options.from_flags({name: found.get(f"ETCDCTL_{name.upper()}") for name in FLAGS})
-
-
-@contextmanager
-def locked(folder: Path, flags: int = 0) -> Generator[None]:
-    """Hold an exclusive lock on a directory. Raises OSError."""
-    fd = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | flags)
-        yield
-    finally:
-        os.close(fd)
 
 
 @contextmanager

@@ -53,7 +53,6 @@ class Given:
     name: str | None = None
     port: int | None = None
     endpoints: Sequence[str] = ()
-    is_dry_run: bool = False
 
 
 def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
@@ -76,12 +75,12 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
             (machine := machine_at(home)).survey()
             return machine
 
-        run = partial(recover, operator=operator, wanted=given.wanted, is_dry_run=given.is_dry_run)
         if not change.is_needed:
-            return run(machine_at(home))
+            return recover(machine_at(home), operator, given.wanted)
         if change.store:
             operator.say(f"The recovered cluster will save its backup to {change.store}.")
-        return run(machine_at(stack.enter_context(change.for_survey())), set_up=set_up)
+        asking = stack.enter_context(change.for_survey())
+        return recover(machine_at(asking), operator, given.wanted, set_up)
 
 
 def start_service(home: Home, report: Callable[[str], None]) -> bool:
@@ -206,11 +205,8 @@ class Change:
     @property
     def store(self) -> str:
         """The given store if it is not the roster's, which may still be another cluster's."""
-        backups, old, variables = (
-            self._given.backups,
-            self._roster.store,
-            self._secrets().backup_variables,
-        )
+        backups, old = self._given.backups, self._roster.store
+        variables = self._secrets().backup_variables
         if not (backups and old):
             return ""
         if "://" not in backups.store:

@@ -78,9 +78,7 @@ class Copy:
         return self.is_related_to(other) and not is_settled
 
     def encode(self) -> str:
-        found = asdict(self)
-        found["members"] = [json.loads(member.to_json()) for member in self.members]
-        found["lineage"] = self.lineage.encode()
+        found = asdict(self) | Successor(self.cluster, self.lineage, self.members).to_json()
         found["successor"] = self.successor and self.successor.to_json()
         return json.dumps(found)
 
@@ -91,8 +89,8 @@ class Copy:
 
         with suppress(ValueError, KeyError, TypeError, msgspec.DecodeError):
             found = msgspec.json.decode(text, type=JsonObject)
-            found["members"] = [Member.from_json(json.dumps(one)) for one in found["members"]]
-            found["lineage"] = Lineage.decode(str(found["lineage"]))
+            own = Successor.from_json(found)
+            found["members"], found["lineage"] = own.members, own.lineage
             found["successor"] = found["successor"] and Successor.from_json(found["successor"])
             return msgspec.convert(found, Copy)
         return None

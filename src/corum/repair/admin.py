@@ -111,7 +111,7 @@ class Admin:
         advertised = [url for member in members for url in member.client_urls]
         urls = list(dict.fromkeys([*self.given, *advertised]))
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-            answers = list(pool.map(partial(_status, options), urls))
+            answers = list(pool.map(partial(status_at, options), urls))
         for url, status in zip(urls, answers, strict=True):
             if status is not None and status.header.cluster_id == cluster_id:
                 statuses[status.header.member_id] = status
@@ -173,7 +173,7 @@ class Admin:
         return Client.from_options(options)
 
 
-def _status(options: Options, endpoint: str) -> Status | None:
+def status_at(options: Options, endpoint: str) -> Status | None:
     if not connect_error(endpoint):
         options = options.replace(endpoints=[endpoint])
         with suppress(ClientError), Client.from_options(options) as client:

@@ -105,13 +105,8 @@ def _has_majority(survey: Survey, copy: Copy, *, with_local: bool) -> bool:
     able = [one for one in survey.machines if one.state in ("running", "foreign")]
     local, noted = survey.local, survey.local.successor
     is_replaced = noted and noted.lineage.covers(local.cluster, local.created_ns)
-    if (
-        with_local
-        and not survey.has_moved
-        and local.state == "stopped"
-        and not local.fault
-        and not is_replaced
-    ):
+    can_start = local.state == "stopped" and not (local.fault or is_replaced or survey.has_moved)
+    if with_local and can_start:
         able.append(local)
     present = voters & {one.member for one in able if one.cluster == copy.cluster}
     return len(present) > len(voters) // 2

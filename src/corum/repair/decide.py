@@ -176,8 +176,8 @@ TABLE: Final[tuple[Row, ...]] = (
     (lambda f: f.noted and not f.successor, "note successor", ""),
 
     # ---- there is data
-    (lambda f: _is_lone(f) and (f.flags.restore or _is_elsewhere(f)) and f.holds_nothing,
-        "set aside", "they belong to another, empty cluster"),
+    (lambda f: _is_lone(f) and (f.flags.restore or _is_elsewhere(f))
+        and f.disk.data.holds_nothing(), "set aside", "they belong to another, empty cluster"),
     (_used_stranger, "refuse", "{f.config.data_dir} holds the keys of a cluster "
         "({f.disk.cluster:x}) whose only member is {0.name} at {0.peer_urls[0]}, but "
         "--initial-cluster describes another: correct the flags, or move that directory aside"),

@@ -255,10 +255,6 @@ class Facts:
     def is_unused(self) -> bool:
         return self.disk.verdict.state == "empty" and not self._data.was_damaged()
 
-    @cached_property
-    def holds_nothing(self) -> bool:
-        return self._data.holds_nothing()
-
     @property
     def is_sole_voter(self) -> bool:
         if self.disk.members:

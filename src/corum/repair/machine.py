@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import os
 import secrets
 import time
 from collections.abc import Callable, Sequence
@@ -16,7 +15,7 @@ from typing import Final
 
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.restore import V2_KEYS
-from corum.common.files import as_owner_of, give_to_owner
+from corum.common.files import as_owner_of, give_to_owner, locked
 from corum.common.retry import Blocked, retry
 from corum.common.values import MemberId
 from corum.config import Config
@@ -201,10 +200,8 @@ class Machine:
             return
         with as_owner_of(self.data.path):
             self.data.create()
-        fd = os.open(self.data.path, os.O_RDONLY | os.O_CLOEXEC)
-        self._held.callback(os.close, fd)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._held.enter_context(locked(self.data.path, fcntl.LOCK_NB))
         except BlockingIOError:
             raise Refused(f"another `corum recover` is working on {self.data.path}") from None
         if self._last.local.state == "stopped" and not self._try_lock():

@@ -26,7 +26,7 @@ from corum.daemon.standing import ASK_MS
 from corum.daemon.tls import PortTls
 from corum.membership.copies import Copy
 from corum.membership.lineage import STANDING_PATH, Successor
-from corum.repair.admin import Admin
+from corum.repair.admin import Admin, status_at
 from corum.repair.beacon import HEADER, Waiting
 from corum.telemetry.logger import no_log
 
@@ -108,11 +108,10 @@ class Network(Admin):
 
     def led_endpoint(self, ignored_clusters: Container[int]) -> str:
         """Return one of the user's client endpoints whose member has a leader, or ""."""
-        for endpoint in (one for one in self.given if not connect_error(one)):
-            with suppress(ClientError), self._client([endpoint]) as client:
-                status = client.status()
-                if status.leader and status.header.cluster_id not in ignored_clusters:
-                    return endpoint
+        for endpoint in self.given:
+            status = status_at(self._options.replace(timeout_s=STATUS_S), endpoint)
+            if status and status.leader and status.header.cluster_id not in ignored_clusters:
+                return endpoint
         return ""
 
     def stop(self, url: str, member: Copy, successor: Successor) -> bool:

@@ -32,6 +32,8 @@ WATCH_S: Final = 20
 
 
 class Operator(Protocol):
+    @property
+    def is_dry_run(self) -> bool: ...
     def show(self, seen: Survey) -> None: ...
     def say(self, text: str) -> None: ...
     def agrees(self, seen: Survey, plan: Plan) -> bool: ...
@@ -39,12 +41,7 @@ class Operator(Protocol):
 
 
 def recover(
-    site: Machine,
-    operator: Operator,
-    wanted: str,
-    *,
-    is_dry_run: bool = False,
-    set_up: Callable[[], Machine] | None = None,
+    site: Machine, operator: Operator, wanted: str, set_up: Callable[[], Machine] | None = None
 ) -> Copy | None:
     """Recover from the copy named `wanted`, or from the best. Raises Refused.
 
@@ -54,13 +51,13 @@ def recover(
     operator.show(seen := site.survey())
     if site.is_staged() or (seen.is_recovered and not wanted and not set_up):
         operator.say("This machine has been recovered already.")
-        if is_dry_run:
+        if operator.is_dry_run:
             return None
         site.install()
         return seen.local
     plan = choose(seen, wanted, site.now_ns())
     if any(site.now_ns() - one.time_ns < RECENT_NS for one in seen.backups):
-        if is_dry_run:
+        if operator.is_dry_run:
             operator.say("The backup is recent. A recovery refuses if it is still being written.")
         else:
             operator.say(f"The backup is recent. Checking for {WATCH_S} s that nothing writes it.")
@@ -68,7 +65,7 @@ def recover(
                 _require_idle_store(site)
     with operator.watching():
         plan = replace(plan, warnings=(*plan.warnings, *site.changed_users(plan.source)))
-    if not operator.agrees(seen, plan) or is_dry_run:
+    if not operator.agrees(seen, plan) or operator.is_dry_run:
         return None
     site = set_up() if set_up else site
     with operator.watching():

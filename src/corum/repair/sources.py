@@ -89,18 +89,13 @@ def opened(
             elif time_ns is not None:
                 raise Refused(f"{location} is not a backup store, so it has no points in time")
             elif data.member.is_dir():
-                data.lock()
-                held.callback(data.unlock)
-                _leave_untouched(held, data.backend, data.bbolt)
-                source = Source(
-                    Stopped(data).copy(location), partial(read_directory, data, NodeConfig())
-                )
+                _leave_untouched(held, data, data.backend, data.bbolt)
+                fetch = partial(read_directory, data, NodeConfig())
+                source = Source(Stopped(data).copy(location), fetch)
             elif path.is_file():
                 around = DataDir(path.resolve().parent.parent.parent)
-                if path.resolve() in (around.backend, around.bbolt):
-                    around.lock()
-                    held.callback(around.unlock)
-                _leave_untouched(held, path)
+                is_inside = path.resolve() in (around.backend, around.bbolt)
+                _leave_untouched(held, around if is_inside else None, path)
                 restore.check_snapshot(path, check_hash=bool(path.stat().st_size % _SECTOR_BYTES))
                 source = Source(
                     with_database(Copy(location, "file"), path), lambda _: Content(path)
@@ -125,8 +120,11 @@ def named(wanted: str, key_file: Path | None) -> Generator[list[Source]]:
         yield []
 
 
-def _leave_untouched(held: ExitStack, *databases: Path) -> None:
-    """Keep Go etcd out, and at the end delete the lock file that reading an LMDB file creates."""
+def _leave_untouched(held: ExitStack, data: DataDir | None, *databases: Path) -> None:
+    """Keep members out, and at the end delete the lock file that reading an LMDB file creates."""
+    if data:
+        data.lock()
+        held.callback(data.unlock)
     for path in filter(Path.exists, databases):
         held.enter_context(without_writer(path))
         if not (lock := Path(f"{path.resolve()}-lock")).exists():

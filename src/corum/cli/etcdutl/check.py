@@ -13,8 +13,8 @@ from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_
 from corum.cli.progress import progress_bar
 from corum.datadir.database import check_files, repair_index
 from corum.datadir.rewriting import member_locked
-from corum.datadir.stopped import has_v2_content, read_log, v2_requests, v2_store_of
-from corum.v2store import CLUSTER_PREFIX
+from corum.datadir.stopped import has_v2_content, read_log, request_of, v2_store_of
+from corum.v2store import CLUSTER_PREFIX, Request
 
 
 def run_files(invocation: Invocation) -> int:
@@ -46,7 +46,8 @@ def run_v2store(invocation: Invocation) -> int:
         in_log = any(
             request.method not in ("QGET", "SYNC")
             and not request.path.startswith(CLUSTER_PREFIX + "/")
-            for request in v2_requests(log.replay.entries)
+            for request in map(request_of, log.replay.entries)
+            if isinstance(request, Request)
         )
     match in_store, in_log:
         case True, True:
