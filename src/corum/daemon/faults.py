@@ -23,7 +23,7 @@ from corum.config import Config
 from corum.datadir import markers, stopped
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.membership.lineage import Replaced
-from corum.raft import LogDiverged, LogLost
+from corum.raft import LEADER_LOST, LogLost
 from corum.telemetry import logs
 from corum.wal import DataDir, WalBehindBackend
 
@@ -48,8 +48,9 @@ REJOIN: Final = (
 )
 DIVERGED: Final = (
     "other members have lost synced writes: check their disks' write caches and --unsafe-no-fsync. "
-    "Only this member may still have those writes, and `etcdutl salvage` saves its keys. "
-    f"`corum member run` sets its files aside and rejoins; {_BY_HAND}"
+    "Only this member may still have those writes: stop it, and save its keys with `etcdutl "
+    "salvage`. To rejoin without them, move the folder `member` out of its data directory, and "
+    "start it with `corum member run`"
 )
 RESTORE_DATABASE: Final = (
     "restore the database into a new data directory (etcdutl snapshot restore --skip-hash-check "
@@ -107,7 +108,7 @@ def _in_words(error: BaseException) -> str:
 
 def _remedy(error: BaseException) -> str | None:
     if isinstance(error, DATA_LOST):
-        return DIVERGED if isinstance(error, LogDiverged) else REJOIN
+        return DIVERGED if LEADER_LOST in str(error) else REJOIN
     if isinstance(error, Replaced):
         return RETURN
     if isinstance(error, WalBehindBackend):

@@ -34,6 +34,7 @@ from corum.daemon.settings import Settings, data_dir_of, settings_of
 from corum.datadir import markers
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
 from corum.membership.lineage import Replaced
+from corum.raft import LogDiverged
 from corum.telemetry import logs
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
@@ -160,7 +161,8 @@ class Daemon:
         try:
             self.runtime.run()
         except faults.DATA_LOST as error:
-            _log.fatal("this member has lost its data", **faults.fields(error))
+            who = "the leader" if isinstance(error, LogDiverged) else "this member"
+            _log.fatal(f"{who} has lost its data", **faults.fields(error))
             return 1
         except faults.DAMAGE as error:
             _log.fatal(faults.DAMAGED, **faults.fields(error))

@@ -30,6 +30,7 @@ from corum.raft.merging import merged
 from corum.raft.messages import (
     APPEND_THREAD,
     APPLY_THREAD,
+    LEADER_LOST,
     NO_LIMIT,
     ConfChangeRefused,
     LogDiverged,
@@ -47,6 +48,7 @@ from corum.raft.storage import MemoryStorage
 __all__ = [
     "APPEND_THREAD",
     "APPLY_THREAD",
+    "LEADER_LOST",
     "NO_LIMIT",
     "ConfChange",
     "ConfChangeRefused",

@@ -13,6 +13,7 @@ import pytest
 
 import corum
 from support.clusters import Cluster
+from support.member_run import MEMBER_RUN, spawn_until
 from support.moving import encoded, get, put
 from support.servers import Server, ours
 from support.waiting import until
@@ -83,3 +84,9 @@ def test_a_follower_says_so_if_the_majority_has_lost_committed_writes(
     assert witness.spawn().wait() == 1
     assert "has lost committed entries" in witness.log()
     assert "write caches" in witness.log()
+    assert witness.spawn().wait() == 1
+    assert "this member has lost" not in witness.log()
+    witness.program = MEMBER_RUN
+    spawn_until(witness, "waiting to start this member")
+    assert "write caches" in witness.log().rpartition("waiting to start this member")[2]
+    assert not any(witness.data_dir.glob("member.*")), "the only copy of the writes was set aside"
