@@ -4,7 +4,7 @@ Those in `member/` describe the data, and go when it is set aside. The others ou
 "run" is `corum member run`, and "a start" is also that of plain `etcd`.
 
 file                 written by                      read by             deleted
-member/created       the first start                 recoveries, a start never
+member/snap/created  the first start                 recoveries, a start never
 member/damaged       a failing member, run           a start             after a full check
 member/data-lost     a member that has lost entries  a start             by --force-new-cluster
 member/read-replica  run, with --read-replica        run                 never
@@ -49,8 +49,8 @@ class Marker:
     name: str
 
     def path(self, data: DataDir) -> Path:
-        folder, _, name = self.name.rpartition("/")
-        return (data.member if folder else data.path) / name
+        name = self.name.removeprefix("member/")
+        return (data.path if name == self.name else data.member) / name
 
     def write(self, data: DataDir, text: object = "") -> None:
         write_file(self.path(data), [f"{text}\n".encode(errors="replace")])
@@ -73,7 +73,7 @@ class Marker:
         remove_file(self.path(data))
 
 
-CREATED: Final = Marker("member/created")
+CREATED: Final = Marker("member/snap/created")
 """When the data was created. Unlike a file's time, that is the same in any copy."""
 DAMAGED: Final = Marker("member/damaged")
 """The member has failed in a way that damaged files could explain. So could a bug: the file only
