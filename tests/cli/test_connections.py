@@ -43,6 +43,7 @@ metadata --listen 127.0.0.1:{port} --manage=       | & following etcd
 confd --onetime --confdir . --noop --diff          | first
 confd --onetime --confdir . --noop --diff --backend etcdv2 | old
 doctor --json                                      | "answered": 1
+console                                            | & Open this link
 top --once                                         | Last .* on default
 usage                                              | /k
 history                                            | /k
