@@ -22,6 +22,7 @@ from corum.common.files import give_to_owner, sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import applied, bbolt_locked, member_locked
 from corum.datadir.stopped import (
+    MEMBER_LISTS,
     Log,
     applied_term,
     consistent_index,
@@ -95,7 +96,8 @@ def _write(data: DataDir, backend: Backend, copy: Copy) -> Done:
         rebuild_index(backend)
     store = Store(backend)
     now_ns = time.time_ns()
-    tree = v2_store_after(log.snapshot, log.committed(index)).tree
+    listed = [key for name in MEMBER_LISTS for key, _ in backend.range(name)]
+    tree = v2_store_after(log.snapshot, log.committed(index), listed, index).tree
     keys = of_tree(tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
     keys = [key for key in keys if not key.expire_ns or key.expire_ns > now_ns]
     wanted = [key for key in keys if copy.overwrite or store.get(_v3(key, copy)) is None]

@@ -18,7 +18,14 @@ from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
 from corum.common.files import write_file
 from corum.datadir.rewriting import NOTHING, image_with, new_directory
-from corum.datadir.stopped import Log, consistent_index, database_of, read_log, v2_store_after
+from corum.datadir.stopped import (
+    MEMBER_LISTS,
+    Log,
+    consistent_index,
+    database_of,
+    read_log,
+    v2_store_after,
+)
 from corum.membership.members import Member
 from corum.pb.codec.raft_values import ConfState, Snapshot
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, REMOVED_PREFIX, Request
@@ -80,7 +87,8 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
     entries = [entry for entry in log.replay.entries if entry.index <= index]
     if index > known.index and (not entries or entries[-1].index != index):
         raise ValueError(f"the log ends before the backend's entry {index}")
-    store = v2_store_after(log.snapshot, entries) if with_v2 else Store()
+    listed = [key for name in MEMBER_LISTS for key in rows.get(name, {})]
+    store = v2_store_after(log.snapshot, entries, listed, index) if with_v2 else Store()
     _correct_members(store, rows)
     term = entries[-1].term if entries else known.term
     return Snapshot(index, term, _conf_state(rows), v2store.capture(store).encode())

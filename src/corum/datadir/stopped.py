@@ -65,6 +65,7 @@ DECODED_MAX: Final = 1_000
 """Unapplied entries beyond this number count as writes without being decoded."""
 TAKEN_OVER: Final = "db.taken-over"
 """The name of Go etcd's database after its import. Only its consistent index is still read."""
+MEMBER_LISTS: Final = (schema.MEMBERS, schema.MEMBERS_REMOVED)
 _CONTENT: Final = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
 _KEY_WRITES: Final = ("put", "delete_range", "txn")
 _NO_WRITES: Final = (
@@ -168,7 +169,16 @@ class Stopped:
 
     def v2_store(self) -> Store | None:
         """Return the v2 store after all entries of the log. Raises ValueError."""
-        return self.log and v2_store_after(self.log.snapshot, self._entries)
+        if self.log is None:
+            return None
+        listed: list[bytes] = []
+        learners_max = sys.maxsize  # the files do not hold this setting
+        if self.database:
+            with suppress(*UNREADABLE, OSError), open_saved(self.database) as saved:
+                listed = [key for name in MEMBER_LISTS for key, _ in rows_in(saved, name)]
+                if is_bbolt(self.database):
+                    learners_max = 1  # fixed in those releases of Go's etcd that serve v2
+        return v2_store_after(self.log.snapshot, self._entries, listed, self.applied, learners_max)
 
     def copy(self, name: str = "") -> Copy:
         """Describe the data. Damage becomes its `fault`."""
@@ -413,18 +423,29 @@ def v2_store_of(snapshot: Snapshot | None) -> Store:
     return store
 
 
-def v2_store_after(snapshot: Snapshot | None, entries: Sequence[Entry]) -> Store:
+def v2_store_after(
+    snapshot: Snapshot | None,
+    entries: Sequence[Entry],
+    listed: Sequence[bytes],
+    applied: int,
+    learners_max: int = 1,
+) -> Store:
     """Replay entries into a snapshot's v2 store. Raises ValueError.
 
     Members and versions use up indexes too. Without them, a write with `prevIndex` would fail.
+    A refused learner uses none. `listed`, the keys of the database's `MEMBER_LISTS`, tells which
+    were added up to entry `applied`. After that, `learners_max` decides about the others.
     """
     store, limits = v2_store_of(snapshot), Members(ClusterId(0), MemberId(0))
-    limits.learners_max = sys.maxsize  # the files do not hold this setting
     members = V2Members(store, limits, lambda: 0)
     for entry in entries:
         request = request_of(entry)
         if entry.type == EntryType.CONF_CHANGE:
             change = raftpb.ConfChange.FromString(entry.data)
+            if b"%x" % change.node_id in listed:
+                limits.learners_max = sys.maxsize
+            else:
+                limits.learners_max = 0 if listed and entry.index <= applied else learners_max
             with suppress(errors.EtcdError):
                 members.check_replayed(change)
                 members.mirror(change)

@@ -1,0 +1,65 @@
+"""The v2 keys of a stopped member, whose log holds learners that were added and refused."""
+
+import json
+import signal
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum import errors
+from corum.datadir.copy_v2 import Copy, copy_v2
+from corum.datadir.export import export
+from corum.datadir.stopped import Stopped
+from corum.v2store import KEYS_PREFIX
+from corum.wal import DataDir
+from support import servers
+from support.waiting import WAIT_S
+
+pytestmark = [pytest.mark.process, pytest.mark.compat]
+
+FORM = {"Content-Type": "application/x-www-form-urlencoded"}
+
+
+def value_in(data: DataDir) -> str | None:
+    store = Stopped(data).v2_store()
+    return store and store.tree.find(f"{KEYS_PREFIX}/k", 0).value
+
+
+@pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
+@pytest.mark.parametrize("writer", ["debians", "go_program", "our_program"])
+def test_a_conditional_write_after_one_learner_too_many_is_kept(
+    tmp_path: Path, request: pytest.FixtureRequest, writer: str, end: signal.Signals
+) -> None:
+    is_ours = writer == "our_program"
+    flags = ["--enable-v2", "--strict-reconfig-check=false", "--backend-batch-interval=1h"]
+    flags += ["--max-learners=2"] * is_ours
+    with (
+        servers.running(request.getfixturevalue(writer), tmp_path, *flags) as member,
+        corum.Client(member.endpoint, timeout_s=WAIT_S) as client,
+    ):
+
+        def add_learner() -> None:
+            client.add_member([f"http://127.0.0.1:{servers.free_port()}"], learner=True)
+
+        for _ in range(1 + is_ours):
+            add_learner()
+        with pytest.raises(errors.TOO_MANY_LEARNERS):
+            add_learner()
+        for one in client.members():
+            if one.is_learner and is_ours:  # corum takes no v2 writes beside an unknown version
+                client.remove_member(one.member_id)
+        made = json.loads(member.http("PUT", "/v2/keys/k", b"value=one", headers=FORM)[1])
+        swap = b"value=two&prevIndex=%d" % made["node"]["modifiedIndex"]
+        assert member.http("PUT", "/v2/keys/k", swap, headers=FORM)[0] == 200
+        member.stop(end)
+        assert value_in(data := DataDir(member.data_dir)) == "two"
+        if end == signal.SIGTERM:
+            member.program = request.getfixturevalue("our_program")
+            member.start()
+            member.stop()
+            export(data, exported := DataDir(tmp_path / "go"), with_v2=True)
+            assert value_in(exported) == "two"
+            copy_v2(data, Copy("", overwrite=False), WAIT_S)
+            member.start()
+            assert client.get_text("/k") == "two"
