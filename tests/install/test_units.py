@@ -46,5 +46,6 @@ def test_a_masked_unit_stays_masked_and_does_not_fail_the_installation(tmp_path:
     (mask := tmp_path / "etc/systemd/system/etcd.service").symlink_to(os.devnull)
     script = (REPOSITORY / "tools/debian/postinst").read_text() + "enable_plain_member"
     variables = {"DPKG_ROOT": str(tmp_path), "DPKG_MAINTSCRIPT_PACKAGE": "corum"}
-    subprocess.run(["/bin/sh", "-c", script], env=os.environ | variables, check=True)
+    done = subprocess.run(["sh", "-c", script], env=os.environ | variables, capture_output=True)
+    assert (done.returncode, done.stderr) == (0, b"")
     assert list(mask.parent.iterdir()) == [mask]
