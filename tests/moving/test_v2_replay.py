@@ -53,7 +53,8 @@ def test_a_conditional_write_after_one_learner_too_many_is_kept(
         swap = b"value=two&prevIndex=%d" % made["node"]["modifiedIndex"]
         assert member.http("PUT", "/v2/keys/k", swap, headers=FORM)[0] == 200
         member.stop(end)
-        assert value_in(data := DataDir(member.data_dir)) == "two"
+        data = DataDir(member.data_dir)
+        assert value_in(data) == "two"
         if end == signal.SIGTERM:
             member.program = request.getfixturevalue("our_program")
             member.start()
