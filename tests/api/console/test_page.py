@@ -15,6 +15,14 @@ from .browser import Page, new_page
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 PAGES = ("overview", "keys", "watch", "leases", "members", "maintenance", "users", "v2")
+SLOW_WATCHES = """() => {
+  const send = WebSocket.prototype.send;
+  WebSocket.prototype.send = function (text) {
+    this.ready ??= new Promise((done) => setTimeout(done, 700));
+    this.ready.then(() => this.readyState === WebSocket.OPEN && send.call(this, text));
+  };
+}"""
+"""Lets the first messages of each websocket arrive late, and together."""
 
 
 @pytest.fixture(scope="module")
@@ -258,6 +266,7 @@ def test_the_console_works_with_go_etcd(
         client.delete("a/b")
         client.put("a/b", "again")
         page.sees("again")
+        page.tab.evaluate(SLOW_WATCHES)
         page.click("Show history")
         page.sees("Deleted at revision 3")
         for name in (*PAGES[:-1], "coordination"):

@@ -163,8 +163,15 @@ async function deletionsOf(key, signal) {
     const onEvents = (events) =>
       found.push(...events.map((event) => BigInt(event.record.mod_revision)));
     const reached = (now) => now >= BigInt(revision) && stop.abort();
-    const wire = watch({ key, from: "1", filters: ["NOPUT"] }, { onEvents, reached, signal: both });
-    const asking = setInterval(() => wire.askProgress(), PROGRESS_MS);
+    // Older etcd reports progress even for a watcher that is behind, and replays history every
+    // 100 ms. So the wait counts from the watch's creation, however long connecting takes.
+    let asking = 0;
+    const onState = (state) => {
+      clearInterval(asking);
+      if (state === "live") asking = setInterval(() => wire.askProgress(), PROGRESS_MS);
+    };
+    const handlers = { onEvents, onState, reached, signal: both };
+    const wire = watch({ key, from: "1", filters: ["NOPUT"] }, handlers);
     both.addEventListener("abort", () => clearInterval(asking));
   });
   return found;
