@@ -77,6 +77,8 @@ def test_clients_leave_a_replica_that_is_cut_off(tmp_path: Path, newest: Program
             with Client(cluster.endpoints[0]) as other:
                 other.put("k", "v")
             assert next(iter(watch)).value == b"v"
+        # Corum's client can notice it before the replica does. Go's depends on the replica.
+        until(lambda: "lags or is cut off" in (tmp_path / "r/log").read_text())
         assert not replica.is_healthy()
         etcdctl = [Path(newest.argv[0]).with_name("etcdctl"), "--command-timeout=30s"]
         etcdctl.append("--user=root:secret")  # it logs in first, though no login is needed
