@@ -80,7 +80,7 @@ test: lint ## lint, the quick tests, a simulator run and the main job; needs no 
 	$(BIN)/python -m corum.sim --seeds 1-4 --members 3 --jobs $(JOBS)
 	CORUM_INTERPRETED=1 $(PYTEST) -m "interpreted or main_job or ($(QUICK))"
 	@echo "Passed: format, types, the manual's site, Rust's tests, the simulator and the tests above."
-	@echo "To run the rest, with Go installed: sudo tools/install_test_tools.sh && make test-all"
+	@echo "To run the rest, with Go installed: sudo bash tools/install_test_tools.sh && make test-all"
 
 # The quick tests run again here, because compiled modules check types at run time. The transport's
 # run with as many client threads as a member starts on a large machine, and those that `make test`
