@@ -4,7 +4,7 @@ import asyncio
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -18,6 +18,7 @@ from corum import Client
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.requests import delete, put, version
 from corum.recipes import NotHeld, RecipeError, Session, SessionExpired, Task, TaskFailed, Tasks
+from corum.recipes._sync.task_claims import Claim
 from support.releases import RELEASES, released
 from support.waiting import WAIT_S, beside, keys, until
 
@@ -294,6 +295,39 @@ def test_busy_workers_remove_the_entry_of_a_cancelled_task(
     for _ in range(5):
         tasks.take(session, 0).finish()
     assert len(keys(client, f"{name}/waiting/")) == 14
+
+
+@pytest.mark.parametrize("cancelled", [(), (2,), range(1, 14)])
+def test_workers_that_have_read_the_same_entries_claim_them_in_order(
+    client: Client,
+    name: str,
+    session: Session,
+    patch_io: pytest.MonkeyPatch,
+    cancelled: Sequence[int],
+) -> None:
+    def take() -> None:
+        taken.append(int(Tasks(client, name).take(session, WAIT_S).task_id))
+
+    def overtaken(*arguments: Any) -> bool:
+        if next(rivals, None):
+            take()
+        return acquire(*arguments)
+
+    tasks, taken, rivals, acquire = (
+        Tasks(client, name),
+        list[int](),
+        iter(range(1, 24)),
+        Claim.acquire,
+    )
+    for number in range(70):
+        tasks.submit("", str(number))
+    for task in [tasks.take(session, 0) for _ in range(24)]:
+        task.give_back()  # leaves idle workers, so that a claim has many candidates
+    for number in cancelled:
+        tasks.cancel(str(number))
+    patch_io.setattr(Claim, "acquire", overtaken)
+    take()
+    assert taken == [number for number in range(70) if number not in cancelled][:24]
 
 
 def test_delayed_tasks_join_the_queue_at_their_time(

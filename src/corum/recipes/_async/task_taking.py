@@ -128,7 +128,8 @@ class AsyncTaking:
             await index.adopt(deadline)
             self._unindexed.clear()
             return True
-        if front.head.front >= front.head.search_at and self._rank == 0:
+        # Among many busy workers, none may see itself first.
+        if front.head.front >= front.head.search_at + (self._rank > 0):
             await index.search_in_turn(front, deadline)
             return True
         if front.entries and (index.is_misleading or not front.free):

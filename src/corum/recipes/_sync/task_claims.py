@@ -34,6 +34,7 @@ from corum.client.requests import (
 )
 from corum.client.results import TxnResult
 from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
+from corum.pb import rpc
 from corum.recipes._sync.task_index import now_ms, only, ranges, send
 from corum.recipes.task_keys import Entry, task_of
 
@@ -48,8 +49,11 @@ if TYPE_CHECKING:
     from corum.recipes._sync.session import Session
     from corum.recipes._sync.task_index import TaskIndex
 
-CANDIDATES_MAX = 24  # each is a nested transaction, which uses 4 of etcd's 128 operations
+CANDIDATES_MAX = 24
+CHAIN_MAX = 5  # keeps a claim within the 8 levels that a member decodes directly
 QUARANTINE_S = 600  # a suspect may run for ever, or wait for the result of another
+VERSION, CREATE, MOD = rpc.Compare.VERSION, rpc.Compare.CREATE, rpc.Compare.MOD
+IS_NOT = rpc.Compare.NOT_EQUAL
 _in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
 _quarantine: WeakKeyDictionary[Claim, float] = WeakKeyDictionary()
 """This process's claims on suspect tasks (`Entry.is_suspect`), and when each began."""
@@ -130,10 +134,10 @@ class Claim:
             self.close()
 
         is_unchanged = mod_revision(self.worker) == seen
-        choice = [self._note(b"")]
-        for entry in reversed(entries):
-            choice = [self._claim_or(entry, choice)]
-        changes = [txn([is_unchanged], choice), get(self.worker), *others]
+        choice = txn([is_unchanged], [] if entries else [self._note(b"")])
+        if entries:
+            self._choose(choice.message.request_txn.success.add().request_txn, entries)
+        changes = [choice, get(self.worker), *others]
         try:
             with self._tenure.unless_closed(abandon):
                 done = graced(lambda: self._send(changes, deadline))
@@ -147,16 +151,42 @@ class Claim:
             raise
         return bool(self.fence)
 
-    def _claim_or(self, entry: Entry, otherwise: list[Operation]) -> Operation:
+    def _choose(self, step: rpc.TxnRequest, entries: Sequence[Entry]) -> None:
+        """Make `step` claim the first free entry. It is a tree, since deep nesting is costly.
+
+        The later half is tried only if all of the earlier has changed. So an entry that is
+        unchanged but not free, such as a cancelled task's, can make the claim fail.
+        """
+        if len(entries) > CHAIN_MAX:
+            half = len(entries) // 2
+            for kv in filter(None, (entry.kv for entry in entries[:half])):
+                step.compare.add(
+                    key=kv.key, target=MOD, result=IS_NOT, mod_revision=kv.mod_revision
+                )
+            self._choose(step.success.add().request_txn, entries[half:])
+            self._choose(step.failure.add().request_txn, entries[:half])
+            return
+        self._claim_if_free(step, entries[0])
+        if len(entries) > 1:
+            self._choose(step.failure.add().request_txn, entries[1:])
+        else:
+            step.failure.append(self._note(b"").message)
+
+    def _claim_if_free(self, step: rpc.TxnRequest, entry: Entry) -> None:
+        """Fill `step` in place. The builders of `requests` would copy it at each level."""
         claim, todo = self._keys.claims + entry.ident, self._keys.todo + entry.ident
-        is_free = [version(claim) == 0, create_revision(todo) == entry.created]
-        changes = [get(todo), put(claim, self._mark, lease=self._tenure.lease)]
-        changes.append(self._note(self._mark + b" " + entry.ident))
+        require, add, lease = step.compare.add, step.success.add, self._tenure.lease.lease_id
+        require(key=claim, target=VERSION, version=0)
+        require(key=todo, target=CREATE, create_revision=entry.created)
+        add().request_range.key = todo
+        puts = [(claim, self._mark, lease), (self.worker, self._mark + b" " + entry.ident, lease)]
         if entry.kv:  # the attempt is counted now, because it may kill the worker
-            is_free.append(mod_revision(entry.kv.key) == entry.kv.mod_revision)
+            require(key=entry.kv.key, target=MOD, mod_revision=entry.kv.mod_revision)
             begun = entry._replace(attempts=entry.attempts + 1, is_open=True)
-            changes.append(put(entry.kv.key, begun.encoded()))
-        return txn(is_free, changes, otherwise)
+            puts.append((entry.kv.key, begun.encoded(), 0))
+        for fields in puts:
+            change = add().request_put
+            change.key, change.value, change.lease = fields
 
     def _note(self, state: bytes) -> Operation:
         return put(self.worker, state, lease=self._tenure.lease)

@@ -96,7 +96,7 @@ class TaskIndex:
         keys = self.keys
         while monotonic() < self.glances_until_s and not self.is_misleading:
             first = self._head.front
-            end = first + 2 + (self.rivals > 2)  # they may have moved the head
+            end = first + 2  # a member hands a larger read to a thread
             reads = [*self._get_state, get(keys.workers, prefix=True, count_only=True)]
             reads += [get(worker), get(keys.page(first), keys.page(end))]
             done = send(self.client, reads, deadline)

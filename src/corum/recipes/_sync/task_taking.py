@@ -129,7 +129,8 @@ class Taking:
             index.adopt(deadline)
             self._unindexed.clear()
             return True
-        if front.head.front >= front.head.search_at and self._rank == 0:
+        # Among many busy workers, none may see itself first.
+        if front.head.front >= front.head.search_at + (self._rank > 0):
             index.search_in_turn(front, deadline)
             return True
         if front.entries and (index.is_misleading or not front.free):
