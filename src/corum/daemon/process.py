@@ -160,9 +160,11 @@ class Daemon:
             self.runtime.stop()
         try:
             self.runtime.run()
+        except LogDiverged as error:
+            _log.fatal("the leader has lost its data", **faults.fields(error))
+            return 1
         except faults.DATA_LOST as error:
-            who = "the leader" if isinstance(error, LogDiverged) else "this member"
-            _log.fatal(f"{who} has lost its data", **faults.fields(error))
+            _log.fatal("this member has lost its data", **faults.fields(error))
             return 1
         except faults.DAMAGE as error:
             _log.fatal(faults.DAMAGED, **faults.fields(error))
