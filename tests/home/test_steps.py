@@ -368,7 +368,9 @@ def test_a_members_certificate_stays_within_825_days_in_an_old_cluster() -> None
     for year in range(1, 6):
         contents.install(machine, contents.own_roster(machine), NOW_S + year * 365 * 86_400)
         made = x509.load_pem_x509_certificate(machine.files["tls/client-port.crt"])
-        assert (made.not_valid_after_utc - made.not_valid_before_utc).days < 825
+        utc = "_utc" * hasattr(made, "not_valid_after_utc")  # from cryptography 42 on
+        start, end = (getattr(made, f"not_valid_{side}{utc}") for side in ("before", "after"))
+        assert (end - start).days < 825
 
 
 def test_only_further_names_need_the_rosters_second_format() -> None:
