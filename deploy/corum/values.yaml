@@ -24,7 +24,7 @@ image:
 clusterDomain: cluster.local
 
 persistence:
-  size: 20Gi
+  size: 20Gi  # at least five times the quota, which is 2 GiB by default
   storageClass: ""  # default: the cluster's
 
 resources:
@@ -49,7 +49,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# Further flags of etcd, such as --quota-backend-bytes=8589934592.
+# Further flags of etcd, such as --quota-backend-bytes=4294967296.
 extraFlags: []
 
 # A port with TLS demands certificates. Decide before the first start.

@@ -90,6 +90,8 @@ def test_messages_quoted_in_the_manual_exist_in_the_program() -> None:
     known = "\n".join([*texts, *(p.read_text() for p in (ROOT / "rust" / "src").rglob("*.rs"))])
     page = (FOLDER / "troubleshooting.md").read_text()
     sections = page[page.index("## Errors of clients") :]
+    page = (FOLDER / "by-hand.md").read_text()
+    sections += page[page.index("## Errors at the start") :]
     quoted = [
         text
         for cell in re.findall(r"^\| (`.*?) \|", sections, re.M)
