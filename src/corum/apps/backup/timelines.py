@@ -3,6 +3,10 @@
 The cluster id does not identify a cluster: clusters that are set up alike share one, and a restore
 changes it. So a history that is not proven to continue the saved one is accepted only at the
 same endpoints, and never while another agent writes. --new-cluster lifts the first rule.
+
+A timeline continues on a new connection if the cluster's `Position` has not gone back, and a watch
+delivers the saved revision with its fingerprint and each later one without a hole. That does not
+compare all keys; `verify` does, between each snapshot and the next.
 """
 
 from __future__ import annotations
