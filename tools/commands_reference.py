@@ -10,6 +10,7 @@ import click
 
 from corum.cli import corum, proxies
 from corum.cli.command import Command
+from corum.cli.connection import login_options
 from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdctl_v2 import commands as v2
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
@@ -21,11 +22,19 @@ Each command prints the same with `--help`. The daemon `etcd` has [its own page]
 [`corum`](#corum) has what etcd lacks. [`etcdctl`](#etcdctl) is the client, [`etcdutl`](#etcdutl)
 works on files, and `etcd` also starts the [proxies](#the-proxies).
 """
+_LOGIN = click.command()(login_options(lambda: None))
+_SHARED = """\
+## Connection options
+
+On a machine with a home, the commands of `corum` need none of these. `CORUM_HOME` and the
+`ETCDCTL_*` variables also set them.
+"""
 
 
 def page(note: str) -> str:
     """Return the whole page, with `note` below its title."""
-    blocks = ["# Commands", note + _INTRODUCTION, *_click_command(corum.program, ["corum"])]
+    blocks = ["# Commands", note + _INTRODUCTION, _SHARED, _table(_options(_LOGIN))]
+    blocks += _click_command(corum.program, ["corum"])
     for program in (ETCDCTL, ETCDUTL):
         blocks += _command(program, [program.name])
     blocks.append("## The proxies")
@@ -41,12 +50,16 @@ def page(note: str) -> str:
 def _click_command(command: click.Command, words: list[str]) -> Iterator[str]:
     """Read the parameters themselves, because click's own texts differ between its versions."""
     arguments = [_argument(one) for one in command.params if isinstance(one, click.Argument)]
-    options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
     yield _heading(words)
-    if not isinstance(command, click.Group) or command.invoke_without_command:
+    if arguments:
         yield _code(" ".join([*words, "[OPTIONS]", *arguments]))
     yield from _paragraphs(command.help or "")
-    yield _table(_option(one) for one in options if "--version" not in one.opts)
+    options, shared = _options(command), _options(_LOGIN)
+    if set(shared) <= set(options):
+        yield _table(option for option in options if option not in shared)
+        yield "It takes the [connection options](#connection-options)."
+    else:
+        yield _table(options)
     yield from _paragraphs(command.epilog or "")
     if isinstance(command, click.Group):
         for name, below in command.commands.items():
@@ -58,6 +71,14 @@ def _argument(argument: click.Argument) -> str:
     name = str(argument.name).upper()
     shown = name if argument.required else f"[{name}]"
     return argument.metavar or shown + ("..." if argument.nargs == -1 else "")
+
+
+def _options(command: click.Command) -> list[tuple[str, str]]:
+    return [
+        _option(option)
+        for option in command.params
+        if isinstance(option, click.Option) and not option.hidden and "--version" not in option.opts
+    ]
 
 
 def _option(option: click.Option) -> tuple[str, str]:
@@ -76,12 +97,15 @@ def _option(option: click.Option) -> tuple[str, str]:
 
 
 def _command(command: Command, words: list[str]) -> Iterator[str]:
-    yield _heading(words)
-    if not command.commands:
-        yield _code(" ".join([*words[:-1], command.usage]))
-    yield _escaped(command.short[:1].upper() + command.short[1:].rstrip(".") + ".")
-    yield _code(command.long)
-    yield _flags([*command.flags, *command.sticky])
+    flags = [*command.flags, *command.sticky]
+    if flags or not command.commands:
+        yield _heading(words)
+        if not command.commands and command.usage not in ("", command.name):
+            yield _code(" ".join([*words[:-1], command.usage]))
+        summary = command.short[:1].upper() + command.short[1:].rstrip(".") + "."
+        yield _escaped(summary)
+        yield _code(command.long.removeprefix(summary).lstrip("\n"))
+        yield _flags(flags)
     for below in command.commands:
         yield from _command(below, [*words, below.name])
 

@@ -48,9 +48,14 @@ def flags_page() -> str:
         "They still work, and the member logs a warning about each.\n\n",
     ]
     parts.append(_table("flag", "kind", "replaced by"))
+    promoted: list[str] = []
     for name, alias in sorted(ALIASES.items()):
         new = f"`--{alias.replaced_by}`" if alias.replaced_by else "nothing; has no effect"
-        parts.append(_row(f"`--{name}`", alias.kind.name, new))
+        if name == f"experimental-{alias.replaced_by}":
+            promoted.append(f"`--{name}`")
+        else:
+            parts.append(_row(f"`--{name}`", alias.kind.name, new))
+    parts.append(f"\nReplaced by the same name without `experimental-`: {', '.join(promoted)}.\n")
     ignored = ", ".join(f"`--{name}`" for name in sorted(IGNORED))
     parts.append(f"\nAccepted and ignored, as in etcd: {ignored}.\n")
     return "".join([*parts, *_file_section()])

@@ -38,8 +38,8 @@ def access() -> None:
 
 @access.command()
 @click.argument("name")
-@click.option("--prefix", multiple=True, help="it may read and write the keys that begin so")
-@click.option("--read-prefix", multiple=True, help="it may read the keys that begin so")
+@click.option("--prefix", multiple=True, help="it may read and write keys with this prefix")
+@click.option("--read-prefix", multiple=True, help="it may read keys with this prefix")
 @click.option("--admin", is_flag=True, help="it may do everything: the role root")
 @click.option(
     "--days",
@@ -178,7 +178,7 @@ def authority() -> None:
 def rotate(
     side: Side, ca: Path | None, ca_key: Path | None, force: bool, timeout_s: float, home: Home
 ) -> None:
-    """Replace the authority of the members or of the clients, without a restart.
+    """Rotate the certificate authority (CA) of `members` or `clients`, without a restart.
 
     All machines trust both authorities, then present new certificates, then refuse the old
     authority. The command checks each step on every machine before the next. After an interruption,

@@ -43,7 +43,7 @@ class _Program(click.Group):
 
 @click.group(cls=_Program, context_settings={"help_option_names": ["-h", "--help"]})
 def program() -> None:
-    """Run and examine clusters, and programs that use them, beyond etcd's own commands."""
+    """Create, examine, back up and repair etcd clusters."""
 
 
 @click.command()
@@ -90,7 +90,7 @@ member.add_command(remove_member)
 backup.add_command(use_store)
 
 SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
-    "Set up a secure cluster": (init, invite, join, access, authority),
+    "Create a cluster": (init, invite, join, access, authority),
     "Run members": (run, cluster, member, recover, discovery),
     "Examine a cluster": (doctor, console, top, usage, history),
     "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),

@@ -78,7 +78,7 @@ def _source_options(command: F) -> F:
     help=f"revisions to list  [default: {_REVISIONS_SHOWN}; all with --since]",
 )
 @click.option(
-    "--since", type=moment, metavar="TIME", help="such as '10 minutes ago'; needs --store"
+    "--since", type=moment, metavar="TIME", help="such as '10 minutes ago'; needs a backup"
 )
 @click.option("--deleted", is_flag=True, help="list only deletions")
 @click.option("--all-keys", is_flag=True, help="list all keys of a revision, and shorten none")

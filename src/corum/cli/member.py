@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 @click.group()
 def member() -> None:
-    """Start or replace a member with one command instead of several of etcdctl."""
+    """Start, remove or replace a member."""
 
 
 @member.command()
@@ -47,7 +47,7 @@ def member() -> None:
     "--restore-from",
     metavar="STORE",
     envvar="CORUM_RESTORE_FROM",
-    help="if no member has data, found the cluster from this backup",
+    help="if no member has data, restore the cluster from this backup",
 )
 @click.option(
     "--time",
@@ -194,7 +194,7 @@ def replace(
     dry_run: bool,
     **options: object,
 ) -> None:
-    """Replace the member OLD by a new member at NEW-PEER-URL.
+    """Replace the member OLD by one at NEW_PEER_URL, in a cluster set up by hand.
 
     OLD is a name or an id, as `etcdctl member list` prints it. If the new member has several peer
     URLs, separate them with commas.

@@ -30,7 +30,7 @@ GLOBAL_FLAGS = (
     boolean("insecure-skip-tls-verify", "do not check the server's certificate (for tests only)"),
     boolean("insecure-transport", "connect without TLS", default=True),
     duration("keepalive-time", 2 * S, "ping a silent connection after this time"),
-    duration("keepalive-timeout", 6 * S, "give a connection up when a ping is not answered in it"),
+    duration("keepalive-timeout", 6 * S, "close a connection if a ping takes longer"),
     text("key", "", "key file of the client certificate"),
     integer("max-recv-bytes", 0, "longest answer to accept, in bytes (0: 2 GiB)"),
     integer("max-request-bytes", 0, "longest request to send, in bytes (0: no limit here)"),
@@ -143,7 +143,7 @@ KEYS = (
         boolean("count-only", "only the number of keys"),
         FROM_KEY,
         boolean("keys-only", "only the keys"),
-        integer("limit", 0, "at most so many keys"),
+        integer("limit", 0, "maximum number of keys"),
         integer("max-create-rev", 0, "only keys created at this revision or before"),
         integer("max-mod-rev", 0, "only keys modified last at this revision or before"),
         integer("min-create-rev", 0, "only keys created at this revision or later"),
@@ -161,10 +161,10 @@ KEYS = (
         boolean("range", "delete a range without the pause that warns of it"),
     ),
     _command(
-        "txn", "[options]", "does several requests as one", "txn:txn", INTERACTIVE, long=TXN_LONG
+        "txn", "[options]", "runs a transaction", "txn:txn", INTERACTIVE, long=TXN_LONG
     ),
     _command(
-        "compaction", "[options] <revision>", "forgets what was before a revision",
+        "compaction", "[options] <revision>", "deletes the history before a revision",
         "kv:compaction",
         boolean("physical", "wait until the space is free on disk"),
     ),
@@ -177,7 +177,7 @@ KEYS = (
     ),
     _noun(
         "lease", "leases: time limits of keys",
-        _command("grant", "<ttl>", "makes a lease of so many seconds", "lease:grant"),
+        _command("grant", "<ttl>", "creates a lease with a TTL in seconds", "lease:grant"),
         _command(
             "keep-alive", "[options] <leaseID>", "keeps a lease alive until interrupted",
             "lease:keep_alive", boolean("once", "renew it once"),
@@ -212,10 +212,10 @@ CLUSTER = (
     ),
     _noun(
         "endpoint", "the members behind --endpoints",
-        _command("health", "", "can they commit?", "endpoint:health"),
-        _command("status", "", "version, size, leader and log of each", "endpoint:status"),
+        _command("health", "", "checks the health of each endpoint", "endpoint:health"),
+        _command("status", "", "prints each one's version, size and leader", "endpoint:status"),
         _command(
-            "hashkv", "", "hash of each one's history", "endpoint:hashkv",
+            "hashkv", "", "prints the hash of each one's history", "endpoint:hashkv",
             integer("rev", 0, "up to this revision (0: all)"),
         ),
         sticky=(boolean("cluster", "all members of the cluster instead of --endpoints"),),
@@ -226,7 +226,7 @@ CLUSTER = (
         _command("list", "", "prints all alarms", "alarm:list_alarms"),
     ),
     _command(
-        "defrag", "", "gives free space of the endpoints' databases back", "maintenance:defrag",
+        "defrag", "", "defragments the endpoints' databases", "maintenance:defrag",
         boolean("cluster", "all members of the cluster instead of --endpoints"),
         text("data-dir", "", "defragment this directory of a member that is not running"),
     ),
@@ -245,25 +245,25 @@ CLUSTER = (
         "maintenance:move_leader",
     ),
     _noun(
-        "downgrade", "preparing an older version",
-        _command("validate", "<TARGET_VERSION>", "is it possible?", "maintenance:downgrade"),
-        _command("enable", "<TARGET_VERSION>", "begin", "maintenance:downgrade"),
-        _command("cancel", "", "stay with this version", "maintenance:downgrade"),
+        "downgrade", "downgrades of the cluster's version",
+        _command("validate", "<TARGET_VERSION>", "checks a downgrade", "maintenance:downgrade"),
+        _command("enable", "<TARGET_VERSION>", "starts a downgrade", "maintenance:downgrade"),
+        _command("cancel", "", "cancels a downgrade", "maintenance:downgrade"),
     ),
     _command(
-        "make-mirror", "[options] <destination>", "copies keys to another cluster, and goes on",
+        "make-mirror", "[options] <destination>", "mirrors keys to another cluster",
         "make_mirror:make_mirror", *MIRROR_FLAGS,
     ),
     _noun(
-        "check", "how the cluster performs",
+        "check", "performance checks",
         _command(
-            "datascale", "[options]", "memory that a server needs for so many keys",
+            "datascale", "[options]", "measures a member's memory use for many keys",
             "check:datascale", *CHECK_FLAGS,
             text("load", "s", "s(mall), m(edium), l(arge) or xl(arge)", choices=LOADS),
             text("prefix", "/etcdctl-check-datascale/", "prefix of the keys it writes"),
         ),
         _command(
-            "perf", "[options]", "writes at a rate for a minute", "check:perf", *CHECK_FLAGS,
+            "perf", "[options]", "measures write performance for a minute", "check:perf", *CHECK_FLAGS,
             text("load", "s", "s(mall), m(edium), l(arge) or xl(arge)", choices=LOADS),
             text("prefix", "/etcdctl-check-perf/", "prefix of the keys it writes"),
         ),
@@ -281,7 +281,7 @@ CONCURRENCY = (
         _TIMEOUT,
     ),
     _command(
-        "elect", "<election-name> [proposal]", "stands for an election, or watches one",
+        "elect", "<election-name> [proposal]", "campaigns in an election, or observes it",
         "lock:elect",
         boolean("listen", "watch who leads", short="l"),
         _TIMEOUT,
@@ -291,9 +291,9 @@ CONCURRENCY = (
 AUTH = (
     _noun(
         "auth", "authentication",
-        _command("enable", "", "from now on, only with a password", "auth:enable"),
-        _command("disable", "", "everybody may do everything", "auth:disable"),
-        _command("status", "", "is it on?", "auth:status"),
+        _command("enable", "", "turns authentication on", "auth:enable"),
+        _command("disable", "", "turns authentication off", "auth:disable"),
+        _command("status", "", "prints whether authentication is on", "auth:status"),
     ),
     _noun(
         "user", "users",
@@ -301,7 +301,7 @@ AUTH = (
             "add", "<user name or user:password> [options]", "adds a user", "user:add",
             boolean("interactive", "ask for the password; false: read it from stdin", default=True),
             text("new-user-password", "", "the password; then <user name> is only the name"),
-            boolean("no-password", "a user who proves himself by certificate only"),
+            boolean("no-password", "the user logs in only by certificate"),
         ),
         _command("delete", "<user name>", "removes a user", "user:delete"),
         _command(
