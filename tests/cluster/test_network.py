@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from corum.cluster.network import GONE, Network, owner
+from corum.cluster.network import GONE, Relays, owner
 from corum.cluster.process import ClusterError, free_listener, port_of
 from support.waiting import until
 
@@ -25,7 +25,7 @@ class Wires:
 
     def __init__(self) -> None:
         self.names = {os.getpid(): "a"}
-        self.network = Network(lambda: self.names)
+        self.network = Relays(lambda: self.names)
         self.listener = free_listener()
         self.listener.listen()
         self.listener.settimeout(ANSWER_S)

@@ -112,19 +112,19 @@ def list_programs(as_json: bool, home: Home) -> None:
 def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
     if as_json:
         listed = [
-            {"name": one.name, "user": one.user, "permissions": one.permissions}
-            | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in one.expires_s]}
-            for one in found
+            {"name": entry.name, "user": entry.user, "permissions": entry.permissions}
+            | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in entry.expires_s]}
+            for entry in found
         ]
         click.echo(json.dumps(listed, indent=2))
         return
     rows = [("NAME", "USER", "EXPIRES", "PERMISSIONS")]
-    for one in found:
-        valid_s = [end_s for end_s in one.expires_s if end_s > now_s] or one.expires_s[-1:]
+    for entry in found:
+        valid_s = [end_s for end_s in entry.expires_s if end_s > now_s] or entry.expires_s[-1:]
         ends = [f"{_moment(end_s):%F}{' (expired)' * (end_s <= now_s)}" for end_s in valid_s]
-        other = "unknown" if one.has_own_certificates else "no valid certificate"
+        other = "unknown" if entry.has_own_certificates else "no valid certificate"
         expires = ", ".join(dict.fromkeys(ends)) or other
-        rows.append((one.name, one.user, expires, ", ".join(one.permissions) or "none"))
+        rows.append((entry.name, entry.user, expires, ", ".join(entry.permissions) or "none"))
     click.echo(table(rows))
 
 

@@ -241,7 +241,7 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     with opened_log(store, key_file) as log:
         spans = points.spans(log)
         newest = spans[-1].last
-        kept = [one.timeline for one in newest.kept]
+        kept = [end.timeline for end in newest.kept]
         rows = [
             {
                 "timeline": span.last.timeline.number,

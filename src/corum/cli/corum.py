@@ -37,7 +37,10 @@ class _Program(click.Group):
         with formatter.section("Commands"):
             for title, commands in SECTIONS.items():
                 with formatter.section(title):
-                    rows = [(f"{one.name:{width}}", one.short_help or "") for one in commands]
+                    rows = [
+                        (f"{command.name:{width}}", command.short_help or "")
+                        for command in commands
+                    ]
                     formatter.write_dl(rows)
 
 

@@ -60,7 +60,8 @@ def _targets(values: Values) -> list[Target]:
     )
     if found:
         return [
-            Target(one.host, one.port, priority=one.priority, weight=one.weight) for one in found
+            Target(record.host, record.port, priority=record.priority, weight=record.weight)
+            for record in found
         ]
     return [Target(*_host_and_port(endpoint)) for endpoint in split(values.strings("endpoints"))]
 

@@ -164,7 +164,7 @@ def _endpoints(values: Values) -> tuple[str, ...]:
         ca_file=values.string("cacert"),
     )
     if found:
-        return tuple(one.url for one in found)
+        return tuple(record.url for record in found)
     given = split(values.strings("endpoints"))
     if not given:
         raise InvalidFlags("no endpoints: name the cluster's client URLs with --endpoints")

@@ -85,10 +85,10 @@ def _lines(report: JsonObject) -> Iterator[str]:
         )
     if largest := report["largest_keys"]:
         yield f"\n{'SIZE':>11}  LARGEST KEYS"
-        yield from (f"{human_bytes(one['bytes']):>11}  {shortened(one['key'])}" for one in largest)
+        yield from (f"{human_bytes(row['bytes']):>11}  {shortened(row['key'])}" for row in largest)
     if rewritten := report["most_rewritten_keys"]:
         yield f"\n{'VERSIONS':>11}  MOST REWRITTEN KEYS"
-        yield from (f"{one['versions']:>11,}  {shortened(one['key'])}" for one in rewritten)
+        yield from (f"{row['versions']:>11,}  {shortened(row['key'])}" for row in rewritten)
     if not report["has_history"]:
         yield "\nHistory was not measured: that needs the role root, without --no-history."
     if not report["is_exact"]:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from corum.cluster.network import Network, can_tell
+from corum.cluster.network import Relays, can_tell
 from corum.cluster.process import ClusterError, Json, LocalMember, free_listener, own_etcd, port_of
 from corum.cluster.reaper import Reaper
 from corum.common.values import JsonObject
@@ -72,7 +72,7 @@ class LocalCluster:
         self._binary, self._log = binary, log
         self._flags, self._member_flags = list(flags), dict(member_flags or {})
         members_now = self.members  # capturing `self` would prevent garbage collection
-        self._network = Network(lambda: _processes(members_now)) if relayed else None
+        self._network = Relays(lambda: _processes(members_now)) if relayed else None
         self._reaper = Reaper(self.directory if self._is_temporary else None)
         self._finalizer = weakref.finalize(
             self, _clean_up, os.getpid(), self.members, self._network, self._reaper
@@ -81,7 +81,7 @@ class LocalCluster:
             known = self._known_ports(names)
             for number, name in enumerate(names):
                 given = [ports[number : number + 1] for ports in (client_ports, peer_ports)]
-                ports = [one[0] if one else 0 for one in given]
+                ports = [pair[0] if pair else 0 for pair in given]
                 self._make(name, *(ports if any(ports) else known.get(name, ports)))
             self._resume_replicas(known)
             self._remember()
@@ -114,9 +114,9 @@ class LocalCluster:
         """Save the ports: a member must restart at the address that its peers have stored."""
         self.directory.mkdir(parents=True, exist_ok=True)
         saved: dict[str, dict[str, list[int]]] = {"members": {}, "replicas": {}}
-        for one in self.members.values():
-            kind = "replicas" if one.is_replica else "members"
-            saved[kind][one.name] = [one.client_port, one.peer_port]
+        for member in self.members.values():
+            kind = "replicas" if member.is_replica else "members"
+            saved[kind][member.name] = [member.client_port, member.peer_port]
         (self.directory / STATE_FILE).write_text(json.dumps(saved) + "\n")
 
     def _make(self, name: str, client_port: int, peer_port: int) -> LocalMember:
@@ -320,7 +320,7 @@ class LocalCluster:
         """Reconnect all members."""
         self._relays().cut(())
 
-    def _relays(self) -> Network:
+    def _relays(self) -> Relays:
         if self._network is None:
             raise ClusterError(
                 "connections cannot be cut: members are connected directly (relayed=False)"
@@ -371,7 +371,7 @@ class LocalCluster:
         """Remove a member from the cluster and stop its process. Its directory is kept."""
         (member,) = self._named((name,))
         listed: list[JsonObject] = self._ask("cluster/member/list", {})["members"]
-        found = [one["ID"] for one in listed if member.peer_url in one.get("peerURLs", ())]
+        found = [entry["ID"] for entry in listed if member.peer_url in entry.get("peerURLs", ())]
         if not found:
             raise ClusterError(f"the cluster has no member {name}")
         self._ask("cluster/member/remove", {"ID": found[0]})
@@ -411,7 +411,7 @@ def _processes(members: dict[str, LocalMember]) -> dict[int, str]:
 
 
 def _clean_up(
-    owner: int, members: dict[str, LocalMember], network: Network | None, reaper: Reaper
+    owner: int, members: dict[str, LocalMember], network: Relays | None, reaper: Reaper
 ) -> None:
     """Kill all members and delete temporary files. Runs on `close` or at process exit."""
     if os.getpid() != owner:

@@ -48,7 +48,7 @@ def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
     return found or (None if system.tcp_inode(near, far) == inode != 0 else GONE)
 
 
-class Network:
+class Relays:
     """Runs one relay per member on a background thread. Methods may be called from any thread."""
 
     def __init__(self, processes: Callable[[], Mapping[int, str]]) -> None:
@@ -183,7 +183,7 @@ class _Half(asyncio.Protocol):
     While the link is cut, it buffers at most one read; further data waits in the kernel.
     """
 
-    def __init__(self, network: Network, target: str, target_port: int = 0) -> None:
+    def __init__(self, network: Relays, target: str, target_port: int = 0) -> None:
         self._network = network
         self._source = ""
         self._target = target

@@ -27,7 +27,9 @@ SORTED_STABLY_MAX: Final = 12
 
 def check_members(cluster: Cluster, config: Config) -> Iterator[Finding]:
     if not cluster.serving:
-        reason = "; ".join(f"{one.endpoint}: {one.error or 'no quorum'}" for one in cluster.answers)
+        reason = "; ".join(
+            f"{answer.endpoint}: {answer.error or 'no quorum'}" for answer in cluster.answers
+        )
         yield _unchecked("the cluster", reason)
         return
     if config.name not in {member.name for member in cluster.members}:

@@ -11,7 +11,7 @@ from typing import Literal
 from corum.apps.confd.reconciler import Reconciler, log
 from corum.apps.confd.resources import Resource, roots
 from corum.apps.confd.schedule import Schedule, retry_ns
-from corum.apps.confd.sources import Change, Refused, Snapshot, Source, SourceError
+from corum.apps.confd.sources import Change, KeysRefused, Snapshot, Source, SourceError
 
 Ending = Literal["end", "reload"]
 
@@ -159,11 +159,11 @@ class Agent:
             if asked and not snapshot.values:
                 log.warning("No keys at %s or below; see -prefix and -backend", ", ".join(asked))
             return snapshot, refused
-        except Refused:
+        except KeysRefused:
             for name in names:
                 try:
                     self._source.read(self._roots([name]))
-                except Refused as error:
+                except KeysRefused as error:
                     log.error("%s: %s", name, error)
                     refused[name] = str(error)
         return self._source.read(self._roots(set(names) - refused.keys())), refused

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from corum.apps.confd.gotemplate.paths import is_below
 from corum.apps.confd.reconciler import log
-from corum.apps.confd.sources import Notify, Refused, Snapshot, Source, SourceError, V2Source
+from corum.apps.confd.sources import KeysRefused, Notify, Snapshot, Source, SourceError, V2Source
 
 
 class FallbackSource:
@@ -26,14 +26,16 @@ class FallbackSource:
         self._reads, known = [], set(self._v2.found)
         try:
             values = self._read(self._v2, roots)
-        except Refused:
+        except KeysRefused:
             values = {} if self._v2.found else self._read_v3(roots)
             if not self._v3_has_keys or self._v2.found:
                 raise
             return Snapshot(0, values)
         if new := ", ".join(sorted(self._v2.found - known)):
             log.info("Reading v2 keys at %s. For the v3 keys there, use -backend etcdv3", new)
-        rest = [root for root in roots if not any(is_below(root, one) for one in self._v2.found)]
+        rest = [
+            root for root in roots if not any(is_below(root, v2_root) for v2_root in self._v2.found)
+        ]
         try:
             values |= self._read_v3(rest)
         except SourceError as error:

@@ -166,16 +166,22 @@ class Reconciler:
         """Run the reload commands of these resources. Returns the names of those whose command
         failed; it is repeated in the next round."""
         failed: list[str] = []
-        for command in dict.fromkeys(self._pending_reloads.get(one.name, "") for one in resources):
+        for command in dict.fromkeys(
+            self._pending_reloads.get(resource.name, "") for resource in resources
+        ):
             if not command:
                 continue
-            owing = [one for one in resources if self._pending_reloads.get(one.name) == command]
+            owing = [
+                resource
+                for resource in resources
+                if self._pending_reloads.get(resource.name) == command
+            ]
             log.debug("Running %s", command)
             try:
-                _run_in_shell(command, max(one.reload_timeout_ns for one in owing))
+                _run_in_shell(command, max(resource.reload_timeout_ns for resource in owing))
             except (CommandError, OSError) as error:
                 log.error("%s", error)
-                failed += [one.name for one in owing]
+                failed += [resource.name for resource in owing]
                 continue
             self._pending_reloads = {
                 name: owed for name, owed in self._pending_reloads.items() if owed != command

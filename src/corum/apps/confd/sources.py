@@ -43,7 +43,7 @@ class SourceError(Exception):
     """etcd cannot be read or watched at the moment; `str()` gives the cause and a remedy."""
 
 
-class Refused(SourceError):
+class KeysRefused(SourceError):
     """etcd refuses to serve these keys. Other keys may still be readable."""
 
 
@@ -98,7 +98,7 @@ class V3Source:
             try:
                 found = self._client.txn([], [get(*_range(r), revision=revision) for r in part])
             except ClientError as error:
-                kind = Refused if isinstance(error, PermissionDenied) else SourceError
+                kind = KeysRefused if isinstance(error, PermissionDenied) else SourceError
                 raise kind(_advice(error, part)) from None
             revision = revision or found.header.revision
             for root, result in zip(part, found.results, strict=True):
@@ -180,7 +180,7 @@ class V2Source:
                 continue
             except EtcdException as error:
                 is_refused = isinstance(error, EtcdInsufficientPermissions) or _NO_API in str(error)
-                kind = Refused if is_refused else SourceError
+                kind = KeysRefused if is_refused else SourceError
                 raise kind(_v2_advice(error)) from None
             indexes.append(found.etcd_index)
             leaves = dict(_leaves(found))

@@ -55,7 +55,11 @@ class Members:
         is_first = self._identifying is None
         if self._identifying is None or self._identifying.done():
             ids = {member.ID for member in listed.members}
-            unknown = [one for one in self._options.endpoints if self._given.get(one) not in ids]
+            unknown = [
+                endpoint
+                for endpoint in self._options.endpoints
+                if self._given.get(endpoint) not in ids
+            ]
             self._identifying = asyncio.create_task(self._identify_all(unknown, token))
         if is_first:
             await asyncio.shield(self._identifying)

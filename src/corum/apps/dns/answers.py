@@ -199,7 +199,9 @@ class _Lookup:
         if rdtype in (A, AAAA) and name in self._zones:
             found = self._found(dns.name.from_text("apex.dns", name))
         found = found or self._found(name) or self._covered(name)
-        return grouped([one for one in found if one.host or (rdtype == TXT and one.text)])
+        return grouped(
+            [service for service in found if service.host or (rdtype == TXT and service.text)]
+        )
 
     # Records of each kind --------------------------------------------------------------------
 
@@ -348,9 +350,9 @@ def grouped(services: list[Service]) -> list[Service]:
             depth, group = service.key.count("/"), service.group
     if not group:
         return services
-    theirs = [one for one in services if one.group in ("", group)]
-    others = [one for one in services if one.group not in ("", group)]
-    return services if any(one.key.count("/") == depth for one in others) else theirs
+    theirs = [service for service in services if service.group in ("", group)]
+    others = [service for service in services if service.group not in ("", group)]
+    return services if any(service.key.count("/") == depth for service in others) else theirs
 
 
 def _address(address: str) -> Ipv4 | Ipv6:

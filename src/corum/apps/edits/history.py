@@ -67,7 +67,9 @@ class ClusterHistory:
         last, width, oldest = self.newest, 10 * limit, 0
         while len(found) < limit and last >= max(oldest, 2):
             first = max(last - width, oldest, 2)
-            pairs = (one.kv for one in self._events(first, last) if one.deleted or not only_deleted)
+            pairs = (
+                event.kv for event in self._events(first, last) if event.deleted or not only_deleted
+            )
             revisions = (list(same) for _, same in groupby(pairs, lambda pair: pair.mod_revision))
             try:
                 found += reversed(deque(revisions, maxlen=limit - len(found)))

@@ -97,7 +97,7 @@ def _object(document: Any) -> JsonObject:
 def rules_of(document: Any) -> list[PathRule]:
     """Parse the access rules of one host. Raises BadRequest."""
     try:
-        rules = [PathRule(str(one["path"]), int(one.get("mode", FORBIDDEN))) for one in document]
+        rules = [PathRule(str(rule["path"]), int(rule.get("mode", FORBIDDEN))) for rule in document]
     except (TypeError, KeyError, ValueError, AttributeError):
         raise BadRequest('rules are a list of {"path": "/...", "mode": 0 or 1}') from None
     for rule in rules:

@@ -87,8 +87,10 @@ class Writer:
         revision = 0
         for at in range(0, len(operations), OPERATIONS_MAX):
             done = await self._client.txn([], operations[at : at + OPERATIONS_MAX])
-            for one in done.results:
-                if isinstance(one, PutResult) or (isinstance(one, DeleteResult) and one.deleted):
+            for result in done.results:
+                if isinstance(result, PutResult) or (
+                    isinstance(result, DeleteResult) and result.deleted
+                ):
                     revision = done.header.revision
         follower = self._state.followers[what]
         with contextlib.suppress(TimeoutError):

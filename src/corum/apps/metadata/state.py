@@ -113,7 +113,7 @@ class State:
 
 def _touches(changed: Iterable[str], places: Iterable[str]) -> bool:
     return any(
-        f"{one}/".startswith(f"{place}/") or f"{place}/".startswith(f"{one}/")
-        for one in changed
+        f"{change}/".startswith(f"{place}/") or f"{place}/".startswith(f"{change}/")
+        for change in changed
         for place in places
     )

@@ -26,14 +26,17 @@ def discover(
     """
     found = members("etcd-client", name, domain)
     problems: list[str] = []
-    fields: dict[str, object] = {"srv_server": domain, "endpoints": [one.url for one in found]}
+    fields: dict[str, object] = {
+        "srv_server": domain,
+        "endpoints": [record.url for record in found],
+    }
     logger("info", "discovered cluster from SRV", **fields)
     if accept_insecure:
         return found
     logger("info", "validating discovered SRV endpoints", **fields)
-    good = [one for one in found if _proves_itself(one, domain, ca_file, problems)]
+    good = [record for record in found if _proves_itself(record, domain, ca_file, problems)]
     if good:
-        fields["endpoints"] = [one.url for one in good]
+        fields["endpoints"] = [record.url for record in good]
         logger("info", "using validated discovered SRV endpoints", **fields)
     if len(good) < len(found):
         error = ",".join(problems)

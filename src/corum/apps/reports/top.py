@@ -84,7 +84,8 @@ def grouped(rows: list[JsonObject], by: Sequence[str], order: str, depth: int) -
         names = {**row, "prefix": _shortened(row["prefix"], depth)}
         groups[tuple(names[column] for column in by)].append(row)
     totals: list[JsonObject] = [
-        dict(zip(by, names, strict=True)) | {one: sum(row[one] for row in same) for one in AMOUNTS}
+        dict(zip(by, names, strict=True))
+        | {amount: sum(row[amount] for row in same) for amount in AMOUNTS}
         for names, same in sorted(groups.items())
     ]
     return sorted(totals, key=ORDERS[order], reverse=True)

@@ -47,7 +47,9 @@ def of_file(path: Path, query: Query) -> JsonObject:
 
 
 def _measure(saved: Saved, query: Query) -> JsonObject:
-    bucket = next((one for one in saved.buckets() if one.name == schema.KEY.encode()), None)
+    bucket = next(
+        (bucket for bucket in saved.buckets() if bucket.name == schema.KEY.encode()), None
+    )
     if bucket is None:
         raise ReportError("the database is not etcd's: it has no bucket `key`")
     steps = iter(("Finding current versions", "Adding up"))

@@ -82,7 +82,7 @@ def health(context: Context) -> int:
     """Run a linearizable read on all endpoints in parallel."""
     found = _health_of_each(context, endpoints(context))
     _show_health(context.out, found)
-    if all(one.healthy for one in found):
+    if all(result.healthy for result in found):
         return 0
     raise ExitError(EXIT_ERROR, "unhealthy cluster")
 
@@ -133,23 +133,24 @@ def _alarms(session: Session) -> str:
 
 def _show_health(out: Printer, found: list[Health]) -> None:
     def simple() -> None:
-        for one in found:
-            if one.healthy:
+        for result in found:
+            if result.healthy:
                 out.line(
-                    f"{one.endpoint} is healthy: successfully committed proposal: took = {one.took}"
+                    f"{result.endpoint} is healthy: successfully committed proposal: "
+                    f"took = {result.took}"
                 )
             else:
                 sys.stdout.flush()
                 sys.stderr.write(
-                    f"{one.endpoint} is unhealthy: failed to commit proposal: {one.error}\n"
+                    f"{result.endpoint} is unhealthy: failed to commit proposal: {result.error}\n"
                 )
 
     def fields() -> None:
-        for one in found:
-            out.field("Endpoint", one.endpoint)
-            out.field("Health", one.healthy)
-            out.line(f'"Took" : {one.took}')
-            out.line(f'"Error" : {one.error}')
+        for result in found:
+            out.field("Endpoint", result.endpoint)
+            out.field("Health", result.healthy)
+            out.line(f'"Took" : {result.took}')
+            out.line(f'"Error" : {result.error}')
             out.line("")
 
     def table() -> None:

@@ -277,6 +277,6 @@ def _endpoints(values: Values) -> list[str]:
     for name in ("ENDPOINTS", "ENDPOINT", "PEERS"):
         given = given or os.environ.get(f"ETCDCTL_{name}", "")
     try:
-        return [parse(one).url("http") for one in split(given) or split(DEFAULT_ENDPOINTS)]
+        return [parse(address).url("http") for address in split(given) or split(DEFAULT_ENDPOINTS)]
     except BadAddress as error:
         raise complaint(str(error)) from None

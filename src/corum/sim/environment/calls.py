@@ -62,7 +62,7 @@ class Call:
     """The client's side of one call."""
 
     def __init__(
-        self, network: Network, number: int, on_message: OnMessage, on_end: OnEnd, read_ns: int
+        self, network: ClientPort, number: int, on_message: OnMessage, on_end: OnEnd, read_ns: int
     ) -> None:
         self.number = number
         self.on_message = on_message
@@ -90,7 +90,7 @@ class Call:
         self._network.forward(self, (_transport.CANCELLED, self.number, errors.CANCELLED))
 
 
-class Network:
+class ClientPort:
     """A member's client port: implements `Answers` for the node and `Calls` for clients."""
 
     def __init__(self, world: World, server: Server) -> None:

@@ -207,20 +207,20 @@ class Balancer:
     def unary(
         self, method: int, message: bytes, on_message: OnMessage, on_end: OnEnd, token: str = ""
     ) -> Call:
-        """See `calls.Network`."""
+        """See `calls.ClientPort`."""
         ended = self._moving_on(on_end)
         return self._choose().network.unary(method, message, on_message, ended, token)
 
     def http(
         self, verb: str, target: str, body: bytes, on_message: OnMessage, on_end: OnEnd
     ) -> Call:
-        """See `calls.Network`."""
+        """See `calls.ClientPort`."""
         ended = self._moving_on(on_end)
         return self._choose().network.http(verb, target, body, on_message, ended)
 
     def stream(
         self, method: int, on_message: OnMessage, on_end: OnEnd, read_ns: int = NETWORK_NS
     ) -> Call:
-        """See `calls.Network`."""
+        """See `calls.ClientPort`."""
         ended = self._moving_on(on_end)
         return self._choose().network.stream(method, on_message, ended, read_ns)

@@ -29,7 +29,7 @@ from corum.server.core.ports import NodeConfig
 from corum.server.node import Node
 from corum.server.services.interface import Services
 from corum.sim.environment import log
-from corum.sim.environment.calls import Network
+from corum.sim.environment.calls import ClientPort
 from corum.sim.environment.databases import Databases, MemoryFiles
 from corum.sim.environment.disk import SYNC_ERRORS, Disk
 from corum.sim.environment.jobs import SimJobs
@@ -67,7 +67,7 @@ class Faults:
 NO_FAULTS: Final = Faults()
 
 
-class SimMember(Host[Network]):
+class SimMember(Host[ClientPort]):
     """A machine, and the member's current process on it: each boot begins a new life cycle."""
 
     purge_ns = 1_000 * NS_PER_MS
@@ -92,7 +92,7 @@ class SimMember(Host[Network]):
         self.log_hangs_until_ns = self.backend_hangs_until_ns = 0
         self.disk = Disk(world)
         self.databases = Databases(self, LmdbFiles(self.disk) if lmdb else MemoryFiles(self.disk))
-        self.transport = self.network = Network(world, self)
+        self.transport = self.network = ClientPort(world, self)
         self.joins = False
         """Whether the first start is in a cluster that already runs."""
         self.incarnation = 0

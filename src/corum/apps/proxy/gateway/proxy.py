@@ -261,8 +261,8 @@ class TcpGateway:
         near, far = ProxiedSocket(self, dial.client), ProxiedSocket(self, sock)
         near.other, far.other = far, near
         self.ends |= {near, far}
-        for one in (sock, dial.client):
-            _keep_alive(one)
+        for end in (sock, dial.client):
+            _keep_alive(end)
         near.settle()
         far.settle()
 

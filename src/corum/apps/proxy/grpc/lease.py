@@ -179,4 +179,4 @@ class RenewalStream:
         refused = dict.fromkeys(clients)
         for client in refused:
             self._renewals.refused(client, code, text)
-        self.waiting = deque(one for one in self.waiting if one[0] not in refused)
+        self.waiting = deque(waiter for waiter in self.waiting if waiter[0] not in refused)

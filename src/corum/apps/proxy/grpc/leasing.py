@@ -146,8 +146,8 @@ class Leasing:
                 compare.target, compare.create_revision = rpc.Compare.CREATE, 0
             read_entry = rpc.RangeRequest(key=entry, range_end=entry_end)
             guarded.failure.append(rpc.RequestOp(request_range=read_entry))
-            for one in ours:
-                self._owned[one].clear()
+            for owned_key in ours:
+                self._owned[owned_key].clear()
             if range_end:
                 plan.writes_ranges = True
             else:
@@ -163,7 +163,7 @@ class Leasing:
         """Return the keys in a range that this proxy owns."""
         if end is None:
             return [key] if key in self._owned else []
-        return [one for one in self._owned if key <= one and (not end or one < end)]
+        return [owned for owned in self._owned if key <= owned and (not end or owned < end)]
 
     def _end(self, plan: Plan) -> None:
         """Stop tracking a finished write."""
@@ -243,8 +243,8 @@ class Leasing:
             self._owned.pop(key, None)
         if plan.writes_ranges:
             self._owned.clear()
-        for one in response.responses:
-            for kv in one.response_range.kvs:
+        for result in response.responses:
+            for kv in result.response_range.kvs:
                 if kv.lease == self.lease:
                     self._own(kv.key[len(self.entries.prefix) :], response.header.revision)
                 elif kv.value != REVOKE:

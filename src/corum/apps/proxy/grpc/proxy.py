@@ -373,7 +373,12 @@ class GrpcProxy:
             self._parts.logger("warn", "failed to sync endpoints", error=text)
             return
         members = rpc.MemberListResponse.FromString(answer).members
-        found = [url for one in members if one.name and not one.isLearner for url in one.clientURLs]
+        found = [
+            url
+            for member in members
+            if member.name and not member.isLearner
+            for url in member.clientURLs
+        ]
         if found and sorted(found) != sorted(self._parts.upstream.endpoints):
             try:
                 self._parts.upstream.use(found)

@@ -124,7 +124,7 @@ class RangeCache:
             points = (k for k in self._points if key <= k and (not end or k < end))
             groups = (group for group in self._ranges if _overlap(group, key, end))
             concerned = [*map(self._points.__getitem__, points), *map(self._of_group, groups)]
-        for question in [one for some in concerned for one in some]:
+        for question in [question for some in concerned for question in some]:
             self._forget(question)
 
     def compact(self, revision: int) -> None:

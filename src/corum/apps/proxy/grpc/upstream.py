@@ -89,7 +89,7 @@ class Upstream:
 
         Channels to the previous members stay open for running calls until the next switch.
         """
-        channels = {one: self._channels[one] for one in self.endpoints}
+        channels = {endpoint: self._channels[endpoint] for endpoint in self.endpoints}
         for endpoint in endpoints:
             channels[endpoint] = self._channels.get(endpoint) or self._transport.connect(
                 target(endpoint, tls=self._secure), self._settings

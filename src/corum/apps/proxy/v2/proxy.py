@@ -143,8 +143,8 @@ class ProxyRuntime:
     def _update_members(self, parts: Sequence[bytes]) -> None:
         try:
             members: Any = json.loads(b"".join(parts))
-            clients = sorted(url for one in members for url in one.get("clientURLs") or ())
-            peers = sorted(url for one in members for url in one.get("peerURLs") or ())
+            clients = sorted(url for member in members for url in member.get("clientURLs") or ())
+            peers = sorted(url for member in members for url in member.get("peerURLs") or ())
         except (ValueError, AttributeError, TypeError):
             return
         clients, peers = ([url for url in urls if self._usable(url)] for urls in (clients, peers))
@@ -180,7 +180,7 @@ class ProxyRuntime:
             passed = [(name, text) for name, text in headers if name not in left_out]
             address = peer.address.rpartition(":")[0]
             before = dict(headers).get("x-forwarded-for")
-            passed = [one for one in passed if one[0] != "x-forwarded-for"]
+            passed = [header for header in passed if header[0] != "x-forwarded-for"]
             passed.append(("X-Forwarded-For", f"{before}, {address}" if before else address))
             request = Forwarded(call, verb, target, passed, body)
             request.left = self._available()
