@@ -147,7 +147,11 @@ def _home_login() -> dict[str, str | None]:
         stronger.append(ParameterSource.ENVIRONMENT)
     names = ("endpoints", "cacert", "cert", "key", "user", "password")
     given = {name for name in names if context.get_parameter_source(name) in stronger}
-    if home is None or ("endpoints" in given and not named_home()):
+    if home is None:
+        return {}
+    if "endpoints" in given and not named_home():
+        if context.params["cert"] == home.file("tls/login.crt"):  # the shell has loaded client.env
+            context.meta[_LOGGED_IN] = home
         return {}
     context.meta[_LOGGED_IN] = home
     if given & {"cert", "key"}:

@@ -263,7 +263,7 @@ CLUSTER = (
             text("prefix", "/etcdctl-check-datascale/", "prefix of the keys it writes"),
         ),
         _command(
-            "perf", "[options]", "measures write performance for a minute", "check:perf", *CHECK_FLAGS,
+            "perf", "[options]", "measures writes for a minute", "check:perf", *CHECK_FLAGS,
             text("load", "s", "s(mall), m(edium), l(arge) or xl(arge)", choices=LOADS),
             text("prefix", "/etcdctl-check-perf/", "prefix of the keys it writes"),
         ),
