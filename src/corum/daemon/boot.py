@@ -28,6 +28,7 @@ from corum.pb.codec.log import decode_metadata, encode_metadata
 from corum.raft import (
     EntryType,
     HardState,
+    LogDiverged,
     LogLost,
     MemoryStorage,
     Snapshot,
@@ -111,7 +112,8 @@ def restart(
     Raises WalError (damaged, missing, locked or short files), BackendError, LogLost.
     """
     if not force_new_cluster and (lost := markers.LOST.read(data)):
-        raise LogLost(f"{lost} (noted in {markers.LOST.path(data)})")
+        kind = LogDiverged if markers.DIVERGED.read(data) else LogLost
+        raise kind(f"{lost} (noted in {markers.LOST.path(data)})")
     files = SnapshotFiles(data.snap)
     snapshot = newest_snapshot(data.wal, files)
     start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
@@ -144,6 +146,7 @@ def restart(
             if former := [url for one in stored if one.id != local for url in one.peer_urls]:
                 markers.FORMER_PEERS.write(data, "\n".join(former))
             make_sole_member(wal, snapshot, applied, stored)
+            markers.DIVERGED.remove(data)
             markers.LOST.remove(data)
         return resumed(wal, snapshot, backend)
     except BaseException:

@@ -23,7 +23,7 @@ from corum.config import Config
 from corum.datadir import markers, stopped
 from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.membership.lineage import Replaced
-from corum.raft import LEADER_LOST, LogLost
+from corum.raft import LogDiverged, LogLost
 from corum.telemetry import logs
 from corum.wal import DataDir, WalBehindBackend
 
@@ -108,7 +108,7 @@ def _in_words(error: BaseException) -> str:
 
 def _remedy(error: BaseException) -> str | None:
     if isinstance(error, DATA_LOST):
-        return DIVERGED if LEADER_LOST in str(error) else REJOIN
+        return DIVERGED if isinstance(error, LogDiverged) else REJOIN
     if isinstance(error, Replaced):
         return RETURN
     if isinstance(error, WalBehindBackend):

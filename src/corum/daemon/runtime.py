@@ -34,6 +34,7 @@ from corum.daemon.storage import open_data, with_files
 from corum.datadir import markers
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
+from corum.raft import LogDiverged
 from corum.server.core.ports import NodeConfig
 from corum.server.node import Node
 from corum.server.services.interface import Services
@@ -285,6 +286,8 @@ class Runtime(Host[_transport.Transport]):
     def _note(self, failure: BaseException | None) -> None:
         """Tell the next start about a failure, if it concerns the data."""
         if self._data is not None and faults.may_be_damage(failure):
+            if isinstance(failure, LogDiverged):
+                markers.DIVERGED.note(self._data, failure)
             note = markers.LOST if isinstance(failure, faults.DATA_LOST) else markers.DAMAGED
             note.note(self._data, failure)
 

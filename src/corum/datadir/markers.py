@@ -7,6 +7,7 @@ file                 written by                      read by             deleted
 member/snap/created  the first start                 recoveries, a start never
 member/damaged       a failing member, run           a start             after a full check
 member/data-lost     a member that has lost entries  a start             by --force-new-cluster
+member/diverged      a member whose leader lost some a start             by --force-new-cluster
 member/read-replica  run, with --read-replica        run                 never
 member/returned      run, joining a successor        run                 never
 member/former-peers  --force-new-cluster             the member          at a second voter; 7 days
@@ -81,6 +82,8 @@ causes a full check."""
 LOST: Final = Marker("member/data-lost")
 """The member has lost acknowledged entries, and must never vote again under its id. Only other
 members can detect that, because an old copy of a data directory looks intact."""
+DIVERGED: Final = Marker("member/diverged")
+"""Beside `LOST`: it is the others that have lost entries, so this data must not be set aside."""
 REPLICA: Final = Marker("member/read-replica")
 """A forgotten flag must not make a read replica a voter."""
 RETURNED: Final = Marker("member/returned")

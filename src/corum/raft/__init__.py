@@ -30,7 +30,6 @@ from corum.raft.merging import merged
 from corum.raft.messages import (
     APPEND_THREAD,
     APPLY_THREAD,
-    LEADER_LOST,
     NO_LIMIT,
     ConfChangeRefused,
     LogDiverged,
@@ -48,7 +47,6 @@ from corum.raft.storage import MemoryStorage
 __all__ = [
     "APPEND_THREAD",
     "APPLY_THREAD",
-    "LEADER_LOST",
     "NO_LIMIT",
     "ConfChange",
     "ConfChangeRefused",

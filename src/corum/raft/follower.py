@@ -8,7 +8,6 @@ from corum.pb.codec.raft_values import NO_MEMBER, Entry, Message, MessageType, S
 from corum.raft import leader
 from corum.raft.configuration import VoteResult, configuration_of
 from corum.raft.messages import (
-    LEADER_LOST,
     LogDiverged,
     MessageInvalid,
     ProposalDropped,
@@ -64,7 +63,7 @@ def _check_committed(raft: Raft, msg: Message) -> int:
     own = log.term(max(index, log.first_index() - 1)) or 0  # no compacted entry has a higher one
     if term > own or (term < own and log.term(index) is not None):
         raise LogDiverged(
-            f"the leader {msg.sender:x} {LEADER_LOST}: its entry {index} has term "
+            f"the leader {msg.sender:x} has lost committed entries: its entry {index} has term "
             f"{term}, but this member has committed it by term {own}"
         )
     return index

@@ -73,10 +73,6 @@ class LogDiverged(LogLost):
     """Fatal: the leader lacks an entry that this member knows to be committed."""
 
 
-LEADER_LOST: Final = "has lost committed entries"
-"""Part of the text of `LogDiverged`, by which a later start recognizes its note."""
-
-
 class RaftError(Exception):
     """Raft refused an input. Its state is unchanged, and the member can continue."""
 

@@ -7,7 +7,6 @@ from corum.common.retry import Blocked
 from corum.config import Config
 from corum.daemon.faults import DIVERGED
 from corum.datadir import markers
-from corum.raft import LEADER_LOST
 from corum.repair.admin import NO_PLACE, NoLogin, View, label
 from corum.repair.beacon import Waiting
 from corum.repair.decide import IF_MOST_ARE_LOST, MUTE
@@ -17,7 +16,7 @@ from corum.repair.network import Network
 
 def check(facts: Facts, network: Network, process: str) -> tuple[View, Member | None]:
     """Return the cluster, and the stopped member whose place this one takes. Raises Blocked."""
-    if LEADER_LOST in facts.unusable:
+    if facts.disk.data.read(markers.DIVERGED):
         raise Blocked(f"{facts.unusable}; {DIVERGED}")
     view = _view(facts, network)
     network.check_version([url for m in view.voters if view.serves(m) for url in m.peer_urls])

@@ -8,6 +8,7 @@ import shutil
 import signal
 import socket
 import time
+from pathlib import Path
 
 import pytest
 
@@ -84,6 +85,8 @@ def test_a_follower_says_so_if_the_majority_has_lost_committed_writes(
     assert witness.spawn().wait() == 1
     assert "has lost committed entries" in witness.log()
     assert "write caches" in witness.log()
+    for note in filter(Path.is_file, (witness.data_dir / "member").iterdir()):
+        note.write_bytes(b"")  # a full disk takes only empty files
     assert witness.spawn().wait() == 1
     assert "this member has lost" not in witness.log()
     witness.program = MEMBER_RUN
