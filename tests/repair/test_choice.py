@@ -8,11 +8,12 @@ from typing import Any
 import pytest
 
 from corum.apps.backup.points import BUMP
+from corum.common.retry import Blocked
 from corum.membership.copies import Copy
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
 from corum.repair.choice import choose
-from corum.repair.survey import Refused, Survey, is_unrelated
+from corum.repair.survey import Survey, is_unrelated
 
 NOW_NS = 1_800_000_000 * 10**9
 MEMBERS = tuple(Member(n, [f"http://m{n}"], name=f"m{n}") for n in range(1, 6))
@@ -80,7 +81,7 @@ def test_the_copy_with_most_acknowledged_writes_is_proposed(copies: Any, best: s
     ],
 )
 def test_it_refuses_rather_than_guess(copies: Any, reason: str) -> None:
-    with pytest.raises(Refused, match=reason):
+    with pytest.raises(Blocked, match=reason):
         choose(survey(*copies), "", NOW_NS)
 
 
@@ -89,7 +90,7 @@ def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
     first, second, *_ = choose(seen, "backup", NOW_NS).losses
     assert first == "revisions 41 to 50, which m1 has"
     assert second == "revisions 41 to 70, which m2 has (damaged: a checksum)"
-    with pytest.raises(Refused, match="m1, m2, backup"):
+    with pytest.raises(Blocked, match="m1, m2, backup"):
         choose(seen, "m3", NOW_NS)
 
 
@@ -100,7 +101,7 @@ def test_another_cluster_at_a_reused_address_is_left_alone_once_a_copy_is_named(
     assert not is_unrelated(replace(other, lineage=Lineage((0xA,))), [own], "http://m1")
     assert not is_unrelated(other, [EMPTY], "http://m1")
     seen = survey(own, unrelated=(other,))
-    with pytest.raises(Refused, match="only reuses an address"):
+    with pytest.raises(Blocked, match="only reuses an address"):
         choose(seen, "", NOW_NS)
     assert choose(seen, "m1", NOW_NS).lineage.replaced == (0xA,)
 
@@ -125,5 +126,5 @@ def test_a_plan_names_the_replaced_data_that_it_leaves_behind() -> None:
 
 def test_an_unreadable_store_is_a_warning_beside_a_survivor_and_an_error_without_one() -> None:
     assert "wrong key" in choose(survey(member(1, 5), store_error="wrong key"), "", 0).warnings[0]
-    with pytest.raises(Refused, match="wrong key"):
+    with pytest.raises(Blocked, match="wrong key"):
         choose(survey(EMPTY, store_error="wrong key"), "", 0)

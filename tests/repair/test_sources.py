@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 import corum
+from corum.common.retry import Blocked
 from corum.membership.bootstrap import static
 from corum.repair import sources
 from corum.repair.rebuild import rebuild
-from corum.repair.survey import Refused
 from corum.wal import DataDir
 from support import servers
 
@@ -49,14 +49,14 @@ def test_a_killed_members_directory_and_its_snapshot(tmp_path: Path, name: str) 
         client.compact(client.put("compacted", "1").header.revision)
         lease.revoke()
         client.put("logged", "1", lease=client.lease(600))
-        with pytest.raises(Refused, match="used by another process"):
+        with pytest.raises(Blocked, match="used by another process"):
             keys_from(server.data_dir, tmp_path / "refused")
     before = files_in(server.data_dir)
     assert keys_from(server.data_dir, tmp_path / "first") == [b"compacted", b"logged"]
     assert files_in(server.data_dir) == before
     assert keys_from(snapshot, tmp_path / "second") == [b"revoked"]
     snapshot.write_bytes(snapshot.read_bytes().replace(b"revoked", b"altered"))
-    with pytest.raises(Refused, match="cannot be used: expected sha256"):
+    with pytest.raises(Blocked, match="cannot be used: expected sha256"):
         keys_from(snapshot, tmp_path / "refused")
 
 
@@ -68,5 +68,5 @@ def test_a_backup_store(tmp_path: Path, backup: Any) -> None:
 def test_anything_else_is_refused(tmp_path: Path, content: bytes | None) -> None:
     if content is not None:
         (tmp_path / "source").write_bytes(content)
-    with pytest.raises(Refused):
+    with pytest.raises(Blocked):
         keys_from(tmp_path / "source", tmp_path / "new")

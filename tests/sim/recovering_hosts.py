@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import copy
 import itertools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
@@ -460,6 +460,11 @@ class Host(Home):
 
     def store_end_ns(self) -> int:
         return self.site.backup[0].time_ns
+
+    def wait(self, step: str, is_done: Callable[[], bool], timeout_s: int) -> bool:
+        for _ in range(timeout_s):
+            self.wait_a_second()
+        return is_done()
 
     def wait_a_second(self) -> None:
         """No agent runs, unless a test replaces this."""

@@ -26,7 +26,7 @@ from corum.membership.lineage import Successor
 from corum.pb import rpc
 from corum.repair.choice import Plan
 from corum.repair.recovery import recover
-from corum.repair.survey import Refused, Survey
+from corum.repair.survey import Survey
 from corum.sim.environment.machines import url_of
 from corum.sim.environment.world import World
 
@@ -186,7 +186,7 @@ class Operator(Site):
     # ---- `recover`
 
     def recover(self, host: Host, wanted: str = "") -> None:
-        """Run the command, and agree. Raises Refused."""
+        """Run the command, and agree. Raises Blocked."""
         self._asked, self._agreed = (host, wanted), None
         try:
             recover(host, self, wanted)
@@ -290,7 +290,7 @@ class Operator(Site):
                 self._stop_members()
                 return
         for wanted, host in itertools.product(("", "backup", *map(str, self.all)), self.all):
-            with suppress(Refused):
+            with suppress(Blocked):
                 self.recover(host, wanted)
                 return
 
@@ -401,7 +401,7 @@ def test_a_store_that_is_still_written_shows_a_quorum_out_of_reach(majority_runs
             site.save()
 
     m1.wait_a_second = wait
-    with pytest.raises(Refused, match="still being written") if majority_runs else nullcontext():
+    with pytest.raises(Blocked, match="still being written") if majority_runs else nullcontext():
         site.recover(m1)
 
 
@@ -516,7 +516,7 @@ def disturb(site: Operator, copies: dict[Host, Data]) -> None:
     elif what == "save":
         site.save()
     elif what == "recover":
-        with suppress(Refused):
+        with suppress(Blocked):
             site.interrupted(host, rng.randrange(-1, 14), lambda: site.recover(host))
     elif what == "cut":
         isolate(site, host)

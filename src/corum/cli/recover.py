@@ -58,18 +58,18 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
     Without a home, give the member's settings as to etcd: ETCD_* variables, or flags after --.
     """
     from corum.apps.backup.errors import BackupError
+    from corum.common.retry import Blocked
     from corum.config import ConfigError
     from corum.daemon.tls import TlsError
     from corum.home.recovering import recover_home
     from corum.membership.bootstrap import BootstrapError
-    from corum.repair.survey import Refused
     from corum.telemetry import logs
 
     home = member_home(bool(flags)) or (Home(layout.DEFAULT) if options["address"] else None)
     if home and flags:
         raise click.UsageError(f"the settings are in {home.file(layout.SETTINGS)}: give no more")
     logs.configure(level="warn")
-    with plain_errors(Refused, BackupError, TlsError, BootstrapError):
+    with plain_errors(Blocked, BackupError, TlsError, BootstrapError):
         given, terminal = _given(options, home), _Terminal(options["dry_run"], options["yes"])
         try:
             if home:
@@ -79,7 +79,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
             if local:
                 _finish(local, home, flags)
         except ConfigError as error:
-            raise Refused(f"the member's settings are invalid: {error.text}") from None
+            raise Blocked(f"the member's settings are invalid: {error.text}") from None
 
 
 def _given(options: dict[str, Any], home: Home | None) -> Given:

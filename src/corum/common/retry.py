@@ -17,6 +17,11 @@ REMIND_S: Final = 30.0
 class Blocked(Exception):
     """The next step is not safe or not possible at present. The text says why."""
 
+    def __init__(self, text: str = "", *, pause_s: float = 0.0) -> None:
+        """`pause_s` delays the next attempt, if attempts are costly."""
+        super().__init__(text)
+        self.pause_s = pause_s
+
 
 def retry(
     attempt: Callable[[], T],
@@ -42,4 +47,5 @@ def retry(
             if report and waited_s >= quiet_s and (str(error) != reported or waited_s > remind_s):
                 reported, remind_s = str(error), waited_s + REMIND_S
                 report(reported)
-        time.sleep(min(pause_s, timeout_s - waited_s))
+            asked_s = error.pause_s if isinstance(error, Blocked) else 0.0
+        time.sleep(min(max(pause_s, asked_s), timeout_s - waited_s))

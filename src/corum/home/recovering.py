@@ -56,7 +56,7 @@ class Given:
 
 
 def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
-    """Like `recovery.recover`. Raises Refused, BackupError, ConfigError, OSError."""
+    """Like `recovery.recover`. Raises Blocked, Refused, BackupError, ConfigError, OSError."""
     with operator.watching():
         change = Change(home, given)
     with ExitStack() as stack:

@@ -26,6 +26,7 @@ from corum.client.requests import key_range
 from corum.common.files import give_to_owner
 from corum.common.gotext import human_bytes
 from corum.common.plain_text import printable
+from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S
 from corum.datadir.restore import TERM
 from corum.home import contents, layout
@@ -35,7 +36,7 @@ from corum.home.roster import INVITED_USER, MACHINE_USER, PREFIX
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
 from corum.mvcc.store import Store
-from corum.repair import sources, survey
+from corum.repair import sources
 from corum.repair.rebuild import Built, rebuild
 from corum.repair.sources import Content, Source
 from corum.v2store import KEYS_PREFIX
@@ -62,7 +63,7 @@ def machine_with(home: Home, location: str, key_file: Path | None) -> Generator[
                     "save what is intact with `etcdutl salvage`"
                 )
             yield MovingIn(home, location, source)
-    except survey.Refused as error:
+    except Blocked as error:
         raise Refused(str(error)) from None
 
 

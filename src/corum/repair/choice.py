@@ -6,11 +6,12 @@ from collections.abc import Iterator, Sequence
 
 from corum.apps.backup.points import unused_revision
 from corum.apps.backup.times import format_time
+from corum.common.retry import Blocked
 from corum.common.values import MemberId, value
 from corum.membership.copies import Copy
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member
-from corum.repair.survey import Refused, Survey, name_of
+from corum.repair.survey import Survey, name_of
 
 
 @value
@@ -28,16 +29,16 @@ class Plan:
 
 
 def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
-    """Plan a recovery from the copy named `wanted`, or else from the best. Raises Refused."""
+    """Plan a recovery from the copy named `wanted`, or else from the best. Raises Blocked."""
     require_no_quorum(survey)
     if survey.unrelated and not wanted:
-        raise Refused(
+        raise Blocked(
             f"{_unrelated(survey)}. If it has taken this cluster's place, there is nothing to "
             "recover. If it only reuses an address, name the copy to keep with --from"
         )
     source = _named(survey, wanted) if wanted else _best(survey)
     if not wanted and source.state != "backup" and _has_majority(survey, source, with_local=True):
-        raise Refused(
+        raise Blocked(
             f"no recovery is needed: start {survey.local.name}, and the cluster has a quorum. "
             "To replace its data all the same, give --from or --time"
         )
@@ -78,7 +79,7 @@ def excess(copy: Copy, source: Copy) -> str:
 
 
 def require_no_quorum(survey: Survey) -> None:
-    """Raise Refused if a cluster takes writes, or is about to."""
+    """Raise Blocked if a cluster takes writes, or is about to."""
     for one in survey.machines:
         if one.has_leader or _has_majority(survey, one, with_local=False):
             raise _live(f"{one.name} (cluster {one.cluster:x})")
@@ -86,11 +87,11 @@ def require_no_quorum(survey: Survey) -> None:
         raise _live(survey.live)
     for one in survey.others.values():
         if one.successor and one.successor.cluster == one.cluster and len(one.members) == 1:
-            raise Refused(f"{one.name} has been recovered already, and is starting: see its log")
+            raise Blocked(f"{one.name} has been recovered already, and is starting: see its log")
 
 
-def _live(member: str) -> Refused:
-    return Refused(
+def _live(member: str) -> Blocked:
+    return Blocked(
         f"{member} has a quorum, so there is nothing to recover.\n"
         "  Keys were deleted or overwritten: corum rollback PREFIX --time TIME, while it runs\n"
         "  A member is lost: corum member run, on its machine\n"
@@ -113,9 +114,9 @@ def _has_majority(survey: Survey, copy: Copy, *, with_local: bool) -> bool:
 
 
 def _require_fetchable(source: Copy, *, is_wanted: bool) -> None:
-    """Raise Refused unless a snapshot has all that this other machine has, or is asked for."""
+    """Raise Blocked unless a snapshot has all that this other machine has, or is asked for."""
     if source.state == "waiting" or (not is_wanted and _beyond_snapshot(source)):
-        raise Refused(f"{source.name} has the data to keep: run `corum recover` on that machine")
+        raise Blocked(f"{source.name} has the data to keep: run `corum recover` on that machine")
 
 
 def _beyond_snapshot(source: Copy) -> str:
@@ -132,17 +133,17 @@ def _beyond_snapshot(source: Copy) -> str:
 
 def _named(survey: Survey, wanted: str) -> Copy:
     if survey.store_error and wanted.startswith("backup"):
-        raise Refused(survey.store_error)
+        raise Blocked(survey.store_error)
     named = [one for one in survey.copies if one.name == wanted]
     if len(named) != 1:
         names = ", ".join(one.name for one in survey.copies) or "none"
-        raise Refused(f"--from must name a file, or a copy that has data. Those are: {names}")
+        raise Blocked(f"--from must name a file, or a copy that has data. Those are: {names}")
     return named[0]
 
 
 def _best(survey: Survey) -> Copy:
     if unknown := [one for one in survey.copies if one.state == "foreign" and not one.revision]:
-        raise Refused(
+        raise Blocked(
             f"{unknown[0].name} does not report its revision: log in with --cert and --key, "
             "or choose a copy with --from"
         )
@@ -158,14 +159,14 @@ def _best(survey: Survey) -> Copy:
         return lost[0]
     if lost or len({one.cluster for one in current}) > 1 or (used and not current):
         names = ", ".join(one.name for one in (*(current or used), *lost))
-        raise Refused(f"these copies have different histories: {names}. Choose one with --from")
+        raise Blocked(f"these copies have different histories: {names}. Choose one with --from")
     if not current:
-        raise Refused(_nothing_found(survey))
+        raise Blocked(_nothing_found(survey))
     floor = max(current, key=lambda one: (one.revision, one.term))
     complete = [one for one in current if _may_hold(one, floor)]
     best = max(complete, key=lambda one: (*_rank(one), one is survey.local))
     if clash := next((one for one in survey.backups[:1] if _has_diverged(best, one)), None):
-        raise Refused(
+        raise Blocked(
             f"{best.name} and the {clash.name} have different histories. Choose one with --from"
         )
     return best

@@ -15,6 +15,7 @@ from typing import Final
 
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.restore import V2_KEYS
+from corum.common import progress
 from corum.common.files import as_owner_of, give_to_owner, locked
 from corum.common.retry import Blocked, retry
 from corum.common.values import MemberId
@@ -24,25 +25,26 @@ from corum.membership.bootstrap import FirstList, static
 from corum.membership.copies import Copy
 from corum.membership.lineage import Successor
 from corum.membership.members import Member
+from corum.repair.admin import POLL_S
 from corum.repair.choice import Plan
 from corum.repair.local_data import LocalData
 from corum.repair.network import Network
 from corum.repair.rebuild import Built, rebuild
 from corum.repair.sources import Backups, Source, read_directory, read_member, reading
-from corum.repair.survey import Refused, Survey, is_unrelated, silent_among
+from corum.repair.survey import Survey, is_unrelated, silent_among
 from corum.repair.users import changes, users_in
 from corum.telemetry.logger import no_log
 from corum.wal import DataDirLocked
 from corum.wal.replay import ids_in
 
-RESTART_S: Final = 30.0
+RESTART_S: Final = 30
 """How long a stopped member gets to come back as `corum member run` and take the new data."""
 ROUNDS_MAX: Final = 3
 """A member's answer may name further members, which are asked in another round."""
 
 
 class Machine:
-    """Methods raise Refused, BackupError, OSError. Call `close`."""
+    """Methods raise Blocked, BackupError, OSError. Call `close`."""
 
     def __init__(
         self,
@@ -74,8 +76,18 @@ class Machine:
     def now_ns(self) -> int:
         return time.time_ns()
 
-    def wait_a_second(self) -> None:
-        time.sleep(1)
+    def wait(self, step: str, is_done: Callable[[], bool], timeout_s: int = RESTART_S) -> bool:
+        """Return whether the condition comes true in time."""
+        start_s = time.monotonic()
+
+        def attempt() -> None:
+            if not is_done():
+                progress.report(step, int(time.monotonic() - start_s), timeout_s)
+                raise Blocked
+
+        with suppress(Blocked):
+            retry(attempt, timeout_s, pause_s=POLL_S)
+        return is_done()
 
     def store_end_ns(self) -> int:
         return self._backups.end().time_ns if self._backups else 0
@@ -143,9 +155,9 @@ class Machine:
 
     def _check_own(self, local: Copy) -> None:
         if local.state == "foreign":
-            raise Refused(f"stop the member at {self._own_url} first, which is this machine's")
+            raise Blocked(f"stop the member at {self._own_url} first, which is this machine's")
         if (local.member, local.cluster) != ids_in(self.data.wal):
-            raise Refused(
+            raise Blocked(
                 f"the member at {self._own_url} does not use {self.data.path}: give this command "
                 "the same settings as that member"
             )
@@ -172,7 +184,7 @@ class Machine:
             if (source.copy.name, source.copy.state) == (copy.name, copy.state):
                 return source
         if copy.state == "backup":
-            raise Refused(f"the backup can no longer be read: {self._last.store_error}")
+            raise Blocked(f"the backup can no longer be read: {self._last.store_error}")
         if (copy.name, copy.member) == (self._last.local.name, self._last.local.member):
             return Source(copy, partial(read_directory, self.data, node_config_of(self._config)))
         return Source(copy, partial(read_member, copy, self._network))
@@ -186,7 +198,7 @@ class Machine:
             return []
         try:
             return list(changes(self._users_of(newest), self._users_of(source)))
-        except (Refused, OSError) as error:
+        except (Blocked, OSError) as error:
             return [f"users and permissions may change, but were not compared: {error}"]
 
     def _users_of(self, copy: Copy) -> dict[str, set[str]]:
@@ -203,14 +215,14 @@ class Machine:
         try:
             self._held.enter_context(locked(self.data.path, fcntl.LOCK_NB))
         except BlockingIOError:
-            raise Refused(f"another `corum recover` is working on {self.data.path}") from None
+            raise Blocked(f"another `corum recover` is working on {self.data.path}") from None
         if self._last.local.state == "stopped" and not self._try_lock():
-            raise Refused(
+            raise Blocked(
                 f"a process uses {self.data.path}, but does not answer at {self._own_url}: "
                 "stop this machine's member, and run this again"
             )
         if self.is_staged():
-            raise Refused("another `corum recover` has just recovered this machine")
+            raise Blocked("another `corum recover` has just recovered this machine")
         self._may_clear = True
 
     def _try_lock(self) -> bool:
@@ -227,8 +239,8 @@ class Machine:
             url = next(url for url, one in self._last.others.items() if one is member)
             return self._network.stop(url, member, successor)
         # The member writes this file as its last act.
-        return self._network.stop(self._own_url, member, successor) and _wait(
-            lambda: self._local.successor() == successor
+        return self._network.stop(self._own_url, member, successor) and self.wait(
+            "Stopping the member", lambda: self._local.successor() == successor
         )
 
     def commit(self, successor: Successor) -> None:
@@ -239,25 +251,15 @@ class Machine:
     def install(self) -> None:
         """Put the committed data in place, or wait while `corum member run` does."""
         if self._last.local.returns:
-            _wait(lambda: not self.is_staged())
+            self.wait("Waiting for the member", lambda: not self.is_staged())
         if self.is_staged():
             with as_owner_of(self.data.path):
                 self.data.create()  # an interruption may have left no folder to lock
-        if not _wait(lambda: not self.is_staged() or self._try_lock()):
-            raise Refused(
+        if not self.wait("Locking the data", lambda: not self.is_staged() or self._try_lock()):
+            raise Blocked(
                 f"the new data is ready, but a process uses {self.data.path}: stop this machine's "
                 "member, and run this again"
             )
         if self.is_staged():
             with as_owner_of(self.data.path):
                 self._local.install()
-
-
-def _wait(is_done: Callable[[], bool]) -> bool:
-    def attempt() -> None:
-        if not is_done():
-            raise Blocked
-
-    with suppress(Blocked):
-        retry(attempt, RESTART_S)
-    return is_done()

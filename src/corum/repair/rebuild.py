@@ -42,7 +42,7 @@ def rebuild(
     plan: Plan | None = None,
     v2_folder: Path | None = None,
 ) -> Built:
-    """Fill a directory that has no member's files. Raises Refused, OSError.
+    """Fill a directory that has no member's files. Raises Blocked, OSError.
 
     Without a `plan`, the cluster replaces no other. A backup's v2 keys go into `v2_folder`, or
     else into the directory.

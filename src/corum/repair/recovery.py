@@ -15,13 +15,13 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Final, Protocol
 
-from corum.common import progress
+from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S
 from corum.membership.copies import Copy
 from corum.repair.choice import Plan, choose, require_no_quorum
 from corum.repair.machine import Machine
 from corum.repair.rebuild import Built
-from corum.repair.survey import Refused, Survey
+from corum.repair.survey import Survey
 
 RECENT_NS: Final = 300 * NS_PER_S
 """A backup that ends within this time may still be written. The margin is for the clocks."""
@@ -43,7 +43,7 @@ class Operator(Protocol):
 def recover(
     site: Machine, operator: Operator, wanted: str, set_up: Callable[[], Machine] | None = None
 ) -> Copy | None:
-    """Recover from the copy named `wanted`, or from the best. Raises Refused.
+    """Recover from the copy named `wanted`, or from the best. Raises Blocked.
 
     `set_up` changes the machine once the operator has agreed. Returns the local member as it was
     found, if it is now to start.
@@ -81,23 +81,19 @@ def recover(
 
 
 def _require_idle_store(site: Machine) -> None:
-    """Raise Refused if the end of the backup advances, which needs a quorum."""
-    settled_ns = 0
-    for second in range(1, WATCH_S + 1):
-        site.wait_a_second()
-        progress.report("Watching the backup", second, WATCH_S)
-        if second == SETTLE_S:
-            settled_ns = site.store_end_ns()
-        elif second > SETTLE_S and site.store_end_ns() > settled_ns:
-            raise Refused(
-                "the backup is still being written, so the cluster has a quorum that this machine "
-                "cannot reach. Repair the network or the certificates. To replace that cluster, "
-                "stop all its members first. To try the backup, run `corum init --from STORE`"
-            )
+    """Raise Blocked if the end of the backup advances, which needs a quorum."""
+    site.wait("Waiting for the agent's last writes", lambda: False, SETTLE_S)
+    end_ns = site.store_end_ns()
+    if site.wait("Watching the backup", lambda: site.store_end_ns() > end_ns, WATCH_S - SETTLE_S):
+        raise Blocked(
+            "the backup is still being written, so the cluster has a quorum that this machine "
+            "cannot reach. Repair the network or the certificates. To replace that cluster, "
+            "stop all its members first. To try the backup, run `corum init --from STORE`"
+        )
 
 
 def carry_out(site: Machine, seen: Survey, plan: Plan) -> Built:
-    """Take the three steps for a plan that was made from `seen`. Raises Refused."""
+    """Take the three steps for a plan that was made from `seen`. Raises Blocked."""
     built = site.build(plan.source, plan)
     if plan.fallback and built.had < plan.fallback.revision:
         built = site.build(plan.fallback, plan)
@@ -105,13 +101,13 @@ def carry_out(site: Machine, seen: Survey, plan: Plan) -> Built:
     require_no_quorum(now)
     if changed := _progress(now, plan) - _progress(seen, plan):
         names = ", ".join(sorted({name for name, *_ in changed}))
-        raise Refused(f"the table is out of date ({names}). Nothing was changed: run this again")
+        raise Blocked(f"the table is out of date ({names}). Nothing was changed: run this again")
     stopped: list[str] = []
     # All machines stop the members in the same order, so only one of two recoveries gets them all.
     for member in sorted(now.machines, key=lambda one: one.member):
         if member.state == "running":
             if not site.stop(member, built.successor):
-                raise Refused(_not_stopped(member, stopped))
+                raise Blocked(_not_stopped(member, stopped))
             stopped.append(member.name)
     site.commit(built.successor)
     return built

@@ -28,7 +28,7 @@ from corum.repair.machine import Machine
 from corum.repair.network import Network
 from corum.repair.recovery import carry_out
 from corum.repair.sources import Backups, Unusable
-from corum.repair.survey import BACKUP, Refused
+from corum.repair.survey import BACKUP
 from corum.telemetry.logger import Logger
 
 COMPARE_S: Final = 5.0
@@ -134,5 +134,3 @@ def _translated() -> Generator[None]:
         if any(isinstance(one, StoreUnavailable) for one in (error, error.__cause__)):
             raise Blocked(str(error)) from None
         raise BootstrapError(f"cannot restore: {error}") from None
-    except Refused as error:
-        raise Blocked(str(error)) from None

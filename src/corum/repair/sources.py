@@ -23,6 +23,7 @@ from corum.backend.lmdb_read import LmdbFile
 from corum.backend.saved import is_lmdb
 from corum.client.errors import ClientError
 from corum.common.files import remove_file, write_file
+from corum.common.retry import Blocked
 from corum.common.steps import complete
 from corum.common.values import value
 from corum.daemon.received_databases import without_writer
@@ -35,7 +36,7 @@ from corum.pb import kv
 from corum.repair.network import Network
 from corum.repair.replay import Replayer
 from corum.repair.salvage import salvage
-from corum.repair.survey import BACKUP, Refused
+from corum.repair.survey import BACKUP
 from corum.server.core.ports import NodeConfig
 from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir, DataDirLocked
@@ -59,7 +60,7 @@ class Source:
     """Returns all of its writes, given a scratch file that it may create. See `reading`."""
 
 
-class Unusable(Refused):
+class Unusable(Blocked):
     """The source cannot be read."""
 
 
@@ -79,7 +80,7 @@ def reading(name: str) -> Generator[None]:
 def opened(
     location: str, key_file: Path | None = None, time_ns: int | None = None
 ) -> Generator[Source]:
-    """Yield what the user has named, and keep members from using it. Raises Refused, OSError."""
+    """Yield what the user has named, and keep members from using it. Raises Blocked, OSError."""
     path = Path(location)
     data = DataDir(path.parent, None, path.name) if (path / "snap").is_dir() else DataDir(path)
     with ExitStack() as held:
@@ -87,7 +88,7 @@ def opened(
             if "://" in location or ((path / "log").is_dir() and not data.member.exists()):
                 source = Backups(location, key_file, time_ns).sources(location)[0]
             elif time_ns is not None:
-                raise Refused(f"{location} is not a backup store, so it has no points in time")
+                raise Blocked(f"{location} is not a backup store, so it has no points in time")
             elif data.member.is_dir():
                 _leave_untouched(held, data, data.backend, data.bbolt)
                 fetch = partial(read_directory, data, NodeConfig())
@@ -101,7 +102,7 @@ def opened(
                     with_database(Copy(location, "file"), path), lambda _: Content(path)
                 )
             else:
-                raise Refused(
+                raise Blocked(
                     f"{location} is not a snapshot file, a backup store, or a data directory, "
                     "which has the folder `member`"
                 )
@@ -114,7 +115,7 @@ def named(wanted: str, key_file: Path | None) -> Generator[list[Source]]:
     if ("/" in wanted and not wanted.startswith(("http://", "https://"))) or Path(wanted).is_file():
         with opened(wanted, key_file) as source:
             if source.copy.state == "backup":
-                raise Refused(f"{wanted} is a backup store: give --store {wanted} --from {BACKUP}")
+                raise Blocked(f"{wanted} is a backup store: give --store {wanted} --from {BACKUP}")
             yield [source]
     else:
         yield []

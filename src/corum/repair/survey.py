@@ -14,10 +14,6 @@ BACKUP: Final = "backup"
 COLUMNS: Final = ("COPY", "STATE", "CLUSTER", "REVISION", "TIME")
 
 
-class Refused(Exception):
-    """The recovery is not safe or not possible. The text says what to do."""
-
-
 @value
 class Survey:
     local: Copy

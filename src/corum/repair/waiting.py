@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
@@ -66,8 +65,8 @@ def _attempt(start: Start) -> None:
     try:
         start.attempt()
     except (AUTH_FAILED, AUTH_PERMISSION_DENIED, USER_EMPTY) as error:
-        time.sleep(LOGIN_PAUSE_S)
-        raise Blocked(f"{error}: log in as root, with --user or with --cert and --key") from None
+        text = f"{error}: log in as root, with --user or with --cert and --key"
+        raise Blocked(text, pause_s=LOGIN_PAUSE_S) from None
     except TOO_MANY_LEARNERS:
         raise Blocked(NO_PLACE) from None
 

@@ -45,7 +45,7 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def machines(lost: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
-    monkeypatch.setattr(Machine, "wait_a_second", lambda _: None)
+    monkeypatch.setattr(Machine, "wait", lambda _, step, is_done, timeout_s=0: is_done())
     for name in ("m1", "store"):
         shutil.copytree(lost / name, tmp_path / name)
     with Machines(tmp_path) as found:
