@@ -20,7 +20,7 @@ from corum.client.options import Options
 from corum.common import system
 from corum.datadir import markers
 from corum.datadir.stopped import Stopped, read_log
-from corum.membership.lineage import Replaced
+from corum.membership.lineage import Replaced, to_json
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
 from corum.repair.network import Network, secured_settings
@@ -122,7 +122,7 @@ def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finish
             assert found.reach >= old.reach
             assert (found.cluster == old.cluster) == (noted is None)
         if noted:
-            markers.save_successor(data, noted)
+            markers.SUCCESSOR.write(data, to_json(noted))
         recover(data, "--from=m1")
         new = Stopped(data).copy("m1")
         assert (new.fault, new.replaces(old), new.has_v2_keys) == ("", True, True)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from corum import errors, v2store
 from corum.daemon import faults, standing
-from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Replaced, Successor
+from corum.membership.lineage import KEEP_ONE, SECOND_CLUSTER, Replaced, Successor, to_json
 from corum.mvcc.index import LAYOUT
 from corum.peer.local import CapturedState, LocalMember
 from corum.peer.rules import Identity
@@ -140,7 +140,7 @@ class _Requests:
         self._hashing = node.maintenance.hashing
 
     def standing(self) -> str:
-        return standing.of_node(self._node, returns=faults.COMMAND_FD in os.environ).encode()
+        return to_json(standing.of_node(self._node, returns=faults.COMMAND_FD in os.environ))
 
     def lineage(self) -> str:
         found = standing.lineage_of(self._node)

@@ -33,7 +33,7 @@ from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings, data_dir_of, settings_of
 from corum.datadir import markers
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
-from corum.membership.lineage import Replaced
+from corum.membership.lineage import Replaced, to_json
 from corum.raft import LogDiverged
 from corum.telemetry import logs
 from corum.wal import DataDir
@@ -149,7 +149,7 @@ class Daemon:
         failure = self.runtime.failure
         if isinstance(failure, Replaced):
             with suppress(OSError):  # the next start hears of the successor again
-                markers.save_successor(self._data, failure.successor)
+                markers.SUCCESSOR.write(self._data, to_json(failure.successor))
         if (faults.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
             faults.restart()
         return status

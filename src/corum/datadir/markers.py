@@ -37,7 +37,7 @@ from corum.backend.backend import SCRUB_START, ScrubPlace
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import NS_PER_S, value
 from corum.membership.bootstrap import BootstrapError
-from corum.membership.lineage import Replaced, Successor
+from corum.membership.lineage import Replaced, Successor, from_json
 from corum.telemetry.metrics import Metrics
 from corum.wal import DataDir
 from corum.wal.replay import ids_in
@@ -106,17 +106,12 @@ REPAIRS: Final = Marker("repairs")
 def successor(data: DataDir) -> Successor | None:
     """Raises OSError, BootstrapError."""
     try:
-        return Successor.from_json(json.loads(text)) if (text := SUCCESSOR.read(data)) else None
+        return from_json(text, Successor) if (text := SUCCESSOR.read(data)) else None
     except ValueError as error:
         raise BootstrapError(
             f"{SUCCESSOR.path(data)} is damaged ({error}): this member's cluster has been "
             f"replaced, so move {data.path} aside and let it rejoin"
         ) from None
-
-
-def save_successor(data: DataDir, found: Successor) -> None:
-    """Raises OSError."""
-    SUCCESSOR.write(data, json.dumps(found.to_json()))
 
 
 def check_successor(data: DataDir) -> None:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Final, Literal
 
-from corum.common.values import JsonObject, value
-from corum.membership.lineage import Lineage, Successor
+from corum.common.values import value
+from corum.membership.lineage import Lineage, Successor, from_json
 from corum.membership.members import Member
 
 IS_CORRUPT: Final = "it has the alarm CORRUPT"
@@ -77,20 +75,9 @@ class Copy:
         is_settled = self.cluster == other.cluster or self.replaces(other) or other.replaces(self)
         return self.is_related_to(other) and not is_settled
 
-    def encode(self) -> str:
-        found = asdict(self) | Successor(self.cluster, self.lineage, self.members).to_json()
-        found["successor"] = self.successor and self.successor.to_json()
-        return json.dumps(found)
-
     @staticmethod
     def decode(text: bytes) -> Copy | None:
-        """Return None if the text is something else. Later releases may add fields."""
-        import msgspec  # most starts need not load it
-
-        with suppress(ValueError, KeyError, TypeError, msgspec.DecodeError):
-            found = msgspec.json.decode(text, type=JsonObject)
-            own = Successor.from_json(found)
-            found["members"], found["lineage"] = own.members, own.lineage
-            found["successor"] = found["successor"] and Successor.from_json(found["successor"])
-            return msgspec.convert(found, Copy)
+        """Return None if the text is something else."""
+        with suppress(ValueError):
+            return from_json(text, Copy)
         return None

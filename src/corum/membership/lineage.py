@@ -11,11 +11,13 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from corum.common.values import value
+from corum.common.values import JsonObject, value
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
+
+T = TypeVar("T")
 
 HEADER: Final = "x-corum-replaces"
 STANDING_PATH: Final = "/members/standing"
@@ -70,18 +72,36 @@ class Successor:
     members: tuple[Member, ...] = ()
     """Those that are known. The first has made the cluster."""
 
-    def to_json(self) -> dict[str, object]:
-        members = [json.loads(member.to_json()) for member in self.members]
-        return {"cluster": self.cluster, "lineage": self.lineage.encode(), "members": members}
 
-    @staticmethod
-    def from_json(found: Any) -> Successor:
-        """Raises ValueError."""
-        try:
-            members = tuple(Member.from_json(json.dumps(one)) for one in found["members"])
-            return Successor(int(found["cluster"]), Lineage.decode(str(found["lineage"])), members)
-        except (KeyError, TypeError, OverflowError) as error:
-            raise ValueError(f"no successor: {error!r}") from None
+def to_json(record: object, **more: int) -> str:
+    """Encode a `Successor` or a `Copy`."""
+    return json.dumps(_plain(record) | more, default=_plain)
+
+
+def from_json(text: str | bytes, kind: type[T]) -> T:
+    """Later releases may add fields. Raises ValueError."""
+    import msgspec  # most starts need not load it
+
+    try:
+        return msgspec.convert(json.loads(text, object_hook=_with_parts), kind)
+    except (msgspec.ValidationError, KeyError, TypeError, OverflowError, RecursionError) as error:
+        raise ValueError(f"no {kind.__name__.lower()}: {error}") from None
+
+
+def _plain(part: Any) -> Any:
+    """A member is written as etcd does, and a lineage as in its header."""
+    if isinstance(part, Member):
+        return json.loads(part.to_json())
+    if isinstance(part, Lineage):
+        return part.encode()
+    return {name: getattr(part, name) for name in part.__slots__}
+
+
+def _with_parts(found: JsonObject) -> JsonObject:
+    if "lineage" in found:
+        found["lineage"] = Lineage.decode(str(found["lineage"]))
+        found["members"] = [Member.from_json(json.dumps(member)) for member in found["members"]]
+    return found
 
 
 class Replaced(BootstrapError):

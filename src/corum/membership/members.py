@@ -68,7 +68,10 @@ class Member:
 
     @classmethod
     def from_json(cls, data: bytes | str, member: int | None = None) -> Member:
-        """Decode the output of `to_json`; `member` is the default id. Raises ValueError."""
+        """Decode the output of `to_json`; `member` is the default id. Raises ValueError.
+
+        All releases must apply an entry alike, so this takes what msgspec would refuse.
+        """
         try:
             raw: JsonObject = json.loads(data)
             return cls(

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 from corum import errors
 from corum.common.values import LeaseId
 from corum.common.versions import CORUM_VERSION
-from corum.membership.lineage import STANDING_PATH, Successor
+from corum.membership.lineage import STANDING_PATH, Successor, from_json
 from corum.membership.members import Members
 from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
@@ -105,8 +105,8 @@ class Endpoints:
             answer(call, 405, "Method Not Allowed\n")
         else:
             try:
-                asked = json.loads(body[:SUCCESSOR_MAX])
-                successor, index = Successor.from_json(asked), int(asked["index"])
+                asked = body[:SUCCESSOR_MAX]
+                successor, index = from_json(asked, Successor), int(json.loads(asked)["index"])
             except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
                 answer(call, 400, "error unmarshalling request\n")
             else:

@@ -19,7 +19,7 @@ from corum.daemon.joining import CLUSTER_ID
 from corum.daemon.listeners import listen_all
 from corum.daemon.settings import Settings
 from corum.membership.copies import Copy
-from corum.membership.lineage import STANDING_PATH
+from corum.membership.lineage import STANDING_PATH, to_json
 
 HEADER: Final = "x-corum-waiting"
 POLL_MS: Final = 50
@@ -67,7 +67,7 @@ class Beacon:
 
     def announce(self, waiting: Waiting, own: Copy) -> None:
         """Set the answers, and listen if it does not yet. Raises OSError."""
-        self._header, self._standing = waiting.encode(), own.encode().encode()
+        self._header, self._standing = waiting.encode(), to_json(own).encode()
         if self._thread:
             return
         settings, self._started_s = self._settings, time.monotonic()

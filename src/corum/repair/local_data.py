@@ -17,7 +17,7 @@ from corum.datadir.markers import Marker
 from corum.datadir.stopped import Stopped, Verdict
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
-from corum.membership.lineage import Successor
+from corum.membership.lineage import Successor, to_json
 from corum.membership.members import Member
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir
@@ -147,7 +147,7 @@ class LocalData:
         if successor is None:
             markers.SUCCESSOR.remove(self.dir)
         else:
-            markers.save_successor(self.dir, successor)
+            markers.SUCCESSOR.write(self.dir, to_json(successor))
 
     def is_staged(self) -> bool:
         return bool(markers.READY.read(self.dir))

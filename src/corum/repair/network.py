@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import socket
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
@@ -25,7 +24,7 @@ from corum.daemon.settings import Settings, settings_of
 from corum.daemon.standing import ASK_MS
 from corum.daemon.tls import PortTls
 from corum.membership.copies import Copy
-from corum.membership.lineage import STANDING_PATH, Successor
+from corum.membership.lineage import STANDING_PATH, Successor, to_json
 from corum.repair.admin import Admin, status_at
 from corum.repair.beacon import HEADER, Waiting
 from corum.telemetry.logger import no_log
@@ -116,7 +115,7 @@ class Network(Admin):
 
     def stop(self, url: str, member: Copy, successor: Successor) -> bool:
         """Ask a member to give way, and return whether it has agreed."""
-        body = json.dumps({**successor.to_json(), "index": member.index}).encode()
+        body = to_json(successor, index=member.index).encode()
         answers = self._ask([url], STANDING_PATH, STOP_MS, body)
         return any(answer.status == 204 for _, answer in answers)
 
