@@ -23,7 +23,7 @@ from corum.datadir.stopped import Stopped, read_log
 from corum.membership.lineage import Replaced, to_json
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
-from corum.repair.network import Network, secured_settings
+from corum.repair.network import Network
 from corum.wal import DataDir, Wal
 from support.backups import command
 from support.servers import free_port
@@ -172,7 +172,7 @@ def test_a_member_at_its_own_host_name_is_asked_from_that_names_address() -> Non
     with socket.create_server(("127.0.1.1", port := free_port())) as listener:
         url = f"http://127.0.257:{port}"
         flags = config.parse([f"--initial-advertise-peer-urls={url}"], {})
-        asking = beside(lambda: Network(secured_settings(flags), Options(), ()).standings([url]))
+        asking = beside(lambda: Network(flags, Options(), ()).standings([url]))
         listener.settimeout(WAIT_S)
         connection, (address, _) = listener.accept()
         connection.close()

@@ -200,9 +200,7 @@ class Operator(Site):
 
     watching, is_dry_run = nullcontext, False
 
-    def show(self, seen: Survey) -> None: ...
-
-    def say(self, text: str) -> None: ...
+    def say(self, *lines: str) -> None: ...
 
     def agrees(self, seen: Survey, plan: Plan) -> bool:
         host, wanted = self._asked

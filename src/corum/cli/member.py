@@ -26,7 +26,6 @@ from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system import rename_process
 
 if TYPE_CHECKING:
-    from corum.home.layout import Home
     from corum.repair.facts import Request
     from corum.repair.waiting import Connect
 
@@ -91,21 +90,17 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     if home := member_home(bool(flags) or repair_only):
         if restore is not None or repair_only:
             raise click.UsageError("a home never founds or restores a cluster: see corum recover")
-        sys.exit(_start_at_home(home, flags))
+        from corum.home.running import OwnPlace, enter
+
+        with plain_errors():
+            connection, given = enter(home, flags)
+        sys.exit(_become_etcd(flags, connection, given, None, False, partial(OwnPlace, home)))
     # The default address may belong to another cluster.
     is_default = context.get_parameter_source("endpoints") is ParameterSource.DEFAULT
     has_endpoints = bool(options["endpoints"]) and not is_default
     connection = connection_of(options | ({} if has_endpoints else {"endpoints": DEFAULT_ENDPOINT}))
     given = connection.endpoints if has_endpoints else ()
     sys.exit(_become_etcd(flags, connection, given, restore, repair_only))
-
-
-def _start_at_home(home: Home, flags: tuple[str, ...]) -> int:
-    from corum.home import running
-
-    with plain_errors():
-        connection, given = running.enter(home, flags)
-    return _become_etcd(flags, connection, given, None, False, partial(running.OwnPlace, home))
 
 
 def _restore_request(options: dict[str, Any]) -> Request | None:
@@ -221,17 +216,16 @@ def replace(
             "ADDRESS | ssh MACHINE corum join -`, and remove the old one with `corum member remove "
             "NAME` (first, if it is down)"
         )
-    admin = Admin(connection, connection.endpoints)
     try:
-        replacement = Replacement(admin, old, urls, name, timeout_s)
-        if dry_run:
-            admin.check_root(admin.view())
+        replacement = Replacement(
+            Admin(connection, connection.endpoints), old, urls, name, timeout_s
+        )
     except (Blocked, ClientError, ValueError) as error:
         raise click.ClickException(f"{error}. Nothing was changed.") from None
-    if replacement.plan:
+    if replacement.steps:
         click.echo("Plan:")
-    for number, step in enumerate(replacement.plan, 1):
-        click.echo(f"  {number}. {step}")
+    for number, step in enumerate(replacement.steps, 1):
+        click.echo(f"  {number}. {step.text}")
     if dry_run:
         return
     try:

@@ -16,7 +16,7 @@ from corum.cli.connection import connection_of, home_backup, login_options, memb
 from corum.cli.homes import plain_errors
 from corum.cli.progress import progress_bar
 from corum.client.options import Options
-from corum.common.plain_text import printable, table
+from corum.common.plain_text import printable
 from corum.common.values import value
 from corum.home import layout
 from corum.home.layout import Home
@@ -77,7 +77,7 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
             else:
                 local = _by_hand(flags, connection_of(options), given, terminal)
             if local:
-                _finish(local, home, flags)
+                _finish(local, home, flags, terminal)
         except ConfigError as error:
             raise Blocked(f"the member's settings are invalid: {error.text}") from None
 
@@ -116,7 +116,7 @@ def _by_hand(
     from corum import config as configuration
     from corum.repair import recovery, sources
     from corum.repair.machine import Machine
-    from corum.repair.network import Network, secured_settings
+    from corum.repair.network import Network
 
     try:
         config = configuration.parse(flags, os.environ)
@@ -127,7 +127,7 @@ def _by_hand(
             "give this machine's --home, or its member's settings: ETCD_* variables, or etcd's "
             "flags after --. On a new machine, give --address, --store and --key-file"
         )
-    network = Network(secured_settings(config), login, given.endpoints)
+    network = Network(config, login, given.endpoints)
     with (
         sources.named(given.wanted, given.key_file) as files,
         closing(Machine(config, network, given.backups, files)) as machine,
@@ -142,22 +142,20 @@ class _Terminal:
     is_dry_run: bool
     has_agreed: bool
 
-    def show(self, seen: Survey) -> None:
-        click.echo(table([tuple(map(printable, row)) for row in seen.rows()]) + "\n")
-
-    def say(self, text: str) -> None:
-        _say(text)
+    def say(self, *lines: str) -> None:
+        """Print unwrapped, so that a command can be copied."""
+        click.echo("\n".join(map(printable, lines)))
 
     def watching(self) -> AbstractContextManager[object]:
         return progress_bar()
 
     def agrees(self, seen: Survey, plan: Plan) -> bool:
         here, source = seen.local.name, plan.source.name
-        _say(f"Plan: found a new cluster on {here}, with the data of {source}. This loses:")
+        self.say(f"Plan: found a new cluster on {here}, with the data of {source}. This loses:")
         for loss in plan.losses:
-            _say(loss, "  - ")
+            self.say(f"  - {loss}")
         for warning in plan.warnings:
-            _say(warning, "Warning: ")
+            self.say(f"Warning: {warning}")
         if self.is_dry_run:
             click.echo("Nothing was changed.")
             return False
@@ -167,7 +165,7 @@ class _Terminal:
             raise click.ClickException("nothing was changed. --yes skips the question") from None
 
 
-def _finish(local: Copy, home: Home | None, flags: tuple[str, ...]) -> None:
+def _finish(local: Copy, home: Home | None, flags: tuple[str, ...], terminal: _Terminal) -> None:
     """Say what is left to do."""
     from corum.home.recovering import start_service
 
@@ -175,25 +173,20 @@ def _finish(local: Copy, home: Home | None, flags: tuple[str, ...]) -> None:
     command = shlex.join(("corum", "member", "run", *words))
     # Without its settings, the command would start an empty member with etcd's defaults.
     how = "" if home else ", with the same ETCD_* variables as this command"
-    if home and start_service(home, _say):
-        _say(f"{local.name} serves.")
+    if home and start_service(home, terminal.say):
+        terminal.say(f"{local.name} serves.")
     elif local.returns:
-        _say(f"{local.name} is starting.")
+        terminal.say(f"{local.name} is starting.")
     else:
-        _say(f"Now start {local.name}{how}: {command}")
+        terminal.say(f"Now start {local.name}{how}: {command}")
     if home:
-        _say(
+        terminal.say(
             "Each other machine returns when its member runs, if it knows this address. If it does "
             "not, or has lost its home, keep its member stopped, and run here: "
             "corum invite --address ADDRESS | ssh MACHINE corum join -"
         )
     else:
-        _say(
+        terminal.say(
             "Each other member returns when `corum member run` starts it, or has started it. If "
             "this address is new to it, first add this member to its --initial-cluster."
         )
-
-
-def _say(text: str, prefix: str = "") -> None:
-    """Print one line, unwrapped, so that a command in it can be copied."""
-    click.echo(prefix + printable(text))

@@ -41,7 +41,6 @@ from corum.server.core.v2_entries import decode as decode_v2
 from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import KEYS_PREFIX, Request
 from corum.v2store.store import Store
-from corum.v2store.tree import Node
 from corum.wal import (
     DataDir,
     Replay,
@@ -468,14 +467,7 @@ def has_v2_keys(store: Store) -> bool:
 def has_v2_content(store: Store) -> bool:
     """Whether there is anything but members: keys, or users and roles of the v2 API."""
     auth = store.tree.find_or_none(AUTH_PREFIX, 0)
-    return has_v2_keys(store) or (auth is not None and _has_auth_data(auth))
-
-
-def _has_auth_data(root: Node) -> bool:
-    """Whether there are users or roles. Empty directories and `enabled` = false remain when all
-    were deleted."""
-    children = root.children or {}
-    enabled = children.get("enabled")
-    if enabled is not None and enabled.value not in ("", "false"):
-        return True
-    return any(node.children for node in children.values())
+    parts = (auth.children if auth else None) or {}
+    # Empty directories and `enabled` = false remain when all users and roles were deleted.
+    is_enabled = "enabled" in parts and parts["enabled"].value not in ("", "false")
+    return has_v2_keys(store) or is_enabled or any(part.children for part in parts.values())

@@ -31,7 +31,7 @@ from corum.home.stores import s3_variables
 from corum.membership.copies import Copy
 from corum.repair import sources
 from corum.repair.machine import Machine
-from corum.repair.network import STATUS_S, Network, secured_settings
+from corum.repair.network import STATUS_S, Network
 from corum.repair.recovery import Operator, recover
 from corum.repair.sources import Backups, Content, Source
 from corum.repair.users import users_in
@@ -66,7 +66,7 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
         def machine_at(asking: Home) -> Machine:
             flags = _settings(asking, home)
             login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
-            network = Network(secured_settings(flags), login, given.endpoints)
+            network = Network(flags, login, given.endpoints)
             return stack.enter_context(closing(Machine(flags, network, given.backups, files)))
 
         def set_up() -> Machine:

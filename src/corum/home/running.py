@@ -12,7 +12,7 @@ from corum import Client, errors
 from corum.client.options import Options
 from corum.client.results import Member
 from corum.common.retry import Blocked, retry
-from corum.daemon.settings import Settings
+from corum.config import Config
 from corum.home import companions, contents, layout
 from corum.home.admissions import member_at
 from corum.home.layout import Home, Refused
@@ -57,10 +57,8 @@ def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
 class OwnPlace(Network):
     """Has the voters' stewards change the member list, at this machine's peer URL only."""
 
-    def __init__(
-        self, home: Home, settings: Settings, options: Options, given: Sequence[str]
-    ) -> None:
-        super().__init__(settings, options, given)
+    def __init__(self, home: Home, config: Config, options: Options, given: Sequence[str]) -> None:
+        super().__init__(config, options, given)
         self._home = home
 
     def remove(self, view: View, member: Member) -> None:

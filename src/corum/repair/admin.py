@@ -23,8 +23,6 @@ from corum.errors import NOT_SUPPORTED_FOR_LEARNER, TOO_MANY_LEARNERS
 POLL_S: Final = 0.5
 CHANGE_TIMEOUT_S: Final = 10.0
 ASKED_AT_ONCE: Final = 8
-ENTRIES_BEHIND: Final = 1_000
-"""A learner counts as caught up when it is at most this many entries behind the leader."""
 REVOKED: Final = "CertificateRevoked"
 """How the client names the TLS alert for a certificate on the revocation list."""
 NO_PLACE: Final = (
@@ -122,11 +120,6 @@ class Admin:
         self._learned = [endpoints[m.member_id] for m in view.voters if view.serves(m)]
         return view
 
-    def check_root(self, view: View) -> None:
-        """Check that the user has the root role, which membership changes require."""
-        with self._leader(view) as client:
-            client.auth.roles()
-
     def learner_limits(self, view: View) -> list[int]:
         """Return --max-learners of the members that show it."""
         pages = (read_page(url, self._options.tls) for url in view.endpoints.values())
@@ -137,25 +130,11 @@ class Admin:
         learners = sum(m.is_learner and m != view.at(peer_urls) for m in view.members)
         if learners and any(limit <= learners for limit in self.learner_limits(view)):
             raise Blocked(NO_PLACE)
-        with self._leader(view) as client:
+        with self.leader(view) as client:
             return client.add_member(peer_urls, learner=True)
 
-    def promote(self, view: View, learner: Member) -> None:
-        """Promote a learner that has caught up. The leader checks its progress, too."""
-        if not learner.client_urls:
-            raise Blocked(f"{label(learner)} has not started yet")
-        status = view.statuses.get(learner.member_id)
-        if status and view.source.raft_index - status.raft_applied_index > ENTRIES_BEHIND:
-            raise Blocked(f"{label(learner)} is catching up")
-        with self._leader(view) as client:
-            client.promote_member(learner.member_id)
-
-    def move_leader(self, view: View, successor: Member) -> None:
-        with self._leader(view) as client:
-            client.move_leader(successor.member_id)
-
     def remove(self, view: View, member: Member) -> None:
-        with self._leader(view) as client:
+        with self.leader(view) as client:
             client.remove_member(member.member_id)
 
     def is_connected(self, view: View, member: Member) -> bool:
@@ -165,12 +144,13 @@ class Admin:
         pages = (read_page(url, self._options.tls) for url in view.endpoints.values())
         return any(member.member_id in page.active_peers for page in pages)
 
-    def _leader(self, view: View) -> Client:
+    def leader(self, view: View) -> Client:
         """Connect to the leader if possible: a follower cannot forward a login by certificate."""
         other = view.endpoints[view.source.header.member_id]
-        endpoint = view.endpoints.get(view.source.leader, other)
-        options = self._options.replace(endpoints=[endpoint], timeout_s=CHANGE_TIMEOUT_S)
-        return Client.from_options(options)
+        return self.client([view.endpoints.get(view.source.leader, other)], CHANGE_TIMEOUT_S)
+
+    def client(self, urls: Sequence[str], timeout_s: float) -> Client:
+        return Client.from_options(self._options.replace(endpoints=urls, timeout_s=timeout_s))
 
 
 def status_at(options: Options, endpoint: str) -> Status | None:

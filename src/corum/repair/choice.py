@@ -42,8 +42,9 @@ def choose(survey: Survey, wanted: str, now_ns: int) -> Plan:
             f"no recovery is needed: start {survey.local.name}, and the cluster has a quorum. "
             "To replace its data all the same, give --from or --time"
         )
-    if source in survey.others.values():
-        _require_fetchable(source, is_wanted=bool(wanted))
+    cannot_send = source.state == "waiting" or (not wanted and _beyond_snapshot(source))
+    if source in survey.others.values() and cannot_send:
+        raise Blocked(f"{source.name} has the data to keep: run `corum recover` on that machine")
     copies = survey.copies
     lists = [(one.cluster,) for one in (source, *copies)] + [one.lineage.replaced for one in copies]
     noted = [one.successor for one in survey.machines if one.successor]
@@ -111,12 +112,6 @@ def _has_majority(survey: Survey, copy: Copy, *, with_local: bool) -> bool:
         able.append(local)
     present = voters & {one.member for one in able if one.cluster == copy.cluster}
     return len(present) > len(voters) // 2
-
-
-def _require_fetchable(source: Copy, *, is_wanted: bool) -> None:
-    """Raise Blocked unless a snapshot has all that this other machine has, or is asked for."""
-    if source.state == "waiting" or (not is_wanted and _beyond_snapshot(source)):
-        raise Blocked(f"{source.name} has the data to keep: run `corum recover` on that machine")
 
 
 def _beyond_snapshot(source: Copy) -> str:
@@ -226,8 +221,8 @@ def _losses(survey: Survey, source: Copy) -> Iterator[str]:
             yield f"the replaced data in {one.name}, at revision {one.reach}"
     if source.fault:
         yield f"whatever is damaged or missing in {source.name}: {source.fault}"
-    if source in survey.others.values():
-        yield from (f"{part} of {source.name}" for part in [_beyond_snapshot(source)] if part)
+    if source in survey.others.values() and (part := _beyond_snapshot(source)):
+        yield f"{part} of {source.name}"
     if source.state == "backup":
         yield f"every write after {format_time(source.time_ns)}"
         yield "later changes of users, passwords and permissions"

@@ -118,9 +118,6 @@ class LocalData:
     def read(self, marker: Marker) -> str:
         return marker.read(self.dir)
 
-    def write(self, marker: Marker, text: str = "") -> None:
-        marker.write(self.dir, text)
-
     def forget_agreements(self) -> None:
         """Call this before the member can vote. A restore goes on record."""
         data, cluster = self.dir, f"{self.cluster_id():x}"

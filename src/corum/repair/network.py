@@ -6,11 +6,9 @@ import socket
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from corum import Client
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
@@ -20,7 +18,7 @@ from corum.daemon import tls
 from corum.daemon.blocking_http import Answer, ask_all
 from corum.daemon.initial_members import check_version
 from corum.daemon.joining import Running, cluster_version, parse_members
-from corum.daemon.settings import Settings, settings_of
+from corum.daemon.settings import settings_of
 from corum.daemon.standing import ASK_MS
 from corum.daemon.tls import PortTls
 from corum.membership.copies import Copy
@@ -40,10 +38,12 @@ STATUS_S: Final = 5.0
 class Network(Admin):
     """An administrator who also has the member's certificates."""
 
-    def __init__(self, settings: Settings, options: Options, given: Sequence[str]) -> None:
-        super().__init__(options.replace(tls=options.tls or _own_tls(settings.client_tls)), given)
-        self._settings = settings
-        self._dial_tls = settings.peer_tls and settings.peer_tls.client()
+    def __init__(self, config: Config, options: Options, given: Sequence[str]) -> None:
+        """Raises TlsError."""
+        client_tls, peer_tls = tls.prepare(config, config.data_dir, no_log)
+        super().__init__(options.replace(tls=options.tls or _own_tls(client_tls)), given)
+        self.settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
+        self._dial_tls = peer_tls and peer_tls.client()
 
     def _ask(
         self, urls: Sequence[str], path: str, timeout_ms: int = ASK_MS, body: bytes = b""
@@ -58,12 +58,12 @@ class Network(Admin):
 
         Debian gives a machine's own name 127.0.1.1, but connections to that come from 127.0.0.1.
         """
-        if url in self._settings.flags.initial_advertise_peer_urls:
+        if url in self.settings.flags.initial_advertise_peer_urls:
             with suppress(OSError, ValueError):
                 address = socket.gethostbyname(host := urlsplit(url).hostname or "")
                 if address.startswith("127.") and address not in (host, "127.0.0.1"):
                     return address
-        return self._settings.local_address
+        return self.settings.local_address
 
     def ask(self, peer_urls: Sequence[str]) -> dict[str, Running | Waiting]:
         """Return the answers of those URLs at which a member or a beacon listens."""
@@ -94,7 +94,7 @@ class Network(Admin):
         if me is None:
             return standing
         standing = replace(standing, member=me.id)
-        with suppress(ClientError, ValueError), self._client(me.client_urls) as client:
+        with suppress(ClientError, ValueError), self.client(me.client_urls, STATUS_S) as client:
             status = client.status()
             # Its term is left out: elections raise that without adding to the log.
             return replace(standing, revision=status.header.revision, index=status.raft_index)
@@ -119,35 +119,17 @@ class Network(Admin):
         answers = self._ask([url], STANDING_PATH, STOP_MS, body)
         return any(answer.status == 204 for _, answer in answers)
 
-    def download(self, member: Copy, path: Path) -> None:
-        """Save a running member's snapshot. Raises ClientError, ValueError, OSError."""
-        urls = [url for one in member.members if one.id == member.member for url in one.client_urls]
-        with self._client(urls) as client:
-            if client.status().header.member_id != member.member:
-                raise ValueError(f"another member answers at {','.join(urls)}")
-            client.snapshot(path, timeout_s=300)
-
-    def _client(self, urls: Sequence[str]) -> Client:
-        options: Options = self._options.replace(endpoints=list(urls), timeout_s=STATUS_S)
-        return Client.from_options(options)
-
     def connect_error(self, url: str) -> str:
         """Return why nothing accepts a connection at the URL, or ""."""
         return connect_error(url)
 
     def check_version(self, peer_urls: Sequence[str]) -> None:
         """Make sure that this member could run beside these. Raises Blocked, BootstrapError."""
-        version = cluster_version(peer_urls, self._dial_tls, self._settings.local_address)
+        version = cluster_version(peer_urls, self._dial_tls, self.settings.local_address)
         if version is None:
             urls = ",".join(peer_urls)
             raise Blocked(f"no cluster version from {urls}: check the peer certificates")
-        check_version(version, self._settings.node.cluster_version)
-
-
-def secured_settings(config: Config) -> Settings:
-    """Raises TlsError."""
-    client_tls, peer_tls = tls.prepare(config, config.data_dir, no_log)
-    return replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
+        check_version(version, self.settings.node.cluster_version)
 
 
 def _own_tls(port: PortTls | None) -> Tls | None:

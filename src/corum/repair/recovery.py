@@ -34,8 +34,7 @@ WATCH_S: Final = 20
 class Operator(Protocol):
     @property
     def is_dry_run(self) -> bool: ...
-    def show(self, seen: Survey) -> None: ...
-    def say(self, text: str) -> None: ...
+    def say(self, *lines: str) -> None: ...
     def agrees(self, seen: Survey, plan: Plan) -> bool: ...
     def watching(self) -> AbstractContextManager[object]: ...
 
@@ -48,7 +47,8 @@ def recover(
     `set_up` changes the machine once the operator has agreed. Returns the local member as it was
     found, if it is now to start.
     """
-    operator.show(seen := site.survey())
+    seen = site.survey()
+    operator.say(*seen.table().splitlines(), "")
     if site.is_staged() or (seen.is_recovered and not wanted and not set_up):
         operator.say("This machine has been recovered already.")
         if operator.is_dry_run:

@@ -29,6 +29,8 @@ from corum.repair.admin import Admin, View, label
 
 SETTLE_S: Final = 30.0
 """How long to retry a change. Members refuse changes until all have been connected for 5 s."""
+ENTRIES_BEHIND: Final = 1_000
+"""A learner counts as caught up when it is at most this many entries behind the leader."""
 TEMPORARY: Final = (
     *(Blocked, Unavailable, DeadlineExceeded, errors.UNHEALTHY, errors.NOT_LEADER),
     *(errors.LEARNER_NOT_READY, errors.MEMBER_NOT_LEARNER, errors.MEMBER_NOT_FOUND),
@@ -76,12 +78,9 @@ class Replacement:
         self._old_urls = list(listed.peer_urls) if listed else record.old_urls
         self._name = name or (new and new.name) or record.name or f"{old}-new"
         self._check_new(view, new)
-        self._steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
-
-    @property
-    def plan(self) -> list[str]:
-        """The remaining steps, in words."""
-        return [step.text for step in self._steps]
+        self.steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
+        with admin.leader(view) as client:
+            client.auth.roles()  # like a change of members, this needs the role root
 
     def run(self, report: Callable[[str], None]) -> None:
         """Take the remaining steps, and report each. Raises Blocked, ClientError."""
@@ -90,7 +89,7 @@ class Replacement:
             record = Record(self._old_id, self._name, self._old_urls)
             self._record.write_bytes(msgspec.json.encode(record))
         view = self._view
-        for step in self._steps:
+        for step in self.steps:
             new = view.at(self._urls)
             if new is not None and new.is_learner and not view.serves(new):
                 report(start_command(view.members, new, self._name))
@@ -189,7 +188,7 @@ class Replacement:
         promote = Step(
             f"wait until {self._name} runs and has caught up, then promote it",
             lambda view: view.at(urls) in view.voters,
-            lambda view: self._admin.promote(view, self._serving_new(view)),
+            self._promote,
             f"promoted {self._name}",
             timeout_s,
         )
@@ -211,10 +210,20 @@ class Replacement:
             raise Blocked(f"the new member {self._name} does not serve at its client URL yet")
         return new
 
+    def _promote(self, view: View) -> None:
+        """Promote the learner once it has caught up. The leader checks its progress, too."""
+        new = self._serving_new(view)
+        behind = view.source.raft_index - view.statuses[new.member_id].raft_applied_index
+        if not new.client_urls or behind > ENTRIES_BEHIND:
+            raise Blocked(f"{label(new)} is catching up")
+        with self._admin.leader(view) as client:
+            client.promote_member(new.member_id)
+
     def _remove(self, view: View, old: Member, successor: Member | None) -> None:
         self._check_rest(view)
         if successor is not None and view.source.leader == old.member_id:
-            self._admin.move_leader(view, successor)
+            with self._admin.leader(view) as client:
+                client.move_leader(successor.member_id)
             view = self._admin.view()
         self._admin.remove(view, old)
 

@@ -43,7 +43,7 @@ class Restoring:
         self._backups = Backups(request.store, request.key_file, request.time_ns)
         self._earlier = int(markers.repairs(data.dir)["restore"].detail or "0", 16)
         if old := markers.OLD_RESTORING.read(data.dir):
-            data.write(flags.agreement(flags.cluster_id(json.loads(old)["token"])))
+            flags.agreement(flags.cluster_id(json.loads(old)["token"])).write(data.dir)
 
     def _has_agreed(self, cluster: int) -> bool:
         return bool(self._data.read(self._flags.agreement(cluster)))

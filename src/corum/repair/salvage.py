@@ -143,7 +143,7 @@ class _Replayer(Replayer):
     def _apply(self, entry: Entry) -> None:
         _, operation, request = decode(entry)
         store, lost = self.store, self._lost
-        steps = list(_flattened(_step_of(request)))
+        steps = list(_flattened(request)) if isinstance(request, Put | Delete | Plan) else []
         written = {key for step in steps for key in self._written(step)}
         is_unknown = self._is_blind or any(map(self._depends_on_lost, steps))
         ends_lease = operation == op.LEASE_REVOKE
@@ -181,10 +181,6 @@ class _Replayer(Replayer):
 
 def _span(key: bytes, range_end: bytes) -> Gap:
     return Gap(*bounds(key, range_end)) if range_end else Gap(key, key + b"\0")
-
-
-def _step_of(request: object) -> Step:
-    return request if isinstance(request, Put | Delete | Plan) else None
 
 
 def _flattened(step: Step) -> Iterator[Step]:

@@ -33,7 +33,7 @@ from corum.membership.copies import Copy
 from corum.membership.lineage import Lineage
 from corum.mvcc.rebuild import indexing, needs_index, rebuild_index
 from corum.pb import kv
-from corum.repair.network import Network
+from corum.repair.network import STATUS_S, Network
 from corum.repair.replay import Replayer
 from corum.repair.salvage import salvage
 from corum.repair.survey import BACKUP
@@ -163,8 +163,12 @@ def read_directory(data: DataDir, config: NodeConfig, scratch: Path) -> Content:
 
 
 def read_member(member: Copy, network: Network, scratch: Path) -> Content:
+    urls = [url for one in member.members if one.id == member.member for url in one.client_urls]
     try:
-        network.download(member, scratch)
+        with network.client(urls, STATUS_S) as client:
+            if client.status().header.member_id != member.member:
+                raise ValueError(f"another member answers at {','.join(urls)}")
+            client.snapshot(scratch, timeout_s=300)
     except (ClientError, ValueError) as error:
         raise ValueError(
             f"it was not sent ({error}). Log in as root with --cert and --key, or run "

@@ -98,7 +98,7 @@ class Start:
             case "agree":
                 self._first_list()
                 terms = restoring.check(self._disk.copy) if restoring else ""
-                data.write(self._flags.agreement(facts.new_cluster), terms)
+                self._flags.agreement(facts.new_cluster).write(data.dir, terms)
             case "rebuild":
                 assert restoring
                 restoring.rebuild(facts, self._first_list(), self._network)

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from corum.apps.backup.times import format_time
+from corum.common.plain_text import printable, table
 from corum.common.values import value
 from corum.membership.copies import Copy
 from corum.membership.members import Member
@@ -47,13 +48,13 @@ class Survey:
         own = self.local
         return bool(own.successor and own.successor.cluster == own.cluster and own.index == 1)
 
-    def rows(self) -> list[tuple[str, ...]]:
-        """Return the table, with its heading."""
+    def table(self) -> str:
         rows = [_row(self.local, " (here)"), *map(_row, self.others.values())]
         rows += [(name_of(member), "no answer", "", "", "") for member in self.silent]
         rows += [(one.name, "unrelated", f"{one.cluster:x}", "", "") for one in self.unrelated]
         unread = [(BACKUP, "unreadable", "", "", "")] * bool(self.store_error)
-        return [COLUMNS, *sorted(rows), *map(_row, (*self.backups, *self.given)), *unread]
+        rows = [COLUMNS, *sorted(rows), *map(_row, (*self.backups, *self.given)), *unread]
+        return table([tuple(map(printable, row)) for row in rows])
 
 
 def name_of(member: Member) -> str:

@@ -10,7 +10,8 @@ from typing import Final
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common.retry import Blocked, retry
-from corum.daemon.settings import Settings, data_dir_of
+from corum.config import Config
+from corum.daemon.settings import data_dir_of
 from corum.datadir import markers
 from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError
@@ -18,14 +19,14 @@ from corum.repair.admin import NO_PLACE, POLL_S
 from corum.repair.beacon import Beacon
 from corum.repair.facts import Flags
 from corum.repair.local_data import LocalData
-from corum.repair.network import Network, secured_settings
+from corum.repair.network import Network
 from corum.repair.start import Start
 from corum.telemetry import logs
 from corum.wal.datadir import Contents
 
 LOGIN_PAUSE_S: Final = 5.0
 
-Connect = Callable[[Settings, Options, Sequence[str]], Network]
+Connect = Callable[[Config, Options, Sequence[str]], Network]
 
 _log = logs.get("member-run")
 
@@ -42,12 +43,11 @@ def prepare(flags: Flags, login: Options, connect: Connect | None = None) -> boo
         raise BootstrapError("a proxy is not a member: start it with etcd")
     if config.discovery and not flags.restore and directory.contents() is not Contents.MEMBER:
         return False  # create nothing: discovery may turn it into a proxy
-    settings = secured_settings(config)
-    network = (connect or Network)(settings, login, flags.endpoints)
+    network = (connect or Network)(config, login, flags.endpoints)
     directory.create()
     directory.lock()
-    data = LocalData(directory, _log, sync=settings.sync)
-    with closing(Beacon(settings)) as beacon:
+    data = LocalData(directory, _log, sync=network.settings.sync)
+    with closing(Beacon(network.settings)) as beacon:
         attempt = partial(_attempt, Start(flags, data, network, beacon, _log))
         retry(attempt, on=(Blocked, ClientError), report=_report, pause_s=POLL_S)
     data.forget_agreements()
