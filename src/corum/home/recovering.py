@@ -25,7 +25,7 @@ from corum.home.keys import sealing_key
 from corum.home.layout import Home, Refused, folder_for_keys, lines_of
 from corum.home.machine import ThisMachine
 from corum.home.manager import as_root, verified
-from corum.home.roster import BACKUP, KEY, PORT, Place, Roster, Secrets
+from corum.home.roster import BACKUP, INVITED_USER, KEY, PORT, Place, Roster, Secrets
 from corum.home.service import Service
 from corum.home.stores import s3_variables
 from corum.membership.copies import Copy
@@ -67,7 +67,8 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
             flags = _settings(asking, home)
             login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
             network = Network(flags, login, given.endpoints)
-            return stack.enter_context(closing(Machine(flags, network, given.backups, files)))
+            machine = Machine(flags, network, given.backups, files, hidden_users=(INVITED_USER,))
+            return stack.enter_context(closing(machine))
 
         def set_up() -> Machine:
             with home.setting_up():

@@ -53,10 +53,12 @@ class Machine:
         backups: Backups | None,
         given: Sequence[Source] = (),
         first: FirstList | None = None,
+        hidden_users: tuple[str, ...] = (),
     ) -> None:
         """`backups` is read again for each survey, and `given` is not.
 
         `corum member run`, which holds the directory's lock, gives the new cluster as `first`.
+        Users with a prefix in `hidden_users` belong to no program, and are not compared.
         """
         self.data = data_dir_of(config)
         self._config, self._network, self._first = config, network, first
@@ -64,6 +66,7 @@ class Machine:
         self._local = LocalData(self.data, no_log)
         self._own_url = config.initial_advertise_peer_urls[0]
         self._last = Survey(Copy(config.name, "stopped"), {})
+        self._hidden_users = hidden_users
         self._held = ExitStack()
         self._may_clear, self._has_lock = False, first is not None
 
@@ -204,7 +207,8 @@ class Machine:
     def _users_of(self, copy: Copy) -> dict[str, set[str]]:
         folder = self.data.path if self.data.path.is_dir() else None
         with reading(copy.name), TemporaryDirectory(prefix="scratch-", dir=folder) as scratch:
-            return users_in(self._source(copy).fetch(Path(scratch, "database")).database)
+            users = users_in(self._source(copy).fetch(Path(scratch, "database")).database)
+        return {name: users[name] for name in users if not name.startswith(self._hidden_users)}
 
     def _begin(self) -> None:
         """Keep out a second recovery, and the member unless it runs already."""

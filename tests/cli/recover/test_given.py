@@ -40,6 +40,7 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Path:
             assert "corum rollback" in refused("recover", "--time", time, *machines.at("m1"))
             ok(*add, folder / "app", "app", "--prefix", "/app/")
             ok(*add, folder / "billing", "billing", "--prefix", "/b/")
+            machines.invite("m2")
     return folder
 
 
@@ -99,6 +100,7 @@ def test_going_back_in_time_names_the_programs_whose_access_changes(
     done = run("recover", *machines.at("m1"), "--time", (lost / "time").read_text(), text="n\n")
     before, _ = done.output.split("Recover?")
     assert "billing will be gone, and its programs locked out. It has: readwrite /b/\n" in before
+    assert "corum-invited" not in before
 
 
 def test_a_home_takes_its_own_snapshot_but_not_another_clusters(
