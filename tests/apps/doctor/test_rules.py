@@ -146,6 +146,7 @@ def test_the_advice_for_a_lost_quorum_cannot_found_a_second_cluster() -> None:
 def test_replaced_data_is_critical_with_or_without_a_running_agent() -> None:
     healthy = answer(1), answer(2), answer(3)
     assert "77 and term 2, but s3://b has 80" in with_backup(backup(80, 5), *healthy)["backup"]
+    assert "do not recover, but stop the clone" in with_backup(backup(80, 5), *healthy)["backup"]
     assert with_backup(backup(80, 5), *healthy[1:]).get("backup") is None  # followers may lag
     saved = replace(backup(77, 5), replacement="the data was replaced", remedy="Recover")
     assert with_backup(saved, *healthy)["backup"] == "the data was replaced # Recover."

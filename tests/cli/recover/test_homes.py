@@ -17,8 +17,8 @@ from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
 from corum.datadir import markers
 from corum.wal import DataDir
-from support.backups import wait_saved
-from support.homes import CORUM, Machines, ok, refused
+from support.backups import restore, wait_saved
+from support.homes import CORUM, Machines, ok, refused, run
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.timeout(10 * WAIT_S)]
@@ -117,3 +117,49 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         machines.add("m2", by="m3")
         machines.settle("m2")
         assert len({cluster_id(machines, name) for name in ("m1", "m2", "m3")}) == 1
+
+
+def test_doctors_remedy_ends_a_clones_takeover_of_the_store(tmp_path: Path) -> None:
+    def store(name: str) -> Log:
+        until(lambda: any(tmp_path.glob(f"{name}/log/*/*")))
+        return Log(open_store(str(tmp_path / name)), read_key(home / "backup.key"))
+
+    def write(*keys: str, timeline: int) -> None:
+        machines.start("m1")
+        machines.settle("m1")
+        log = store("store")
+        until(lambda: log.newest().timeline.number == timeline, timeout_s=3 * WAIT_S)
+        with machines.client("m1") as client:
+            for key in keys:
+                client.put(key, "value")
+            wait_saved(log, client)
+
+    def exchange_machines() -> None:
+        """A clone has the same path and address as its original."""
+        machines.kill("m1")
+        stopped = home.rename(tmp_path / "stopped")
+        other.rename(home)
+        stopped.rename(other)
+
+    home, other = tmp_path / "m1", tmp_path / "other"
+    with Machines(tmp_path) as machines:
+        ok("init", *machines.place("m1"), *machines.at("m1"), "--backup", tmp_path / "store")
+        shutil.copytree(home, other, symlinks=True)
+        write(*["/before"] * 20, timeline=1)
+        exchange_machines()
+        write("/clone", timeline=2)
+        exchange_machines()
+        write("/after", timeline=3)
+
+        said = " ".join(run("doctor", *machines.at("m1")).output.split())
+        assert "do not recover" in said
+        assert said.index("corum backup use NEW-STORE") < said.index("`corum recover")
+        old = store("store")
+        ok("backup", "use", tmp_path / "new", *machines.at("m1"))
+        with machines.client("m1") as client:
+            wait_saved(store("new"), client)
+        saved = {pair.key for pair in restore(store("new"))[0] if pair.key.startswith(b"/")}
+        assert saved == {b"/before", b"/after"}
+        assert b"/before" in {pair.key for pair in restore(old, timeline=1)[0]}
+        assert "CRITICAL" in said
+        until(lambda: "CRITICAL" not in run("doctor", *machines.at("m1")).output)

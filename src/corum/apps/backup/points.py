@@ -19,6 +19,12 @@ POLLED_NS: Final = 3 * NS_PER_S  # a working agent learns the cluster's revision
 BUMP: Final = 1_000_000_000
 REVISIONS_PER_S: Final = 100_000  # more than any cluster sustains
 EPOCH_NS: Final = 1_767_225_600 * NS_PER_S  # the start of 2026
+IF_CLONED: Final = (
+    "Look for your programs' old and recent writes. If the cluster has all, a clone of a "
+    "machine has saved to the store: do not recover, but stop the clone, and save to a new store "
+    "(`corum backup use NEW-STORE`)"
+)
+"""A clone has its original's ids and certificates, so the store cannot tell which is which."""
 
 
 @value
@@ -220,15 +226,16 @@ def replacement(every: list[Span]) -> str:
     )
     return (
         f"the cluster's data was replaced after {format_time(lost[-1].last.time_ns)}, as when all "
-        f"members start empty: {ends}, and timeline {every[-1].last.timeline.number} does not "
-        "continue that"
+        f"members start empty, or a clone has saved to the store: {ends}, and timeline "
+        f"{every[-1].last.timeline.number} does not continue that"
     )
 
 
 def replacement_remedy(every: list[Span]) -> str:
     flags = " ".join(f"--forget-timeline={span.last.timeline.number}" for span in replaced(every))
     return (
-        "To bring the data back, stop the clients and all members, and run `corum recover`. "
+        f"{IF_CLONED}. If some are gone, stop the clients and all members, and run "
+        "`corum recover`. "
         f"If the replacement is intended, restart the agent with {flags}"
     )
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from corum.apps.backup import completeness
 from corum.apps.backup.log import Header
-from corum.apps.backup.points import BUMP
+from corum.apps.backup.points import BUMP, IF_CLONED
 from corum.apps.doctor.facts import STARTED, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.samples import Samples
@@ -113,12 +113,13 @@ def replaced(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             f"{saved.newest.term}"
         )
         step = (
-            "If this is the cluster's store, stop the clients and all members, and run "
-            f"`{recover_command(cluster)}`"
+            f"{IF_CLONED}. If some are gone, and this is the cluster's store, stop the clients "
+            f"and all members, and run `{recover_command(cluster)}`"
         )
     if fact:
-        meaning = "The members look healthy, but their clients have lost keys that the backup has."
-        yield Finding("critical", "backup", "", fact, meaning, (f"# {step}.",))
+        meaning = "Either the cluster has lost keys, or the backup holds a clone's data."
+        steps = tuple(f"# {sentence}." for sentence in step.split(". "))
+        yield Finding("critical", "backup", "", fact, meaning, steps)
 
 
 def _is_before(leader: Status, saved: Header) -> bool:
