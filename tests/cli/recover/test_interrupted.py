@@ -96,7 +96,7 @@ def test_a_restore_serves_nothing_while_its_only_copy_is_down(cluster: Productio
     for name in ("recovery.ready", "member/wal"):
         command = killed_before(m1.data_dir / name, Path(sys.executable).parent)
         m1.program = Program("corum", (*command, *MEMBER_RUN.argv[1:]))
-        assert m1.spawn().wait() == -signal.SIGKILL
+        assert m1.spawn().wait() == 128 + signal.SIGKILL
 
     for member in others:
         member.kill()
