@@ -50,7 +50,7 @@ def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None
     with open_saved(home / "data/member/snap/db.lmdb") as first:
         assert value_in(first, "auth", b"authEnabled") == b"\x01"
     shutil.rmtree(home / "data")
-    assert "never founds" in refused_start("--home", home, "--", "--initial-cluster-state=new")
+    assert "never creates" in refused_start("--home", home, "--", "--initial-cluster-state=new")
     assert "corum recover" in refused_start("--home", home, "--", "--force-new-cluster")
     assert "has been used" in refused(*words)
 

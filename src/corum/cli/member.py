@@ -89,7 +89,7 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     restore = _restore_request(options)
     if home := member_home(bool(flags) or repair_only):
         if restore is not None or repair_only:
-            raise click.UsageError("a home never founds or restores a cluster: see corum recover")
+            raise click.UsageError("a home never creates or restores a cluster: see corum recover")
         from corum.home.running import OwnPlace, enter
 
         with plain_errors():

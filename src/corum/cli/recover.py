@@ -151,7 +151,7 @@ class _Terminal:
 
     def agrees(self, seen: Survey, plan: Plan) -> bool:
         here, source = seen.local.name, plan.source.name
-        self.say(f"Plan: found a new cluster on {here}, with the data of {source}. This loses:")
+        self.say(f"Plan: create a new cluster on {here}, with the data of {source}. This loses:")
         for loss in plan.losses:
             self.say(f"  - {loss}")
         for warning in plan.warnings:

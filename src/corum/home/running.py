@@ -39,7 +39,7 @@ def enter(home: Home, flags: Sequence[str]) -> tuple[Options, tuple[str, ...]]:
     found += [name for name in (*os.environ, *settings) if name.startswith(FOUNDING_VARIABLES)]
     if found:
         raise Refused(
-            f"a home has its own settings and never founds a cluster: remove {found[0]}. If its "
+            f"a home has its own settings and never creates a cluster: remove {found[0]}. If its "
             "cluster has lost the quorum, run `corum recover`"
         )
     home.remove(layout.FOUNDING)
