@@ -145,7 +145,7 @@ def init(
         place = Place.checked(name, address, port)
         with founder(home, source, key_file) as machine:
             setting_up.create(home, machine, place, supplied, backup, names)
-        click.echo(f"Founded a cluster with the member {place.name} at {place.client_url}.")
+        click.echo(f"Created a cluster with the member {place.name} at {place.client_url}.")
         if backup:
             _name_backup_key(home)
         _finish(home, has_new_store=bool(backup))
