@@ -17,7 +17,16 @@ import pytest
 from corum import Client
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.requests import delete, put, version
-from corum.recipes import NotHeld, RecipeError, Session, SessionExpired, Task, TaskFailed, Tasks
+from corum.recipes import (
+    Mutex,
+    NotHeld,
+    RecipeError,
+    Session,
+    SessionExpired,
+    Task,
+    TaskFailed,
+    Tasks,
+)
 from corum.recipes._sync.task_claims import Claim
 from support.releases import RELEASES, released
 from support.waiting import WAIT_S, beside, keys, until
@@ -239,6 +248,23 @@ def test_closing_a_session_gives_its_tasks_back(
         task = tasks.take(stopping, 0)
     with pytest.raises(NotHeld):
         task.finish()
+    assert drain(tasks, session) == ["a"]
+
+
+def test_tasks_that_wait_for_a_lock_of_a_closing_session_use_no_attempt(
+    client: Client, name: str, session: Session
+) -> None:
+    def work(task: Task) -> None:
+        with pytest.raises(SessionExpired), task:
+            Mutex(stopping, f"{name}-lock").acquire()
+
+    tasks, stopping = Tasks(client, name, attempts=1), Session(client, 600).open()
+    tasks.submit("", "a")
+    stopping.tenure.before_revoking[None] = lambda: waiter.result(WAIT_S)  # it wakes first
+    with Mutex(session, f"{name}-lock"):
+        waiter = beside(work, tasks.take(stopping, 0))
+        until(client.lock(f"{name}-lock").waiters)
+        stopping.close()
     assert drain(tasks, session) == ["a"]
 
 
@@ -590,6 +616,27 @@ def test_a_claim_that_timed_out_leaves_the_task_to_others(
     late[0]()
     until(lambda: tasks.size() == (1, 0))
     assert tasks.take(session, 0).attempt == 1
+
+
+@pytest.mark.parametrize("step", ["before the claim", "after the claim", "giving back"])
+def test_a_session_that_closes_during_a_write_uses_no_attempt(
+    client: Client, name: str, session: Session, patch_io: pytest.MonkeyPatch, step: str
+) -> None:
+    def close(send: Callable[[], Any]) -> bytes:
+        answer = step == "after the claim" and send()
+        beside(stopping.close).result(WAIT_S)
+        return answer or send()
+
+    tasks, stopping = Tasks(client, name, attempts=1), Session(client, 600).open()
+    tasks.submit("", "a")
+    if step == "giving back":
+        with tasks.take(stopping, 0):
+            intercept_write(client, patch_io, close)
+    else:
+        intercept_write(client, patch_io, close)
+        with pytest.raises(SessionExpired):
+            tasks.take(stopping, 0)
+    assert drain(tasks, session) == ["a"]
 
 
 def test_calls_pass_over_a_silent_member(

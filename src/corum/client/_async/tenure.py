@@ -130,8 +130,9 @@ class Tenure:
         """
         await self.end()
         try:
-            for work in list(self.before_revoking.values()):
-                if not (self.lease.lost or self._owed):  # an outage delays the close only once
+            while owners := list(self.before_revoking):  # one may replace its work meanwhile
+                work = self.before_revoking.pop(owners[0], None)
+                if work and not (self.lease.lost or self._owed):  # an outage delays it only once
                     await work()
             await graced(self.lease.revoke)
         except BaseException:

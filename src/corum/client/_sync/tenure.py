@@ -129,8 +129,9 @@ class Tenure:
         """
         self.end()
         try:
-            for work in list(self.before_revoking.values()):
-                if not (self.lease.lost or self._owed):  # an outage delays the close only once
+            while owners := list(self.before_revoking):  # one may replace its work meanwhile
+                work = self.before_revoking.pop(owners[0], None)
+                if work and not (self.lease.lost or self._owed):  # an outage delays it only once
                     work()
             graced(self.lease.revoke)
         except BaseException:

@@ -11,6 +11,7 @@ paused member may still apply.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from time import monotonic, time_ns
 from typing import TYPE_CHECKING
@@ -87,6 +88,7 @@ class AsyncClaim:
             self._in_use.pop(self.worker, None)
 
     def before_session_closes(self, leave: Work) -> None:
+        """Set what ends the claim in its present state. A revoked claim would count as a crash."""
         self._tenure.before_revoking[self] = leave
 
     @property
@@ -137,6 +139,8 @@ class AsyncClaim:
         if entries:
             self._choose(choice.message.request_txn.success.add().request_txn, entries)
         changes = [choice, get(self.worker), *others]
+        self.before_session_closes(partial(self._tenure.undo, self.worker, abandon))
+        self._tenure.check()  # a close that began earlier may not see that
         try:
             with self._tenure.unless_closed(abandon):
                 done = await graced(lambda: self._send(changes, deadline))
@@ -250,8 +254,10 @@ class AsyncClaim:
             self.close()
 
         if fence := self.fence:
+            leave = partial(self._tenure.undo, self.worker, end)
+            self.before_session_closes(leave)
             self.fence, self._is_leaving = 0, True
-            await self._tenure.undo(self.worker, end)
+            await leave()
 
     def _unused(self) -> list[Operation]:
         """Return the changes that take back the attempt.

@@ -32,7 +32,7 @@ from corum.recipes._async.task_claims import AsyncClaim
 from corum.recipes._async.task_index import AsyncTaskIndex, now_ms, only, ranges
 from corum.recipes._async.task_taking import AsyncTaking
 from corum.recipes._async.waiting import wait_change
-from corum.recipes.errors import NotHeld, TaskFailed
+from corum.recipes.errors import NotHeld, SessionExpired, TaskFailed
 from corum.recipes.task_keys import DELAYED, Entry, TaskKeys
 from corum.recipes.task_values import (
     FailedTask,
@@ -406,6 +406,8 @@ class AsyncTask(Generic[C, R]):
         cause = error if isinstance(error, BaseException) else "the block ended without finish()"
         if self._claim and isinstance(error, BaseException) and is_stop_signal(error):
             await self._tasks._interrupt(self._claim, error, STOPS_MAX)
+        elif self._claim and isinstance(error, SessionExpired) and self.session._is_closed:
+            await self._tasks._interrupt(self._claim, error)
         elif isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
             await self.fail(error)
         elif self._claim:

@@ -12,6 +12,7 @@ paused member may still apply.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from time import monotonic, time_ns
 from typing import TYPE_CHECKING
@@ -88,6 +89,7 @@ class Claim:
             self._in_use.pop(self.worker, None)
 
     def before_session_closes(self, leave: Work) -> None:
+        """Set what ends the claim in its present state. A revoked claim would count as a crash."""
         self._tenure.before_revoking[self] = leave
 
     @property
@@ -138,6 +140,8 @@ class Claim:
         if entries:
             self._choose(choice.message.request_txn.success.add().request_txn, entries)
         changes = [choice, get(self.worker), *others]
+        self.before_session_closes(partial(self._tenure.undo, self.worker, abandon))
+        self._tenure.check()  # a close that began earlier may not see that
         try:
             with self._tenure.unless_closed(abandon):
                 done = graced(lambda: self._send(changes, deadline))
@@ -251,8 +255,10 @@ class Claim:
             self.close()
 
         if fence := self.fence:
+            leave = partial(self._tenure.undo, self.worker, end)
+            self.before_session_closes(leave)
             self.fence, self._is_leaving = 0, True
-            self._tenure.undo(self.worker, end)
+            leave()
 
     def _unused(self) -> list[Operation]:
         """Return the changes that take back the attempt.

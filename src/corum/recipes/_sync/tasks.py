@@ -33,7 +33,7 @@ from corum.recipes._sync.task_claims import Claim
 from corum.recipes._sync.task_index import TaskIndex, now_ms, only, ranges
 from corum.recipes._sync.task_taking import Taking
 from corum.recipes._sync.waiting import wait_change
-from corum.recipes.errors import NotHeld, TaskFailed
+from corum.recipes.errors import NotHeld, SessionExpired, TaskFailed
 from corum.recipes.task_keys import DELAYED, Entry, TaskKeys
 from corum.recipes.task_values import (
     FailedTask,
@@ -401,6 +401,8 @@ class Task(Generic[C, R]):
         cause = error if isinstance(error, BaseException) else "the block ended without finish()"
         if self._claim and isinstance(error, BaseException) and is_stop_signal(error):
             self._tasks._interrupt(self._claim, error, STOPS_MAX)
+        elif self._claim and isinstance(error, SessionExpired) and self.session._is_closed:
+            self._tasks._interrupt(self._claim, error)
         elif isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
             self.fail(error)
         elif self._claim:
