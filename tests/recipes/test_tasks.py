@@ -237,6 +237,24 @@ def test_a_suspect_that_runs_for_long_lets_the_next_begin(
         assert child.result(WAIT_S).task_id == "child"
 
 
+def test_a_task_of_hours_finishes_beside_one_that_kills_its_process(
+    client: Client, name: str, patch_io: pytest.MonkeyPatch
+) -> None:
+    tasks, now_s = Tasks(client, name, backoff_s=0), 0
+    patch_io.setattr("corum.recipes._sync.task_claims.monotonic", lambda: now_s)
+    for task_id in ("long", "fatal"):
+        tasks.submit("", task_id)
+    while tasks.status("long") == "waiting":
+        with Session(client) as process, suppress(TimeoutError), tasks.take(process, 0) as long:
+            now_s += 2 * 3600
+            try:
+                tasks.take(process, 0)
+                client.revoke(process.lease_id)
+            except TimeoutError:
+                long.finish()
+    assert tasks.status("long") == "done"
+
+
 def test_closing_a_session_gives_its_tasks_back(
     client: Client, name: str, session: Session
 ) -> None:

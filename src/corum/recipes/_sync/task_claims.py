@@ -96,9 +96,14 @@ class Claim:
     def is_quarantine_taken(self) -> bool:
         with _quarantine_guard:
             return any(
-                monotonic() - began_s < QUARANTINE_S and not claim._tenure.is_over
+                monotonic() - began_s < claim._quarantine_s and not claim._tenure.is_over
                 for claim, began_s in list(_quarantine.items())
             )
+
+    @property
+    def _quarantine_s(self) -> int:
+        """Doubles with each attempt, so that a long task gets to end before a fatal one begins."""
+        return QUARANTINE_S << max(self.entry.attempts - 2, 0)
 
     def enter_quarantine(self) -> bool:
         with _quarantine_guard:
