@@ -216,10 +216,11 @@ def replace(
             "ADDRESS | ssh MACHINE corum join -`, and remove the old one with `corum member remove "
             "NAME` (first, if it is down)"
         )
+    admin = Admin(connection, connection.endpoints)
     try:
-        replacement = Replacement(
-            Admin(connection, connection.endpoints), old, urls, name, timeout_s
-        )
+        replacement = Replacement(admin, old, urls, name, timeout_s)
+        if dry_run:
+            replacement.check_root()
     except (Blocked, ClientError, ValueError) as error:
         raise click.ClickException(f"{error}. Nothing was changed.") from None
     if replacement.steps:

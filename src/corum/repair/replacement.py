@@ -79,8 +79,11 @@ class Replacement:
         self._name = name or (new and new.name) or record.name or f"{old}-new"
         self._check_new(view, new)
         self.steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
-        with admin.leader(view) as client:
-            client.auth.roles()  # like a change of members, this needs the role root
+
+    def check_root(self) -> None:
+        """For a dry run only: this is a write, which times out on a leader with a failing disk."""
+        with self._admin.leader(self._view) as client:
+            client.auth.roles()
 
     def run(self, report: Callable[[str], None]) -> None:
         """Take the remaining steps, and report each. Raises Blocked, ClientError."""

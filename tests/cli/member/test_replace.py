@@ -15,6 +15,8 @@ from support.clusters import Cluster
 from support.moving import same_hash
 from support.production import Login, running
 from support.servers import Program, Server
+from support.slow_syncs import slow_syncs
+from support.tools import need
 from support.waiting import until
 from support.writers import Writers
 
@@ -188,3 +190,18 @@ def test_a_dry_run_needs_the_role_root(tmp_path: Path, our_program: Program) -> 
         words = ("member", "replace", "m1", cluster.add(our_program, "new").peer_url, "--dry-run")
         assert "permission denied" in cluster.run("corum", *words, via=via, user="app").stderr
         assert cluster.run("corum", *words, via=via).returncode == 0
+
+
+@pytest.mark.long
+@pytest.mark.compat
+def test_a_leader_whose_writes_time_out_gets_a_successor(cluster: Cluster, newest: Program) -> None:
+    need("strace")
+    for name in "abc":
+        cluster.add(newest, name, "--strict-reconfig-check=false")
+    cluster.start(list("abc"))
+    leader = cluster.leader()
+    follower = next(member for member in cluster.members.values() if member is not leader)
+    new = cluster.add(newest, "new")
+    with slow_syncs(leader.pid, 12_000):
+        said = run(follower, leader.name, new.peer_url, "--timeout=0", status=1)
+    assert f"added {leader.name}-new as a learner" in said
