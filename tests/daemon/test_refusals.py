@@ -29,6 +29,12 @@ def test_a_member_that_has_lost_entries_is_refused_at_every_start(data: DataDir)
             corum.Member(data.path).start()
 
 
+def test_a_member_that_may_start_again_forgets_that_its_log_diverged(data: DataDir) -> None:
+    markers.DIVERGED.note(data, "left by --force-new-cluster of release 0.5.0")
+    with corum.Member(data.path):
+        assert not markers.DIVERGED.read(data), "it would block the next rejoin"
+
+
 def test_a_database_without_its_log_is_refused_until_the_log_is_back(data: DataDir) -> None:
     moved = shutil.move(data.wal, data.path / "unmounted")
     with pytest.raises(WalFilesMissing, match="holds no log"):

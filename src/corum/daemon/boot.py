@@ -146,8 +146,8 @@ def restart(
             if former := [url for one in stored if one.id != local for url in one.peer_urls]:
                 markers.FORMER_PEERS.write(data, "\n".join(former))
             make_sole_member(wal, snapshot, applied, stored)
-            markers.DIVERGED.remove(data)
             markers.LOST.remove(data)
+        markers.DIVERGED.remove(data)  # an earlier release deletes only `LOST`
         return resumed(wal, snapshot, backend)
     except BaseException:
         wal.close()

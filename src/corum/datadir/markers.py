@@ -7,7 +7,7 @@ file                 written by                      read by             deleted
 member/snap/created  the first start                 recoveries, a start never
 member/damaged       a failing member, run           a start             after a full check
 member/data-lost     a member that has lost entries  a start             by --force-new-cluster
-member/diverged      a member whose leader lost some a start             by --force-new-cluster
+member/diverged      a member whose leader lost some a start             once data-lost is gone
 member/read-replica  run, with --read-replica        run                 never
 member/returned      run, joining a successor        run                 never
 member/former-peers  --force-new-cluster             the member          at a second voter; 7 days
