@@ -94,6 +94,12 @@ def test_a_worse_copy_can_be_named_and_the_plan_says_what_that_loses() -> None:
         choose(seen, "m3", NOW_NS)
 
 
+def test_a_plan_names_a_diverged_member_whose_revision_the_others_have_passed() -> None:
+    witness = member(2, 40, term=4, state="waiting", fault="the leader has lost committed entries")
+    plan = choose(survey(member(1, 50), witness), "", NOW_NS)
+    assert plan.losses[0] == f"anything that only m2 has (damaged: {witness.fault})"
+
+
 def test_another_cluster_at_a_reused_address_is_left_alone_once_a_copy_is_named() -> None:
     own, other = member(1, 50), member(2, 9, cluster=0xF, members=(), has_leader=True)
     assert is_unrelated(other, [own], "http://m1")

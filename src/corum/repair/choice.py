@@ -213,6 +213,8 @@ def _losses(survey: Survey, source: Copy) -> Iterator[str]:
             yield f"the data of cluster {one.cluster:x} in {one.name}, at revision {one.reach}"
         elif more := excess(one, source):
             yield f"{more}, which {one.name} has" + f" (damaged: {one.fault})" * bool(one.fault)
+        elif one.fault:  # a diverged log has other writes at the same revisions
+            yield f"anything that only {one.name} has (damaged: {one.fault})"
         elif source.state == "file":
             yield f"whatever differs in {one.name}, which is at revision {one.reach}"
         elif source.state == "backup" and one.state != "backup" and one.time_ns > source.time_ns:
