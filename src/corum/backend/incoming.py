@@ -14,13 +14,12 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import Checksum, commit, loading
 from corum.backend.copying import MARK, Copy
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_writer import remove_database, replace_database
-from corum.backend.saved import open_saved, value_in
+from corum.backend.saved import open_saved, position_in
 from corum.common.files import SyncingWriter
 from corum.common.steps import Steps
 
@@ -96,10 +95,7 @@ def convert(
     unfinished = Path(name)
     try:
         with open_saved(database) as saved, closing(LmdbBackend(unfinished, durable=False)) as new:
-            index, term = position or (
-                schema.from_u64(value_in(saved, schema.META, key))
-                for key in (schema.CONSISTENT_INDEX, schema.TERM)
-            )
+            index, term = position or position_in(saved)
             yield from loading(saved, new, consistent_index=index, term=term)
             yield from build_index(new)
             began_ns = time.monotonic_ns()

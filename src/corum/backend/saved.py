@@ -34,10 +34,16 @@ def value_in(saved: Saved, bucket: str, key: bytes) -> bytes | None:
     return None if found is None else found.get(key)
 
 
+def position_in(saved: Saved) -> tuple[int, int]:
+    """Return the index and term of the last entry applied to a database."""
+    index = schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
+    return index, schema.from_u64(value_in(saved, schema.META, schema.TERM))
+
+
 def index_in(database: Path) -> int:
     """Return the consistent index of a database file."""
     with open_saved(database) as saved:
-        return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
+        return position_in(saved)[0]
 
 
 def is_bbolt(path: Path) -> bool:

@@ -17,6 +17,7 @@ from corum.backend import schema
 from corum.backend.bbolt import Database, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile
+from corum.backend.saved import index_in, position_in
 from corum.common.values import MemberId, value
 from corum.datadir.rewriting import (
     Edit,
@@ -29,8 +30,6 @@ from corum.datadir.rewriting import (
 )
 from corum.datadir.stopped import (
     Log,
-    applied_term,
-    consistent_index,
     database_of,
     read_log,
     request_of,
@@ -112,13 +111,12 @@ def _edit(who: Identity) -> Edit:
 def _copy_lmdb(source: DataDir, target: DataDir, who: Identity, *, with_v3: bool) -> int:
     """Copy a corum backend and return the copy's consistent index."""
     with LmdbFile(source.backend) as saved:
-        index, term = consistent_index(saved), applied_term(saved)
+        index, term = position_in(saved)
         if with_v3:
             saved.copy_to(target.backend)
     if with_v3:
         edit_lmdb(target.backend, _edit(who))
-        with LmdbFile(target.backend) as saved:
-            return consistent_index(saved)
+        return index_in(target.backend)
     with closing(LmdbBackend(target.backend)) as backend:
         edit_backend(backend, _edit(who), index, term)
     return index
@@ -129,7 +127,7 @@ def _copy_bbolt(
 ) -> int:
     """Copy a Go backend and return the copy's consistent index."""
     with bbolt_locked(source.bbolt, timeout_s), Database(source.bbolt) as saved:
-        index, term = consistent_index(saved), applied_term(saved)
+        index, term = position_in(saved)
         if with_v3:
             write_database(target.bbolt, image_with(saved, _edit(who)))
             return index

@@ -18,14 +18,13 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.saved import position_in
 from corum.common.files import give_to_owner, sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import applied, bbolt_locked, member_locked
 from corum.datadir.stopped import (
     MEMBER_LISTS,
     Log,
-    applied_term,
-    consistent_index,
     database_of,
     read_log,
     request_of,
@@ -77,7 +76,7 @@ def _into_bbolt(data: DataDir, copy: Copy) -> Done:
     with tempfile.TemporaryDirectory(prefix="db.tmp", dir=data.snap) as folder:
         with closing(LmdbBackend(Path(folder) / "db.lmdb")) as backend:
             with Database(data.bbolt) as saved:
-                index, term = consistent_index(saved), applied_term(saved)
+                index, term = position_in(saved)
                 load(saved, backend, consistent_index=index, term=term)
             done = _write(data, backend, copy)
             with closing(backend.view()) as view:

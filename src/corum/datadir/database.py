@@ -16,14 +16,12 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.lmdb_salvage import DamagedFile
 from corum.backend.lmdb_writer import replace_database
-from corum.backend.saved import Saved, open_saved
+from corum.backend.saved import Saved, open_saved, position_in
 from corum.common.values import value
 from corum.datadir.intact_rows import Survey
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
 from corum.datadir.stopped import (
-    applied_term,
     check_rows,
-    consistent_index,
     database_of,
     read_log,
     v2_store_of,
@@ -57,7 +55,8 @@ def repair_index(data: DataDir) -> None:
     Raises BackendError, OSError.
     """
     with _replacing(data) as backend, LmdbFile(data.backend) as saved:
-        load(saved, backend, consistent_index=consistent_index(saved), term=applied_term(saved))
+        index, term = position_in(saved)
+        load(saved, backend, consistent_index=index, term=term)
         rebuild_index(backend)
 
 

@@ -16,12 +16,12 @@ from corum import v2store
 from corum.backend import schema
 from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
+from corum.backend.saved import position_in
 from corum.common.files import write_file
 from corum.datadir.rewriting import NOTHING, image_with, new_directory
 from corum.datadir.stopped import (
     MEMBER_LISTS,
     Log,
-    consistent_index,
     database_of,
     read_log,
     v2_store_after,
@@ -55,7 +55,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
         write_file(target.bbolt, [_UNFINISHED])
         log = read_log(source)
         with LmdbFile(source.backend) as saved:
-            index = consistent_index(saved)
+            index = position_in(saved)[0]
             rows = {
                 bucket.name.decode(): _rows(bucket)
                 for bucket in saved.buckets()

@@ -13,7 +13,7 @@ from typing import Any, Final
 from corum.backend import schema
 from corum.backend.bbolt import Database
 from corum.backend.lmdb_read import LmdbFile
-from corum.backend.saved import Saved, value_in
+from corum.backend.saved import Saved, position_in, value_in
 from corum.common.versions import INVALID, Version, major_minor
 from corum.datadir.rewriting import (
     Edit,
@@ -22,7 +22,7 @@ from corum.datadir.rewriting import (
     member_locked,
     rewrite_bbolt,
 )
-from corum.datadir.stopped import Log, applied_term, database_of, read_log, request_of
+from corum.datadir.stopped import Log, database_of, read_log, request_of
 from corum.telemetry import logs
 from corum.v2store import Request
 from corum.wal import DataDir
@@ -92,7 +92,7 @@ def storage_version(saved: Saved) -> Version:
         if version == INVALID:
             raise Refused(f"invalid storage version {text!r}")
         return version
-    if not applied_term(saved):
+    if not position_in(saved)[1]:
         raise Refused("cannot detect storage schema version: missing term information")
     return OLDEST
 

@@ -21,7 +21,7 @@ from google.protobuf.message import DecodeError
 from corum import errors, v2store
 from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.bbolt import BboltError
-from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, value_in
+from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, position_in, value_in
 from corum.common.values import MIB, ClusterId, MemberId, value
 from corum.datadir import markers
 from corum.membership.bootstrap import FIRST_TERM
@@ -286,12 +286,13 @@ def check_rows(path: Path) -> None:
 def with_database(found: Copy, database: Path) -> Copy:
     """Add what a database file says about itself."""
     with open_saved(database) as saved:
+        index, term = position_in(saved)
         alarm = value_in(saved, schema.ALARM, alarm_bytes(found.member, CORRUPT))
         return replace(
             found,
             revision=_revision_in(saved),
-            term=applied_term(saved),
-            index=consistent_index(saved),
+            term=term,
+            index=index,
             time_ns=markers.changed_ns(database),
             fault="" if alarm is None else IS_CORRUPT,
             lineage=Lineage.decode(value_in(saved, schema.META, schema.REPLACES)),
@@ -327,16 +328,6 @@ def last_change_in(saved: Saved) -> int:
 def rows_in(saved: Saved, bucket: str) -> Iterator[tuple[bytes, bytes]]:
     found = (one for one in saved.buckets() if one.name == bucket.encode())
     return (row for one in found for batch in one.scan() for row in batch)
-
-
-def consistent_index(saved: Saved) -> int:
-    """Return the index of the last entry applied to the backend."""
-    return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
-
-
-def applied_term(saved: Saved) -> int:
-    """Return the term of the last entry applied to the backend."""
-    return schema.from_u64(value_in(saved, schema.META, schema.TERM))
 
 
 # ---- the log

@@ -15,6 +15,7 @@ from corum.daemon.jobs import Jobs
 from corum.daemon.memory_log import MemoryLog
 from corum.daemon.runtime import Runtime
 from corum.daemon.settings import lone_settings
+from corum.datadir.rewriting import applied
 from corum.membership.bootstrap import FirstList
 from corum.raft import Entry, EntryType
 from corum.server.core import operations as op
@@ -32,8 +33,7 @@ class Replayer(Runtime):
 
     def __init__(self, backend: LmdbBackend, config: NodeConfig) -> None:
         self._scratch = backend
-        keys = (schema.CONSISTENT_INDEX, schema.TERM)
-        self._position = [schema.from_u64(backend.get(schema.META, key)) for key in keys]
+        self._position = applied(backend)
         super().__init__(lone_settings(config, None), no_log, embedded=True)
         self.store = self.node.stores.kv
 
