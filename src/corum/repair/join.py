@@ -47,7 +47,11 @@ def _view(facts: Facts, network: Network) -> View:
             "stop all its members, or remove --discard-cluster"
         )
     if any(answer.cluster != view.cluster_id for answer in found):
-        raise Blocked("the other members belong to different clusters: run corum doctor")
+        each = ", ".join(f"{url} to {one.cluster:x}" for url, one in facts.running.items())
+        raise Blocked(
+            f"the other members belong to different clusters ({each}): stop those of a replaced "
+            "cluster, or run corum doctor"
+        )
     is_known = any(view.by_id(member.id) for member in facts.known)
     if not (is_known or view.at([*flags.own_urls, *flags.other_urls]) or facts.reaches_endpoint):
         raise Blocked(

@@ -348,10 +348,18 @@ def test_a_cluster_of_go_etcd_is_recovered_from_its_survivor(tmp_path: Path) -> 
         m1, m2, m3 = cluster.members.values()
         put(cluster, "value")
         assert "has a quorum" in recover(cluster, m1, "--yes", status=1)
-        lose(m2, m3)
+        old_id = cluster_id(cluster, m3)
+        m3.kill()
+        lose(m2)
         assert "run `corum recover` on that machine" in recover(cluster, m2, "--yes", status=1)
         assert "stop the member" in recover(cluster, m1, "--yes", status=1)
         m1.kill()
         recover(cluster, m1, "--yes")
         start(cluster, m1)
         assert read(cluster, m1) == "value"
+
+        spawn_until(m3, "serving peer traffic")  # Go etcd notices no recovery
+        use_member_run(cluster, m2)
+        spawn_until(m2, f"{m3.peer_url} to {old_id:x}")
+        m3.kill()
+        wait_until_voting(m2)
