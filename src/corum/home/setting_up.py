@@ -29,7 +29,7 @@ from corum.home.manager import (
     retry,
     temporary_login,
 )
-from corum.home.roster import KEY, Place, Side, checked_host
+from corum.home.roster import KEY, Place, Side, checked_host, saving_key
 from corum.home.rotation import require_apart, require_usable
 from corum.home.service import Service
 from corum.repair.admin import REVOKED
@@ -131,6 +131,8 @@ def _require_serving(home: Home, service: Service, own: Options) -> None:
         try:
             if machine.has_voted or place.is_replica:
                 with Client.from_options(own) as client:
+                    if machine.has_voted:  # denied until the role root has followed the roster
+                        client.get(saving_key(machine.user))
                     if client.get(KEY):
                         return
             else:
@@ -138,7 +140,9 @@ def _require_serving(home: Home, service: Service, own: Options) -> None:
                     f"{place.name} does not vote yet. It catches up, or a firewall keeps the "
                     f"others from {place.peer_url}"
                 )
-        except (*TEMPORARY, errors.AUTH_PERMISSION_DENIED) as error:
+        except errors.AUTH_PERMISSION_DENIED:
+            state = f"the login of {place.name} does not have its permissions yet"
+        except TEMPORARY as error:
             state = str(error)
     has_failed, complaint = service.has_failed(), service.complaint()
     if has_failed:

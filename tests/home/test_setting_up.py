@@ -1,0 +1,38 @@
+"""The wait at the end of `init`, `join` and `recover`."""
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from corum import Client, Member
+from corum.client.options import Options
+from corum.common.retry import Blocked
+from corum.home.roster import KEY
+from corum.home.service import Service
+from corum.home.setting_up import _require_serving
+from support.homes import Machines, ok
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_new_voter_is_awaited_until_it_has_the_role_root(tmp_path: Path) -> None:
+    """A member without a steward stands in, so that the test decides when the role is granted."""
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"))
+    home = machines.home("m1")
+    with socket.create_server(("127.0.0.1", machines.ports["m1"])), Member() as member:
+        with Client(member.endpoint) as client:
+            client.put(KEY, "roster")
+            for name in ("root", "machine"):
+                client.auth.add_role(name)
+                client.auth.add_user(name, "password")
+                client.auth.grant_role(name, name)
+            client.auth.permit("machine", "read", KEY)
+            client.auth.enable()
+        own = Options(member.endpoint, user="machine", password="password")
+        with pytest.raises(Blocked, match="does not have its permissions yet"):
+            _require_serving(home, Service(home), own)
+        with Client.from_options(own.replace(user="root")) as root:
+            root.auth.grant_role("machine", "root")
+        _require_serving(home, Service(home), own)
