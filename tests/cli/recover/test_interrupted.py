@@ -62,7 +62,7 @@ def test_a_recovery_that_release_0_5_left_half_done_is_finished(
         m1, m2, m3 = cluster.members.values()
         put(cluster, "value")
         old_id = cluster_id(cluster, m1)
-        m1.kill()
+        m1.stop()  # with unapplied writes, 0.5.0 records the other members as removed
         lose(m3)  # m2 runs on, until the recovery stops it
         command = killed_before(m1.data_dir / name, Path(earlier.argv[0]).parent)
         words = ("recover", "--yes", "--from=m1", "--", *m1.argv()[1:])
