@@ -8,6 +8,8 @@ import pytest
 from corum import Client, Member
 from corum.client.options import Options
 from corum.common.retry import Blocked
+from corum.home import setting_up
+from corum.home.layout import Refused
 from corum.home.roster import KEY
 from corum.home.service import Service
 from corum.home.setting_up import _require_serving
@@ -36,3 +38,22 @@ def test_a_new_voter_is_awaited_until_it_has_the_role_root(tmp_path: Path) -> No
         with Client.from_options(own.replace(user="root")) as root:
             root.auth.grant_role("machine", "root")
         _require_serving(home, Service(home), own)
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_the_log_is_quoted_only_when_the_wait_has_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_failed: bool
+) -> None:
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"))
+    service = Service(home := machines.home("m1"))
+    monkeypatch.setattr(service, "complaint", lambda: "log in as root")
+    with pytest.raises(Blocked, match="m1 is starting") as waiting:
+        _require_serving(home, service, Options(f"127.0.0.1:{machines.ports['m1']}"))
+    assert "log in as root" not in str(waiting.value)
+    service.exists = True
+    monkeypatch.setattr(service, "has_failed", lambda: has_failed)
+    monkeypatch.setattr(setting_up, "Service", lambda _: service)
+    monkeypatch.setattr(setting_up, "START_S", 0)
+    with pytest.raises(Refused, match="Its log says: log in as root"):
+        setting_up.finish(home, print)

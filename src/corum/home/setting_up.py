@@ -113,8 +113,11 @@ def finish(home: Home, report: Report, *, has_new_store: bool = False) -> bool:
     try:
         retry(partial(_require_serving, home, service, own), report, START_S)
     except Refused as error:
+        why = str(error.__cause__ or error)
+        if complaint := service.complaint():  # only now: a start that succeeds logs errors too
+            why += f". Its log says: {complaint}"
         raise Refused(
-            f"the home is complete, but its member does not serve: {error.__cause__ or error}\n"
+            f"the home is complete, but its member does not serve: {why}\n"
             "The service keeps trying: see `journalctl -u corum`"
         ) from None
     with Client.from_options(own) as client:
@@ -126,7 +129,7 @@ def finish(home: Home, report: Report, *, has_new_store: bool = False) -> bool:
 def _require_serving(home: Home, service: Service, own: Options) -> None:
     machine = contents.own_machine(home, contents.own_roster(home))
     place = machine.place
-    state = f"{place.name} is starting"
+    state = f"{place.name} is starting (its log: `journalctl -u corum`)"
     if not connect_error(place.client_url):
         try:
             if machine.has_voted or place.is_replica:
@@ -144,7 +147,6 @@ def _require_serving(home: Home, service: Service, own: Options) -> None:
             state = f"the login of {place.name} does not have its permissions yet"
         except TEMPORARY as error:
             state = str(error)
-    has_failed, complaint = service.has_failed(), service.complaint()
-    if has_failed:
-        raise Refused(complaint or "it has exited")
-    raise Blocked(f"{state}. Its log says: {complaint}" if complaint else state)
+    if service.has_failed():
+        raise Refused("it has exited")
+    raise Blocked(state)
