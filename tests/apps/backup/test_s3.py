@@ -217,3 +217,16 @@ def test_a_private_authority_is_trusted_on_request(
         assert "AWS_CA_BUNDLE" in command("backup", "list", buckets.STORE, status=1).output
         monkeypatch.setenv("AWS_CA_BUNDLE", authority.file)
         assert "holds no backup" in command("backup", "list", buckets.STORE, status=1).output
+
+
+def test_the_servers_errors_are_given_in_words(
+    tmp_path: Path, address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with minio(tmp_path, address):
+        missing = open_store("s3://absent/etcd")
+        for call in (lambda: list(missing.names("log")), lambda: missing.create("a", [b""])):
+            with pytest.raises(StoreUnavailable, match="the bucket absent does not exist"):
+                call()
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
+        with pytest.raises(StoreUnavailable, match=r"^[^<]*SignatureDoesNotMatch: The [^<]*$"):
+            open_store(STORE).create("a", [b""])

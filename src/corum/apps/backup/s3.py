@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import io
 import os
 import re
@@ -135,13 +136,21 @@ class S3:
         with self._translated():
             self._bucket.delete([self._prefix + name for name in names])
 
+    def _in_words(self, text: str) -> str:
+        """Replace the server's XML error document by its code and message."""
+        if "<Code>NoSuchBucket</Code>" in text:
+            return f"the bucket {self._name} does not exist (NoSuchBucket): create it"
+        parts = re.findall(r"<(?:Code|Message|Region|Endpoint)>([^<]+)", text)
+        words = html.unescape(": ".join(parts))
+        return re.sub(r"(<\?xml.*)?<Error\b.*</Error>", lambda xml: words or xml[0], text)
+
     @contextmanager
     def _translated(self) -> Generator[None]:
         try:
             yield
         except (BaseError, OSError) as error:
             text, _, details = str(error).partition("Debug source:")
-            cause = " ".join(text.split())
+            cause = self._in_words(" ".join(text.split()))
             if found := re.search(r"InvalidCertificate\(\s*(\w+)", details):
                 cause += (
                     f": the server's certificate is not accepted ({found[1]}). "
