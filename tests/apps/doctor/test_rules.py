@@ -101,6 +101,15 @@ def test_dead_replicas_are_named_warnings_with_one_piece_of_advice() -> None:
     ]
 
 
+def test_a_former_members_address_is_a_warning_while_all_members_answer() -> None:
+    former = Answer("m4:2379", None, (), Page(), "connection refused")
+    found = only(answer(1), answer(2), answer(3), former)
+    assert found.severity == "warning"
+    assert "No member advertises" in found.meaning
+    unsure = findings(answer(1), answer(2), former)  # it may be another address of m3
+    assert [one.severity for one in unsure if one.member == "m4:2379"] == ["critical"]
+
+
 def test_differing_limits_of_learners_are_reported() -> None:
     go = answer(2, arguments=("etcd", "--max-learners", "2"))
     found = only(answer(1, f"{QUIET}corum_learners_max 3\n"), go, answer(3))

@@ -10,7 +10,7 @@ from typing import Final
 from corum.apps.doctor.data_rules import compared_with_backup, recover_command
 from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
-from corum.apps.doctor.observations import member_at, observed
+from corum.apps.doctor.observations import all_observed, member_at, observed
 
 ENTRIES_BEHIND: Final = 5_000
 REJOIN: Final = "move its data directory aside, and start it with: corum member run -- ITS-FLAGS"
@@ -72,12 +72,20 @@ def _are_apart(one: Answer, other: Answer) -> bool:
 
 def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report endpoints that do not answer, or refuse this user."""
+    is_whole = bool(cluster.members) and all(one.answers for one in all_observed(cluster))
     for answer in cluster.answers:
         if answer.is_refused:
             yield Finding(
                 "critical", "login", answer.endpoint, f"refuses this user: {answer.error}",
                 "The member runs, but it could not be examined.",
                 ("# Run this command as root, with --user or with --cert and --key.",),
+            )  # fmt: skip
+        elif answer.status is None and is_whole and not member_at(cluster, answer.endpoint):
+            yield Finding(
+                "warning", "reachability", answer.endpoint, f"does not answer: {answer.error}",
+                "No member advertises this address, so the quorum does not need it.",
+                ("# If it was a member's, take it out of the endpoints here and in your programs.",
+                 "# If it is a proxy's, check that proxy."),
             )  # fmt: skip
         elif answer.status is None:
             member = member_at(cluster, answer.endpoint)
