@@ -25,7 +25,7 @@ from corum.home.keys import sealing_key
 from corum.home.layout import Home, Refused, folder_for_keys, lines_of
 from corum.home.machine import ThisMachine
 from corum.home.manager import as_root, verified
-from corum.home.roster import BACKUP, INVITED_USER, KEY, PORT, Place, Roster, Secrets
+from corum.home.roster import BACKUP, INVITED_USER, KEY, MACHINE_USER, PORT, Place, Roster, Secrets
 from corum.home.service import Service
 from corum.home.stores import s3_variables
 from corum.membership.copies import Copy
@@ -40,6 +40,8 @@ ROOT_LOGIN_S: Final = 86_400
 """A survivor without a quorum cannot learn the user of a new machine, but it knows root."""
 REBUILT_AHEAD: Final = 1_000
 """Generations to skip after a restore, because a surviving home may be ahead of the backup."""
+_ROSTER_USERS: Final = (INVITED_USER, MACHINE_USER)
+"""The steward makes these users match the roster, whatever the recovered data says."""
 
 
 @value
@@ -67,7 +69,7 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
             flags = _settings(asking, home)
             login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
             network = Network(flags, login, given.endpoints)
-            machine = Machine(flags, network, given.backups, files, hidden_users=(INVITED_USER,))
+            machine = Machine(flags, network, given.backups, files, hidden_users=_ROSTER_USERS)
             return stack.enter_context(closing(machine))
 
         def set_up() -> Machine:

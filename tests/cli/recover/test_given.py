@@ -13,8 +13,10 @@ from corum.apps.backup.times import format_time
 from corum.home import contents, layout
 from corum.home.companions import agent_command
 from corum.home.recovering import Change, Given
+from corum.home.roster import MACHINE_USER
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
+from corum.repair.users import users_in
 from support.backups import wait_saved
 from support.homes import Machines, ok, refused, run
 from support.waiting import WAIT_S, until
@@ -101,6 +103,19 @@ def test_going_back_in_time_names_the_programs_whose_access_changes(
     before, _ = done.output.split("Recover?")
     assert "billing will be gone, and its programs locked out. It has: readwrite /b/\n" in before
     assert "corum-invited" not in before
+
+
+def test_going_back_in_time_does_not_warn_of_a_removed_machines_user(
+    machines: Machines, lost: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_removed_machine(database: Path) -> dict[str, set[str]]:
+        users = users_in(database)
+        return users if "billing" in users else users | {f"{MACHINE_USER}old-0": {"admin"}}
+
+    monkeypatch.setattr("corum.repair.machine.users_in", with_removed_machine)
+    done = run("recover", *machines.at("m1"), "--time", (lost / "time").read_text(), text="n\n")
+    assert "the user billing will be gone" in done.output
+    assert MACHINE_USER not in done.output
 
 
 def test_a_home_takes_its_own_snapshot_but_not_another_clusters(
