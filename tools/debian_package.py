@@ -97,7 +97,8 @@ def _add_commands(root: Path, info: Path) -> None:
 
 
 def _add_files(root: Path) -> None:
-    """Add the service, its settings and the licence."""
+    """Add the service, its settings, the licence, and the manual, whose pages messages name."""
+    pages = [ROOT / "README.md", *filter(Path.is_file, (ROOT / "docs").rglob("*"))]
     for source, target in (
         (SOURCES / "etcd.service", "usr/lib/systemd/system/etcd.service"),
         (SOURCES / "corum.service", "usr/lib/systemd/system/corum.service"),
@@ -106,6 +107,7 @@ def _add_files(root: Path) -> None:
         (SOURCES / "default", "etc/default/etcd"),
         (SOURCES / "logrotate", "etc/logrotate.d/corum"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),
+        *((page, f"usr/share/doc/corum/{page.relative_to(ROOT)}") for page in pages),
     ):
         (root / target).parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(source, root / target)

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 DAY_S: Final = 86_400
 EXIT_PAUSED: Final = 3
 USAGE_PAGE: Final = "docs/operating/production.md#programs"
+MANUAL: Final = Path("/usr/share/doc/corum")
+"""Where the Debian package puts docs/."""
 
 
 @click.group()
@@ -93,7 +95,8 @@ def add(
         granted = manager.repeat(partial(programs.permissions_of, manager.client, user))
         click.echo(f"Its permissions: {', '.join(granted) or 'none'}.")
         if has_files:
-            click.echo(f"For Python, Patroni and kube-apiserver, see {USAGE_PAGE}")
+            page = MANUAL / USAGE_PAGE if (MANUAL / "docs").is_dir() else USAGE_PAGE
+            click.echo(f"For Python, Patroni and kube-apiserver, see {page}")
         if "" in (*prefix, *read_prefix):
             note("Warning: an empty prefix opens all keys. If a variable was unset, add it again.")
 
