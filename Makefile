@@ -153,7 +153,6 @@ soak: dev ## the property tests with new examples; ROUNDS=10
 bench: dev native .build/.go ## corum beside Go's etcd; BENCH="--quick"
 	@$(if $(BENCH),,$(BIN)/python benchmarks/run.py --minutes)
 	@$(BIN)/python benchmarks/run.py $(or $(BENCH),--add)
-	@$(if $(BENCH),,$(BIN)/python benchmarks/fleets.py)
 
 bench-fleets: dev native .build/.go ## the same with fleets of clients
 	@$(BIN)/python benchmarks/fleets.py $(BENCH)

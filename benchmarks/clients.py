@@ -2,9 +2,9 @@
 
     make bench-client                       BENCH="--quick" for one short round
 
-Each pair runs the same load in turns, each in a process of its own, against the same server: one
-that answers from memory at once (`client_stub`), which shows the clients, and a real member, which
-shows what is left of it. Foreign libraries live in their own environments below .build/clients.
+Each pair runs the same load in turns, each in a process of its own, against a real member. With
+--no-member, a server answers from memory at once (`client_stub`), so that only the clients cost
+time. Foreign libraries live in their own environments below .build/clients.
 """
 
 import argparse
@@ -25,17 +25,12 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "benchmarks")]
 
 import sections  # noqa: E402
 from client_worker import EVENTS, EVENTS_PREFIX, RANGE_KEYS, RANGE_PREFIX, VALUE  # noqa: E402
-from plots import ratios  # noqa: E402
 from run import machine  # noqa: E402
 from support import servers  # noqa: E402
 from support.foreign_clients import PACKAGES, python_with  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
 PAGE = ROOT / "docs" / "benchmarks.md"
-NOTES = (
-    "etcd3's generated code needs protobuf 3, which has no C code for Python 3.11.",
-    "It is therefore slower here than with Python 3.10, which `--etcd3-python` selects.",
-)
 PAIRS = (("corum", "etcd3"), ("corum-async", "aetcd"))
 TITLES = {"corum": "corum.Client", "corum-async": "corum.AsyncClient"}
 RUN_TIMEOUT_S = 120
@@ -63,7 +58,6 @@ LOADS = (
 class Row:
     """Medians over the rounds: rates per second, CPU in µs per operation, and their ratios."""
 
-    server: str
     load: Load
     mine: str
     other: str
@@ -135,7 +129,7 @@ def play(name: str, port: int, options: argparse.Namespace) -> Iterator[Row]:
         for mine, other in PAIRS:
             if options.only and options.only not in (load.name, other):
                 continue
-            row = Row(name, load, mine, other, [])
+            row = Row(load, mine, other, [])
             callers = load.callers[other]
             for _ in range(options.rounds):
                 pair = [
@@ -182,66 +176,25 @@ def commands(program: servers.Program, port: int) -> dict[str, tuple[float, floa
     return found
 
 
-def version(python: str) -> str:
-    words = "from google.protobuf.internal import api_implementation as a; import google.protobuf"
-    words += ", sys; print(sys.version.split()[0], google.protobuf.__version__, a.Type())"
-    ran = subprocess.run([python, "-c", words], capture_output=True, text=True, check=True)
-    interpreter, protobuf, kind = ran.stdout.split()
-    return f"Python {interpreter}, protobuf {protobuf} ({kind})"
-
-
 def page(
     rows: list[Row], shell: dict[str, tuple[float, float]], options: argparse.Namespace
 ) -> None:
-    found = machine()
+    about = "Medians of {rounds} rounds, measured on {date}: {cpu}, Python {python}."
     lines = [
-        f"Medians of {options.rounds} rounds of {options.seconds:g} s. "
-        f"Machine: {', '.join(found.values())}.",
-        f"corum: {version(sys.executable)}.",
-        *(f"{name}: {version(python_of(name, None))}." for name in PACKAGES),
+        about.format(rounds=options.rounds, **machine()),
         "",
-        *NOTES,
+        "| load | client | per second | against | times its rate | share of its CPU |",
+        "|---|---|---|---|---|---|",
+        *(
+            f"| {row.load.title} | `{TITLES[row.mine]}` | {row.median(0):,.0f} | {row.other} "
+            f"| {row.rate_ratio:.1f} | {1 / row.cpu_ratio:.2f} |"
+            for row in rows
+        ),
         "",
-        "![ratios on the stub](plots/clients.svg)",
-        "",
-        "| server | load | client | per second | CPU µs | against | per second | CPU µs "
-        "| times the rate | times less CPU |",
-        "|---|---|---|---|---|---|---|---|---|---|",
+        f"`etcdctl get` of one key takes {shell['corum'][0]:.1f} ms, and Go's "
+        f"{shell['Go'][0]:.1f} ms (medians of {COMMAND_RUNS} runs in turns).",
     ]
-    for row in rows:
-        rate, cpu = (f"{ratio:.2f} x" for ratio in (row.rate_ratio, row.cpu_ratio))
-        lines.append(
-            f"| {row.server} | {row.load.title} | {TITLES[row.mine]} | {row.median(0):,.0f} "
-            f"| {row.median(1):.2f} | {row.other} | {row.median(2):,.0f} | {row.median(3):.2f} "
-            f"| {rate} | {cpu} |"
-        )
-    if shell:
-        lines += [
-            "",
-            f"`etcdctl get` of one key, medians of {COMMAND_RUNS} runs in turns.",
-            "",
-            "| etcdctl | wall ms | CPU ms |",
-            "|---|---|---|",
-        ]
-        lines += [f"| {name} | {wall:.1f} | {cpu:.1f} |" for name, (wall, cpu) in shell.items()]
     sections.write(PAGE, "clients", lines)
-    draw(rows)
-
-
-def draw(rows: list[Row]) -> None:
-    """The ratios on the stub, as a picture."""
-    values = {
-        f"{what}: {row.load.title}, against {row.other}": ratio
-        for row in rows
-        if row.server == "stub"
-        for what, ratio in (("rate", row.rate_ratio), ("CPU", row.cpu_ratio))
-    }
-    if values:
-        drawn = ratios(
-            "times faster, and times less CPU, than etcd3 and aetcd",
-            values,
-        )
-        (PAGE.parent / "plots" / "clients.svg").write_text(drawn)
 
 
 def main() -> None:
@@ -250,21 +203,19 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=2.0)
     parser.add_argument("--quick", action="store_true", help="one short round; the page stays")
     parser.add_argument("--only", help="a load, a library, or etcdctl")
-    parser.add_argument("--no-member", action="store_true", help="the stub only")
+    parser.add_argument("--no-member", action="store_true", help="use the stub; the page stays")
     parser.add_argument("--etcd3-python", help="make the foreign environments with this Python")
     options = parser.parse_args()
     if options.quick:
         options.rounds, options.seconds = 1, 1.0
-    rows: list[Row] = []
-    shell: dict[str, tuple[float, float]] = {}
-    with stub() as port:
-        rows += play("stub", port, options)
     program = servers.go_newest() or servers.go35()
-    if program is not None and not options.no_member:
-        with member(program) as port:
-            rows += play(f"etcd {program.version()}", port, options)
-            if not options.only or options.only == "etcdctl":
-                shell = commands(program, port)
+    if program is None or options.no_member:
+        with stub() as port:
+            list(play("stub", port, options))
+        return
+    with member(program) as port:
+        rows = list(play(f"etcd {program.version()}", port, options))
+        shell = commands(program, port) if options.only in (None, "etcdctl") else {}
     if not options.quick and not options.only:
         page(rows, shell, options)
 

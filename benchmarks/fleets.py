@@ -1,12 +1,15 @@
 """Go etcd and corum under the loads of large installations (go/fleet), each at N and 10 N.
 
-    python benchmarks/fleets.py                      all shapes; rewrites docs/benchmarks.md
-    python benchmarks/fleets.py --only resume        one shape; only prints
-    python benchmarks/fleets.py --only ceiling       rewrites the table of the ceilings
+    python benchmarks/fleets.py                      all shapes
+    python benchmarks/fleets.py --only resume        one shape
+    python benchmarks/fleets.py --only ceiling       rewrites its table in docs/benchmarks.md
     python benchmarks/fleets.py --earlier DIR        also the release whose commands are in DIR
     python benchmarks/fleets.py --report             only write the page from the saved figures
 
 Figures are saved after each run. With --add, a run replaces only its own shapes' figures.
+
+"CPU" is corum's CPU time per operation over etcd's. During each phase another process puts a key
+through a follower. The elections in `failover` follow a kill of the leader.
 
 The shape `ceiling` saturates the cluster with one kind of request after the other. The CPU time of
 the busiest loop per request bounds the rate on any number of cores.
@@ -28,7 +31,7 @@ import production_loads
 import sections
 from loads import EARLIER, NEWEST, OURS, Scene
 from measure import LOADGEN, TICKS_PER_S, Figures, LoadFailed
-from plots import number
+from report import number
 from run import FAILURES, machine
 from support import servers
 from support.production import Production
@@ -180,24 +183,16 @@ def fleet_table(results: Results) -> Iterator[str]:
                 yield f"| {' | '.join(cells)} |"
 
 
-def ceiling_table(results: Results) -> Iterator[str]:
-    yield (
-        "| request | busiest loop, µs | ceiling per second | earlier release's loop, µs | ratio "
-        "| busiest thread, µs | CPU of all members, µs: corum, etcd |"
-    )
-    yield "|---|---|---|---|---|---|---|"
+def ceiling_table(results: Results, side: str = OURS) -> Iterator[str]:
+    yield "| request | busiest loop, µs | ceiling per second | CPU of all members, µs | etcd's |"
+    yield "|---|---|---|---|---|"
     for by_phase in results.get("ceiling", {}).values():
         for phase, found in by_phase.items():
-            if not found.get(OURS):
-                continue
-            loop_us, thread_us = (per_operation_us(found[OURS], n) for n in ("loop_s", "thread_s"))
-            cells = [phase, number(loop_us), number(round(1e6 / loop_us, -2)), "", ""]
-            if EARLIER in found:
-                earlier_us = per_operation_us(found[EARLIER], "loop_s")
-                cells[3:] = number(earlier_us), f"{loop_us / earlier_us:.2f}"
-            sides = (found[name] for name in (OURS, NEWEST) if name in found)
-            total = ", ".join(number(per_operation_us(one, "cpu_s")) for one in sides)
-            yield f"| {' | '.join(cells)} | {number(thread_us)} | {total} |"
+            if found.get(side) and found.get(NEWEST):
+                loop_us = per_operation_us(found[side], "loop_s")
+                totals = (per_operation_us(found[name], "cpu_s") for name in (side, NEWEST))
+                figures = (loop_us, round(1e6 / loop_us, -2), *totals)
+                yield f"| {phase} | {' | '.join(map(number, figures))} |"
 
 
 def run(options: argparse.Namespace, results: Results) -> int:
@@ -252,15 +247,12 @@ def main() -> int:
     failures = 0 if options.report else run(options, kept)
     data = json.loads(options.data.read_text())
     where = "measured on {date}: {cpu}, {memory} memory, Python {python}.".format(**data["machine"])
-    for name, runs, table in (
-        ("ceilings", f"Medians of {CEILING_ROUNDS} runs in turns", ceiling_table),
-        ("fleets", "One run of each", fleet_table),
-    ):
-        lines = [f"{runs}, {where}", "", *table(data["results"])]
-        print("\n".join(lines))
-        is_whole = not options.only or (options.only, name) == ("ceiling", "ceilings")
-        if options.report or (is_whole and not options.quick):
-            sections.write(options.out, name, lines)
+    lines = [*ceiling_table(data["results"]), "", f"Medians of {CEILING_ROUNDS} runs, {where}"]
+    print(*fleet_table(data["results"]), "", *lines, sep="\n")
+    if options.earlier:
+        print("\nThe earlier release:", *ceiling_table(data["results"], EARLIER), sep="\n")
+    if "ceiling" in data["results"] and not options.quick:
+        sections.write(options.out, "ceilings", lines)
     return int(failures > 0)
 
 

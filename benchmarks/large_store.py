@@ -26,7 +26,7 @@ import corum
 import long_jobs
 import measure
 import sections
-import size_goals
+import size_tables
 from corum.backend.lmdb_checksums import read_ahead
 from corum.cluster.process import ClusterError
 from loads import NEWEST, OURS
@@ -237,8 +237,8 @@ def main() -> None:
         for step in (step for step in STEPS if step in results):  # the order of the table
             results[step] = results.pop(step)
         save()
-    lines = ["Measured on {date}: {cpu}, {memory} memory.".format(**machine())]
-    lines += size_goals.tables([size_goals.Store(**store) for store in saved.values()])
+    lines = ["One run of each, measured on {date}: {cpu}, {memory} memory.".format(**machine())]
+    lines += size_tables.tables([size_tables.Store(**store) for store in saved.values()])
     print("\n".join(lines))
     if options.publish:
         sections.write(PAGE, "sizes", lines)

@@ -27,7 +27,7 @@ class Load:
     title: str
     words: str = ""
     kind: str = "loadgen"  # or: memory, restart, hold, check-perf, failover, newcomer, idle
-    main: str = "rate"  # the figure that stands for it in tables and plots
+    main: str = "rate"  # the figure that stands for it in tables
     quick: str = ""  # words that replace the last ones in quick mode
     measured: bool = True  # False: only prepares
     newer: bool = False  # Go etcd 3.5.1 does not have it
@@ -353,7 +353,4 @@ IDLE = Scene("resting", (_IDLE,), members=3, is_production=True)
 # A home has its users already, and programs log in by certificate.
 IN_A_HOME = (*(scene for scene in PRODUCTION if "-auth" not in scene.loads[0].words), IDLE)
 SCENES: tuple[Scene, ...] = (*PRODUCTION, IDLE, *ONE_PORT, *MINUTES, *SINGLES, *CLUSTERS)
-DEFAULT = (
-    *(scene.name for scene in (*PRODUCTION, IDLE, *ONE_PORT)),
-    *("start", "put-100", "cluster-failover"),
-)
+DEFAULT = (*(scene.name for scene in (*PRODUCTION, IDLE)), "start", "put-100", "cluster-failover")

@@ -3,34 +3,25 @@
     python benchmarks/replicas.py                  1, 2 and 4 replicas; needs strace
     python benchmarks/replicas.py --replicas 1 --seconds 1
 
-The first form writes its tables into docs/benchmarks.md.
+All share one machine. The figures are CPU time per request, with 100 writers at the leader or 200
+linearizable readers at each replica. The leader's time per read includes its heartbeats. A slow,
+frozen or dead replica leaves its share of the cores to the others, so the rate of puts can rise.
 """
 
 import argparse
 import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import clusters
 import corum
-import sections
 from corum.cluster.process import LocalMember
 from large_store import FOLDER
 from loads import OURS, Load, Scene
 from measure import SETTLE_S, Figures, cpu_s, generate
-from run import machine, programs
+from run import programs
 from support.slow_syncs import slow_syncs
 
-PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
-INTRODUCTION = """\
-## Read replicas
-
-    python benchmarks/replicas.py
-
-Three members and their [read replicas](operating/replicas.md) share one machine. The figures are \
-CPU time per request, with 100 writers at the leader or 200 linearizable readers at each replica. \
-The leader's time per read includes its heartbeats."""
 PROJECTION = """\
 A projection, not a measurement, for one core per member. It takes the costs of a read from the \
 first row with replicas, and a replica's cost per put from the last."""
@@ -132,17 +123,13 @@ def main() -> None:
     options = parser.parse_args()
     flags = (f"--max-learners={max(options.replicas)}", "--quota-backend-bytes=8589934592")
     (program,) = programs([OURS])
-    lines = ["Measured on {date}: {cpu}, {memory} memory.".format(**machine())]
     with clusters.fresh(program, Scene("replicas", (), flags, members=3), FOLDER) as cluster:
         bench = Bench(cluster, options.seconds)
         bench.run("-load fill", [bench.leader])
         for table in (costs(bench, sorted(options.replicas)), faults(bench)):
-            lines.append("")
+            print()
             for line in table:
-                lines.append(line)
                 print(line, flush=True)
-    if len(sys.argv) == 1:
-        sections.write(PAGE, "replicas", lines, INTRODUCTION)
 
 
 if __name__ == "__main__":

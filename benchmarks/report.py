@@ -1,4 +1,4 @@
-"""Writes the server's figures into docs/benchmarks.md, with a plot.
+"""Writes the server's figures into docs/benchmarks.md.
 
 A ratio is the median of the rounds' own ratios: both programs take turns within a round, so
 anything that slows the machine down for a minute slows both.
@@ -8,7 +8,6 @@ import statistics
 from pathlib import Path
 from typing import Any
 
-import plots
 import sections
 from loads import EARLIER, HOME, MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES, UNOPTIMISED
 
@@ -57,10 +56,14 @@ def medians(results: dict[str, Rounds]) -> Medians:
     return found
 
 
+def number(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
 def shown(value: float | None, figure: str) -> str:
     if value is not None and figure.endswith("_us") and value >= 10_000:
         value, figure = value / 1_000, "ready_ms"
-    return "" if value is None else plots.number(value) + UNITS.get(figure, "")
+    return "" if value is None else number(value) + UNITS.get(figure, "")
 
 
 def ratio(by_program: Rounds, figure: str, of: str = OURS) -> str:
@@ -76,7 +79,7 @@ def table(results: dict[str, Rounds]) -> list[str]:
     """Return a row for each load that corum has figures for. One port shares the row of two."""
     found = medians(results)
     heads = ["load", "etcd", "corum", "ratio", "CPU", "p99", "peak memory"]
-    heads += ["`corum init --backup`", "its ratio, CPU"]
+    heads += ["home", "its ratio", "its CPU"]
     rows = [[*heads, "with one port: ratio, CPU", "last release: ratio, CPU"]]
     left_out = {scene.name for scene in MINUTES} | {name + ONE_PORT for name in found}
     for name, load in LOADS.items():
@@ -87,7 +90,7 @@ def table(results: dict[str, Rounds]) -> list[str]:
         cells = [shown(figures.get(load.main), load.main) for figures in (theirs, ours)]
         cells += [ratio(results[name], one) for one in (load.main, "cpu_us", "p99_us", "peak_mib")]
         cells.append(shown(by_program.get(HOME, {}).get(load.main), load.main))
-        cells.append(ratio_and_cpu(results[name], load.main, HOME))
+        cells += [ratio(results[name], one, HOME) for one in (load.main, "cpu_us")]
         cells.append(ratio_and_cpu(results.get(name + ONE_PORT, {}), load.main))
         cells.append(ratio_and_cpu(results[name], load.main, EARLIER))
         rows.append([load.title, *cells])
@@ -122,34 +125,15 @@ def remarks(results: dict[str, Rounds]) -> list[str]:
     return [f"\n{text}: {', '.join(names)}." for text, names in texts.items() if names]
 
 
-def plot(results: dict[str, Rounds]) -> str:
-    """Return a chart of the production loads' CPU ratios."""
-    values = {
-        scene.name: statistics.median(paired)
-        for scene in PRODUCTION
-        if (paired := ratios(results.get(scene.name, {}), "cpu_us", NEWEST))
-    }
-    return plots.ratios("CPU per operation, corum over Go etcd (less is better)", values)
-
-
 def write(page: Path, data: dict[str, Any]) -> None:
-    """Renew the section of the page that has the server's figures, and the plot."""
-    results = data["results"]
-    machine, versions = data["machine"], data["versions"]
-    (page.parent / "plots").mkdir(exist_ok=True)
-    (page.parent / "plots/ratios.svg").write_text(plot(results))
-    lines = [
-        *(
-            ["**A quick look only: one short round with small data; not the figures to judge by.**"]
-            if data.get("quick")
-            else []
-        ),
-        f"Measured on {machine['date']}: {machine['cpu']}, {machine['memory']} memory, "
-        f"Linux {machine['kernel']}, Python {machine['python']}, etcd {versions[NEWEST]}.",
-        "",
-        "![ratios](plots/ratios.svg)",
-        "",
-        *table(results),
-        *remarks(results),
-    ]
-    sections.write(page, "server", lines)
+    """Renew the server's figures on the page. Those of an earlier release are only printed."""
+    results = {
+        load: {program: runs for program, runs in by_program.items() if program != EARLIER}
+        for load, by_program in data["results"].items()
+    }
+    rounds = (
+        "One short round with small data" if data.get("quick") else "Medians"
+    )
+    where = "measured on {date}: {cpu}, {memory} memory, Python {python}".format(**data["machine"])
+    about = f"{rounds}, {where}, etcd {data['versions'][NEWEST]}."
+    sections.write(page, "server", [*table(results), "", about, *remarks(results)])
