@@ -163,7 +163,7 @@ bench-sizes: dev native .build/.go ## long jobs at 1 to 30 GB beside Go's etcd; 
 bench-client: dev native ## corum's Python clients beside etcd3 and aetcd; BENCH="--quick"
 	@$(BIN)/python benchmarks/clients.py $(BENCH)
 
-bench-script: dev native .build/.go ## SCRIPT=replicas, damage, latency or task_queues; BENCH="--help"
+bench-script: dev native .build/.go ## a script of benchmarks/: SCRIPT=latency BENCH="--help"
 	@$(BIN)/python benchmarks/$(or $(SCRIPT),replicas).py $(BENCH)
 
 profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn'"

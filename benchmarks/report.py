@@ -131,9 +131,7 @@ def write(page: Path, data: dict[str, Any]) -> None:
         load: {program: runs for program, runs in by_program.items() if program != EARLIER}
         for load, by_program in data["results"].items()
     }
-    rounds = (
-        "One short round with small data" if data.get("quick") else "Medians"
-    )
+    rounds = "One short round with small data" if data.get("quick") else "Medians"
     where = "measured on {date}: {cpu}, {memory} memory, Python {python}".format(**data["machine"])
     about = f"{rounds}, {where}, etcd {data['versions'][NEWEST]}."
     sections.write(page, "server", [*table(results), "", about, *remarks(results)])

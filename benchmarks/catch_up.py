@@ -1,0 +1,44 @@
+"""Measure how far the file of a follower passes the quota while it catches up from the log."""
+
+import os
+import statistics
+import time
+
+import corum
+from corum.client.requests import put
+from corum.common.values import MIB
+
+QUOTA_MIB = 16
+COMPACTIONS, TRANSACTIONS, KEYS, VALUE_BYTES = 25, 40, 10, 10_000
+"""The follower misses their product, 100 MB."""
+ROUNDS = 3
+
+
+def files_mib() -> list[float]:
+    """Return the sizes of the leader's file and the follower's. An alarm makes a put fail."""
+    with corum.LocalCluster(3, flags=[f"--quota-backend-bytes={QUOTA_MIB * MIB}"]) as cluster:
+        leader, follower = (cluster.members[n] for n in (cluster.leader(), cluster.followers()[0]))
+        cluster.pause(follower.name)
+        with corum.Client(leader.endpoint) as client:
+            for _ in range(COMPACTIONS):
+                for _ in range(TRANSACTIONS):
+                    puts = [put(str(key), os.urandom(VALUE_BYTES)) for key in range(KEYS)]
+                    revision = client.txn([], puts).header.revision
+                client.compact(revision, physical=True)
+            cluster.resume(follower.name)
+            cluster.wait_ready()
+            for _ in range(100):
+                client.put("probe", "")
+                time.sleep(0.05)
+        files = (member.data_dir / "member/snap/db" for member in (leader, follower))
+        return [file.stat().st_size / MIB for file in files]
+
+
+def main() -> None:
+    runs = [files_mib() for _ in range(ROUNDS)]
+    leader, follower = map(statistics.median, zip(*runs, strict=True))
+    print(f"MiB: quota {QUOTA_MIB}, the leader's file {leader:.0f}, the follower's {follower:.0f}")
+
+
+if __name__ == "__main__":
+    main()
