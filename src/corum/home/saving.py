@@ -23,7 +23,7 @@ from corum.common.values import value
 from corum.home import contents
 from corum.home.layout import Home
 from corum.home.manager import Manager
-from corum.home.roster import Place, Roster, Secrets, saving_key
+from corum.home.roster import Place, Roster, saving_key
 
 PROBE_EVERY_S: Final = 6 * 3_600
 """An agent that stands by only reads, so it would not notice that it may no longer write."""
@@ -35,20 +35,21 @@ PROBLEM_CHARS_MAX: Final = 500
 @value
 class Report:
     settings: str
-    """A hash of the store, its key and its credentials. A report on others is outdated."""
+    """A hash of the cluster id, the store and its secrets. A report on others is outdated."""
     problem: str = ""
     is_refused: bool = False
     """Whether the store cannot be used at all, so that waiting does not help."""
 
 
-def _digest(roster: Roster, secrets: Secrets) -> str:
-    settings = roster.store, secrets.backup_key, sorted(secrets.backup_variables.items())
+def _digest(manager: Manager, roster: Roster) -> str:
+    secrets, cluster = manager.secrets(roster), manager.client.range(b"\0").header.cluster_id
+    settings = cluster, roster.store, secrets.backup_key, sorted(secrets.backup_variables.items())
     return hashlib.sha256(msgspec.json.encode(settings)).hexdigest()[:16]
 
 
 def reports(manager: Manager, roster: Roster) -> dict[str, Report | None]:
     """Return each voter's report on the current store, by name. Raises Blocked, ClientError."""
-    settings, found = _digest(roster, manager.secrets(roster)), dict[str, Report | None]()
+    settings, found = _digest(manager, roster), dict[str, Report | None]()
     for machine in roster.machines:
         if machine.has_voted:
             stored, report = manager.get(saving_key(machine.user)), None
@@ -75,7 +76,7 @@ class Reporter:
         if not (roster.store and machine.has_voted):
             return
         manager.require_applied(roster, [machine.user])  # the probe reads the home's files
-        if (settings := _digest(roster, manager.secrets(roster))) != self._settings:
+        if (settings := _digest(manager, roster)) != self._settings:
             self._settings, self._probe_s, self._failing_since_s = settings, 0.0, math.inf
         report = self._examine(home, roster.store, machine.place)
         key, encoded = saving_key(machine.user), msgspec.json.encode(report)

@@ -203,7 +203,7 @@ def test_the_agent_gets_time_to_follow_a_recovery() -> None:
         one = answer(1, f"process_start_time_seconds {time.time() - age_s}\n")
         return replace(one, status=replace(one.status, header=Header(1, 1, 10**12, 2)))
 
-    assert "backup" not in with_backup(backup(77, 30, "2"), recovered(5))
+    assert "lacks the recovered" in with_backup(backup(77, 30, "2"), recovered(5))["backup"]
     assert "another cluster" in with_backup(backup(77, 900, "2"), recovered(600))["backup"]
 
 

@@ -12,7 +12,9 @@ import corum
 from corum.apps.backup.times import format_time
 from corum.home import contents, layout
 from corum.home.companions import agent_command
+from corum.home.manager import Manager
 from corum.home.recovering import Change, Given
+from corum.home.results import await_backup
 from corum.home.roster import MACHINE_USER
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
@@ -136,6 +138,27 @@ def test_a_sole_machine_moves_to_another_address(machines: Machines, lost: Path)
     machines.settle("m1")
     with machines.program(lost / "app", through="m1") as app:
         assert app.get("/app/key").value == b"value"
+    with machines.client("m1") as client:
+        wait_saved(Backups(str(store[1]), lost / "m1/backup.key").open(), client)
+
+
+def test_the_wait_for_the_backup_ends_when_the_recovered_cluster_is_saved(tmp_path: Path) -> None:
+    """The recovered data holds the old cluster's report, and the store's end is still recent."""
+    with Machines(tmp_path) as machines:
+        machines.found("m1", "--backup", tmp_path / "store")
+
+        def check_saved() -> None:
+            machines.settle("m1")
+            with machines.client("m1") as client:
+                await_backup(Manager(machines.home("m1"), client), is_new=False)
+                saved = Backups(str(tmp_path / "store"), tmp_path / "m1/backup.key").open().newest()
+                assert saved.timeline.cluster_id == f"{client.status().header.cluster_id:x}"
+
+        check_saved()
+        machines.kill("m1")
+        ok("recover", *machines.at("m1"), "--from=backup", "--yes")
+        machines.start("m1")
+        check_saved()
 
 
 def test_member_replace_names_the_commands_of_a_home(machines: Machines) -> None:

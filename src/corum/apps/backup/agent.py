@@ -119,8 +119,9 @@ class Agent:
         """Return the header to continue from, and the reason if it begins a timeline."""
         end = self._log.end()
         self.metrics.newest = last = self._log.at_or_before(end)
+        self.metrics.cluster_id = cluster_id = member.position().cluster_id
         if last and not self._is_own_store and not self._timelines.has_moved(last):
-            self._is_own_store = last.timeline.cluster_id == member.position().cluster_id
+            self._is_own_store = last.timeline.cluster_id == cluster_id
         reason = self._reason_for_new_timeline(last, end)
         if not self._is_probed:
             self._log.probe()
@@ -128,6 +129,7 @@ class Agent:
         if last is None or reason:
             first = self._timelines.begin(member, last, end + 1, reason)
             self.metrics.note(first)
+            self.metrics.cluster_id = first.timeline.cluster_id
             if last:
                 self.metrics.gaps.add()
                 timeline = first.timeline

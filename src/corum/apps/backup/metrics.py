@@ -19,6 +19,8 @@ class Metrics:
         self._started_s = time.time()
         self._grace_s = 2 * interval_s
         self.newest: Header | None = None
+        self.cluster_id = ""
+        """That of the agent's member, once it has answered."""
         self.replacement = ""
         """See `points.replacement`."""
         age = registry.gauge(
@@ -66,6 +68,8 @@ class Metrics:
             return "nothing is saved yet"
         if completeness.is_behind(newest, self._grace_s):
             return "; ".join([completeness.summary(newest), *completeness.omissions(newest)])
+        if newest.timeline.cluster_id != self.cluster_id:
+            return "this cluster is not saved yet" if self.cluster_id else "no member has answered"
         return self.replacement
 
     async def answer(self, request: Request) -> Response:

@@ -138,6 +138,8 @@ def backup(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         fact = f"cannot be used: {saved.error}"
     elif ids and newest.timeline.cluster_id not in ids:
         if _has_just_replaced(cluster, newest):
+            fact = f"{saved.store} still lacks the recovered cluster"
+            yield Finding("note", "backup", "", fact, "Check again in two minutes.", ())
             return
         fact = f"ends with another cluster, {newest.timeline.cluster_id}"
     elif cluster.serving and completeness.is_behind(newest):
