@@ -42,9 +42,9 @@ def behind(*, is_paused: bool = False, **options: int) -> tuple[ClusterScene, Ma
 
 
 def over_quota(*, is_paused: bool = False) -> tuple[ClusterScene, Machine]:
-    """A long read delays the follower's compactions for three seconds each."""
+    """The follower's compactions begin three seconds late."""
     scene, follower = behind(is_paused=is_paused)
-    follower.node.stores.kv.holds.add(1)
+    follower.node.maintenance.compactions.next_ns = follower.node.state.now_ns + 3_000 * NS_PER_MS
     scene.until(lambda: follower.node.space.used_bytes > QUOTA_BYTES, "the history fits")
     return scene, follower
 

@@ -89,6 +89,29 @@ def test_a_long_read_keeps_its_history_for_a_limited_time(urgency: str, waits_ms
     assert revisions(member) == 1
 
 
+@pytest.mark.parametrize("reader", ["watcher", "long read"])
+@pytest.mark.parametrize("is_full", [False, True])
+def test_compactions_do_not_pile_up_for_a_reader_near_the_quota(reader: str, is_full: bool) -> None:
+    member = with_history()
+    stores = member.node.stores
+    if reader == "watcher":
+        stores.watch.open(1_000, 0, 1 << 60)
+        stores.watch.create(1_000, b"new", b"")
+        stores.watch.blocked(1_000)
+    else:
+        stores.kv.holds.add(2)
+    for _ in range(4):
+        member.ask(KV + "Put", key=b"new")
+    if is_full:
+        member.node.space.quota_bytes = 1
+    member.ask(COMPACT, revision=24)
+    run_for(member, 500)
+    assert revisions(member) == 24
+    member.ask(COMPACT, revision=25)
+    run_for(member, 500)
+    assert revisions(member) == (2 if is_full else 24)
+
+
 def test_a_compaction_begins_when_the_long_read_ends() -> None:
     member = with_history()
     member.node.stores.kv.holds.add(2)

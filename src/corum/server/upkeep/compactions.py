@@ -175,6 +175,8 @@ class Compactions:
         store, revision = self._store, compaction.revision
         if store.retained >= revision:
             return False
+        if self._is_outrun(compaction) and self._space.is_nearly_full:
+            return False  # one stalled client would stop the writes of all
         if waited_ns < self._delay_ns:
             return store.holds.any_before(revision) or self._watch.needs_history(revision)
         is_urgent = self._is_awaited or self._space.is_nearly_full
