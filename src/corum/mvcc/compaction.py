@@ -126,6 +126,8 @@ class _DeadKeys:
         limit = max(1, min(rows_max, bytes_max // self._bytes_per_key))
         keys = list(islice(self._sorted, limit))
         self._left -= len(keys)
+        if not self._left:
+            self._sorted = iter(())  # it still holds all keys
         return Deletions(len(keys), len(keys) * self._bytes_per_key, dead_keys=keys)
 
     def _collect(self, dead: Reader, limit: int) -> None:

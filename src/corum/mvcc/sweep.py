@@ -106,6 +106,8 @@ class Sweep:
             return next(self._slices)
         finally:
             self._bucket = None
+            if self.done:  # the generator refers to `self`, and a member seldom collects cycles
+                self._slices = iter(())
 
     def _run(self) -> Iterator[tuple[Chunk, set[bytes]]]:
         at: bytes | None = b""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import sys
 from pathlib import Path
 from random import Random
 
@@ -145,3 +147,26 @@ def test_damage_suspends_a_compaction_and_its_caller_hears_of_it() -> None:
     member.backend.damage = None
     run_for(member, 5_000)
     assert revisions(member) == 1
+
+
+def test_a_compaction_frees_its_memory_without_the_garbage_collector() -> None:
+    """A member collects so seldom that hundreds of compactions would add up."""
+    member = Member()
+    for batch in range(20):
+        puts = [{"request_put": {"key": b"k%d/%d" % (batch, n)}} for n in range(100)]
+        member.ask(KV + "Txn", success=puts)
+    member.ask(KV + "DeleteRange", key=b"k", range_end=b"l")
+    revision = member.ask(KV + "Put", key=b"last").header.revision
+    run_for(member, 3_000)
+    gc.collect()
+    gc.disable()
+    try:
+        for at in (revision, member.ask(KV + "Put", key=b"last").header.revision):
+            member.ask(COMPACT, revision=at)
+            run_for(member, 3_000)
+        assert revisions(member) == 1
+        blocks = sys.getallocatedblocks()
+        gc.collect(0)  # a full collection would also empty Python's free lists
+        assert blocks - sys.getallocatedblocks() < 1_000
+    finally:
+        gc.enable()
