@@ -13,7 +13,7 @@ revision before its index rows.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 from corum.backend import Reader, schema
@@ -89,68 +89,63 @@ class Sweep:
         self._revision = revision
         self._end = end
         self._superseded_bytes_max = thresholds.superseded_bytes_max
-        self._slices = self._run()
-        self._bucket: BucketOf | None = None
-        self._rows_max = self._bytes_max = 0
+        self._begin(b"")
         self.done = False
         self.effort = 0
         """The cost of the last slice, in revisions."""
+
+    def _begin(self, start: bytes) -> None:
+        self._superseded = _Superseded(start, self._end, self._superseded_bytes_max)
+        self._rows_from = start
+        self._dead_from: bytes | None = b""
+        self._history_from: bytes | None = b""
 
     def read(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> tuple[Chunk, set[bytes]]:
         """Return the next rows, and the stored keys of the superseded ones among them.
 
         There are no rows while the sweep reads the index. After an error it cannot go on.
         """
-        self._bucket, self._rows_max, self._bytes_max = bucket, rows_max, bytes_max
-        try:
-            return next(self._slices)
-        finally:
-            self._bucket = None
-            if self.done:  # the generator refers to `self`, and a member seldom collects cycles
-                self._slices = iter(())
+        # Dead keys come first: one that is put again meanwhile moves to the history.
+        if self._dead_from is not None:
+            rest = self._dead_from = self._collect_last_puts(bucket, self._dead_from, rows_max)
+        elif self._history_from is not None:
+            rest = self._history_from = self._collect_replaced(bucket, self._history_from, rows_max)
+        else:
+            return self._rows(bucket(schema.KEY), rows_max, bytes_max)
+        self.effort = 0 if rest is None else rows_max
+        return _NO_ROWS, set()
 
-    def _run(self) -> Iterator[tuple[Chunk, set[bytes]]]:
-        at: bytes | None = b""
-        while at is not None:
-            superseded = _Superseded(at, self._end, self._superseded_bytes_max)
-            # Dead keys come first: one that is put again meanwhile moves to the history.
-            for collect in (self._last_puts, self._replaced):
-                rest: bytes | None = b""
-                while rest is not None:
-                    found, rest = collect(rest)
-                    superseded.add(found)
-                    self.effort = 0 if rest is None else self._rows_max
-                    yield _NO_ROWS, set()
-            while at is not None:
-                limits = self._rows_max, self._bytes_max
-                chunk = self._reader(schema.KEY).chunk(at, superseded.end, *limits)
-                revisions, at = chunk.keys(), chunk.rest
-                self.effort = len(revisions)
-                self.done = at is None and superseded.end == self._end
-                yield chunk, superseded.among(revisions)
-            at = None if self.done else superseded.end
+    def _rows(self, rows: Reader, rows_max: int, bytes_max: int) -> tuple[Chunk, set[bytes]]:
+        superseded = self._superseded
+        chunk = rows.chunk(self._rows_from, superseded.end, rows_max, bytes_max)
+        revisions = chunk.keys()
+        self.effort = len(revisions)
+        if chunk.rest is not None:
+            self._rows_from = chunk.rest
+        elif superseded.end == self._end:
+            self.done = True
+        else:
+            self._begin(superseded.end)
+        return chunk, superseded.among(revisions)
 
-    def _reader(self, name: str) -> Reader:
-        assert self._bucket is not None, "only `read` may resume a sweep"
-        return self._bucket(name)
-
-    def _last_puts(self, start: bytes) -> tuple[list[bytes], bytes | None]:
-        """Return the last puts of some deleted keys, and the place to continue at."""
-        end = stored_key(self._revision + 1, 0)
-        rows = self._reader(schema.DEAD).range(start, end, self._rows_max)
-        records = self._reader(schema.CURRENT).get_many([key_of(kv) for _, kv in rows])
+    def _collect_last_puts(self, bucket: BucketOf, start: bytes, rows_max: int) -> bytes | None:
+        """Collect the last puts of some deleted keys, and return the place to continue at."""
+        rows = bucket(schema.DEAD).range(start, stored_key(self._revision + 1, 0), rows_max)
+        records = bucket(schema.CURRENT).get_many([key_of(kv) for _, kv in rows])
         assert None not in records, "a dead key has no record"
         puts = [one[LAST_STORED] for one in records if one and one[LAST_STORED] != one[STORED]]
-        return puts, after(rows, self._rows_max)
+        self._superseded.add(puts)
+        return after(rows, rows_max)
 
-    def _replaced(self, start: bytes) -> tuple[list[bytes], bytes | None]:
-        """Return some superseded revisions of the history, and the place to continue at."""
-        bound, limit = MAIN.pack(self._revision), self._rows_max * HISTORY_DISCOUNT
-        rows = self._reader(schema.HISTORY).range(start, None, limit)
+    def _collect_replaced(self, bucket: BucketOf, start: bytes, rows_max: int) -> bytes | None:
+        """Collect some superseded revisions of the history, and return the place to continue at."""
+        bound, limit = MAIN.pack(self._revision), rows_max * HISTORY_DISCOUNT
+        rows = bucket(schema.HISTORY).range(start, None, limit)
         ended = [row for _, row in rows if row[ENDED] <= bound]
         stones = [row[ENDED_BY][STORED] for row in ended if row[ENDED_BY] and row[NEXT] <= bound]
         puts = [row[STORED] for row in ended if row[STORED] != row[ENDED_BY][STORED]]
-        return puts + stones, after(rows, limit)
+        self._superseded.add(puts + stones)
+        return after(rows, limit)
 
 
 def after(rows: list[Row], limit: int) -> bytes | None:

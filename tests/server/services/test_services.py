@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import hashlib
+import tracemalloc
 from typing import Any
 
 import pytest
@@ -192,6 +194,22 @@ def test_downloads_are_limited_and_end_when_their_client_leaves_or_stalls(member
         member.turn(DEFAULT.view_idle_ns // NS_PER_MS)
     assert [text for _, text in failures.values()] == [snapshot_stream.STALLED] * DOWNLOADS_MAX
     assert member.backend.open_views == 0
+
+
+def test_a_cancelled_download_frees_its_memory_without_the_collector(member: Member) -> None:
+    fill(member)
+    member.transport.unread.add(member.last + 1)
+    gc.disable()
+    tracemalloc.start()
+    try:
+        call = member.start(MAINTENANCE + "Snapshot")
+        member.turn(0, member.node.context.streams.of(call).gone)
+        held_bytes, _ = tracemalloc.get_traced_memory()
+        gc.collect()
+        assert held_bytes - tracemalloc.get_traced_memory()[0] < MIB // 8
+    finally:
+        tracemalloc.stop()
+        gc.enable()
 
 
 def test_hashes_name_their_revision_and_are_limited(member: Member) -> None:

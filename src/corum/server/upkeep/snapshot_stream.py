@@ -34,6 +34,17 @@ def _source(name: str, scan: Callable[[], Iterator[Chunk]]) -> Source:
     return Source(name.encode(), lambda: rows_in(scan()))
 
 
+def _messages(image: Image, version: bytes) -> Iterator[bytes]:
+    digest, remaining = hashlib.sha256(), image.size
+    for chunk in map(memoryview, image.chunks(_CHUNK_BYTES)):
+        digest.update(chunk)
+        for at in range(0, len(chunk), BLOB_BYTES):
+            blob = chunk[at : at + BLOB_BYTES]
+            remaining -= len(blob)
+            yield snapshot_response(remaining, blob, version)
+    yield snapshot_response(0, digest.digest(), version)
+
+
 class SnapshotStream(Stream):
     """One client's download."""
 
@@ -97,18 +108,8 @@ class SnapshotStream(Stream):
         if self._pieces is None:
             scans = self._held.etcd_buckets().items()
             image = yield from Image.planned([_source(name, scan) for name, scan in scans])
-            self._pieces = self._messages(image)
+            self._pieces = _messages(image, self._version)
         return list(islice(self._pieces, PIECES))
-
-    def _messages(self, image: Image) -> Iterator[bytes]:
-        digest, remaining = hashlib.sha256(), image.size
-        for chunk in map(memoryview, image.chunks(_CHUNK_BYTES)):
-            digest.update(chunk)
-            for at in range(0, len(chunk), BLOB_BYTES):
-                blob = chunk[at : at + BLOB_BYTES]
-                remaining -= len(blob)
-                yield snapshot_response(remaining, blob, self._version)
-        yield snapshot_response(0, digest.digest(), self._version)
 
     def _produced(self, result: list[bytes] | BaseException) -> None:
         self._job = None
