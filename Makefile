@@ -135,6 +135,12 @@ mutants: dev ## list small random faults in the core that no test notices; SEED=
 	@$(MAKE) --no-print-directory -C .build/releases/$* build
 	@touch $@
 
+.build/releases/%/.venv/.optimised: .build/releases/%/.venv/.built
+	@$(MAKE) --no-print-directory -C .build/releases/$* native
+	@touch $@
+
+# steady_state compares files with 0.4.0's. A slower build would get fewer keys, and a smaller file.
+chaos: $(if $(COMPARE),$(patsubst %,.build/releases/%/.venv/.optimised,$(filter de1b92e,$(RELEASES))))
 chaos: dev native .build/.go $(BUILT_RELEASES) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5 COMPARE=all
 	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
 	  $(if $(COMPARE),--compare$(if $(filter-out all,$(COMPARE)),=$(COMPARE))) \
