@@ -140,7 +140,8 @@ mutants: dev ## list small random faults in the core that no test notices; SEED=
 	@touch $@
 
 # steady_state compares files with 0.4.0's. A slower build would get fewer keys, and a smaller file.
-chaos: $(if $(COMPARE),$(patsubst %,.build/releases/%/.venv/.optimised,$(filter de1b92e,$(RELEASES))))
+YARDSTICK = $(patsubst %,.build/releases/%/.venv/.optimised,$(filter de1b92e,$(RELEASES)))
+chaos: $(if $(filter all,$(COMPARE))$(findstring steady_state,$(COMPARE)),$(YARDSTICK))
 chaos: dev native .build/.go $(BUILT_RELEASES) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5 COMPARE=all
 	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
 	  $(if $(COMPARE),--compare$(if $(filter-out all,$(COMPARE)),=$(COMPARE))) \

@@ -41,6 +41,7 @@ class Upkeep:
             ended = min(one.log().count("finished scheduled compaction") for one in self._members)
             self.measures[UNFINISHED] = 100 * (count - 1 - ended) // max(count, 1)  # one may run
         else:
+            print(f"  {count} keys", flush=True)
             self.measures[WRITTEN] = max(map(_written_bytes, self._members)) // count
             self.measures[FILE] = self._peak_bytes >> 20
             self.measures[GROWTH] = 100 * self._peak_bytes // self._half_time_bytes - 100
