@@ -75,7 +75,8 @@ def test_the_quota_holds_again_after_the_compactions() -> None:
 
 def test_a_leader_keeps_its_quota_during_its_own_compaction() -> None:
     scene = ClusterScene(segment_bytes=8 * MIB, quota_bytes=QUOTA_BYTES)
-    scene.leader.node.stores.kv.holds.add(1)
+    node = scene.leader.node
+    node.maintenance.compactions.next_ns = node.state.now_ns + 3_000 * NS_PER_MS
     write_and_compact(scene, 2)
     assert not scene.ask(
         scene.leader, "KV/Put", rpc.PutRequest(key=b"k", value=bytes(MIB))

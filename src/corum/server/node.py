@@ -128,7 +128,7 @@ class Node:
     def _may_pass_quota(self) -> bool:
         """Whether an alarm of this member could stop a cluster that has enough space."""
         compactions = self.maintenance.compactions
-        return self.context.is_replica() or self.state.is_catching_up or compactions.trails_leader
+        return self.context.is_replica() or self.state.is_catching_up or compactions.is_late
 
     def _make_disk_parts(self) -> None:
         """Create the parts that write the log and the backend."""

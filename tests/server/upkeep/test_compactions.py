@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from corum import errors
 from corum.backend import BackendCorrupt, schema
 from corum.common.values import NS_PER_S
 from corum.server.policies import KV, MAINTENANCE
@@ -84,7 +85,7 @@ def test_a_long_read_keeps_its_history_for_a_limited_time(urgency: str, waits_ms
     if urgency == "hash":
         begin(member, MAINTENANCE + "HashKV", revision=21)
     if urgency == "space":
-        member.node.space.quota_bytes = 1
+        member.node.space.quota_bytes = member.node.space.used_bytes * 6 // 5
     run_for(member, waits_ms - 500)
     assert revisions(member) == 20
     run_for(member, 1_000)
@@ -92,26 +93,30 @@ def test_a_long_read_keeps_its_history_for_a_limited_time(urgency: str, waits_ms
 
 
 @pytest.mark.parametrize("reader", ["watcher", "long read"])
-@pytest.mark.parametrize("is_full", [False, True])
-def test_compactions_do_not_pile_up_for_a_reader_near_the_quota(reader: str, is_full: bool) -> None:
-    member = with_history()
+def test_a_stalled_reader_keeps_its_history_up_to_the_quota_and_stops_no_write(reader: str) -> None:
+    member = Member(quota_bytes=2_050_000)
     stores = member.node.stores
+
+    def put(count: int) -> list[str]:
+        """Return the errors."""
+        answers = []
+        for _ in range(count):
+            answers.append(member.ask(KV + "Put", key=b"k", value=bytes(100_000)))
+            run_for(member, 200)
+        return [answer for answer in answers if isinstance(answer, str)]
+
     if reader == "watcher":
         stores.watch.open(1_000, 0, 1 << 60)
-        stores.watch.create(1_000, b"new", b"")
+        stores.watch.create(1_000, b"k", b"")
         stores.watch.blocked(1_000)
     else:
         stores.kv.holds.add(2)
-    for _ in range(4):
-        member.ask(KV + "Put", key=b"new")
-    if is_full:
-        member.node.space.quota_bytes = 1
-    member.ask(COMPACT, revision=24)
-    run_for(member, 500)
-    assert revisions(member) == 24
-    member.ask(COMPACT, revision=25)
-    run_for(member, 500)
-    assert revisions(member) == (2 if is_full else 24)
+    assert not put(18)
+    for revision in (18, 19):
+        member.ask(COMPACT, revision=revision)
+    assert (put(2), revisions(member)) == ([], 20)
+    assert (put(3), revisions(member)) == ([], 6)
+    assert errors.NO_SPACE.text in put(20)
 
 
 def test_a_compaction_begins_when_the_long_read_ends() -> None:

@@ -89,8 +89,8 @@ class Compactions:
         """The size of that slice."""
         self._seen: Compaction | None = None
         self._began_ns = 0
-        self._received = stores.kv.compacted
-        """The newest compaction that this member has got from a leader or from its own log."""
+        self._late = stores.kv.compacted
+        """The newest compaction that came from a leader or the log, or has waited for a reader."""
         self.finished = -1 if stores.kv.compaction else stores.kv.compacted
         """The newest compaction whose pages are free."""
         self._leads = False
@@ -102,7 +102,7 @@ class Compactions:
 
     def _step(self, now_ns: int) -> None:
         if not self._leads:
-            self._received = self._store.compacted
+            self._late = self._store.compacted
         self._leads = self._state.is_leader and not self._state.is_catching_up
         compaction = self._store.compaction
         if compaction is None:
@@ -115,13 +115,13 @@ class Compactions:
             self._commits.check_size()
 
     @property
-    def trails_leader(self) -> bool:
-        """Whether this member is freeing space that its leader may have freed long ago.
+    def is_late(self) -> bool:
+        """Whether this member is freeing space that could have been free long ago.
 
         A follower's compactions all count: entries that waited in a socket do not show their age.
         """
         backend = self._backend
-        return self.finished < self._received and backend.damage is None and not backend.is_pinned
+        return self.finished < self._late and backend.damage is None and not backend.is_pinned
 
     def tick(self, now_ns: int) -> None:
         """Start a compaction, if the policy asks for one and this member leads."""
@@ -156,10 +156,12 @@ class Compactions:
         return compaction.revision < self._store.compacted
 
     def _must_wait(self, compaction: Compaction, now_ns: int) -> bool:
+        if self._waits_for_history_readers(compaction, now_ns - self._began_ns):
+            self._late = self._store.compacted
+            return True
         batches = BACKLOG_BATCHES if self._is_outrun(compaction) else 1
         return (
-            self._waits_for_history_readers(compaction, now_ns - self._began_ns)
-            or self._backend.pending_operations > batches * self._operations_max
+            self._backend.pending_operations > batches * self._operations_max
             or self._waits_for_snapshot()
         )
 
@@ -173,10 +175,8 @@ class Compactions:
         Watchers read their events from the store, whereas etcd queues them in memory.
         """
         store, revision = self._store, compaction.revision
-        if store.retained >= revision:
+        if store.retained >= revision or self._space.free_bytes() <= 0:
             return False
-        if self._is_outrun(compaction) and self._space.is_nearly_full:
-            return False  # one stalled client would stop the writes of all
         if waited_ns < self._delay_ns:
             return store.holds.any_before(revision) or self._watch.needs_history(revision)
         is_urgent = self._is_awaited or self._space.is_nearly_full
