@@ -5,13 +5,16 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from datetime import UTC, datetime
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.peer.links import Peer
 from corum.peer.prober import LOG_AFTER_FAILURE_NS, LOG_NS, PROBE_NS, Prober, unix_ns
+from corum.server.core.peering import PeerDurations
+from corum.server.core.ports import Clock
+from support.stand_ins import stand_in
 
 NOW_UNIX_NS = 1_700_000_000_123_456_000
 MEMBER = 0xABC
@@ -22,12 +25,12 @@ class Peers:
 
     def __init__(self) -> None:
         self.now_ns = 0
-        self.peers = [SimpleNamespace(id=MEMBER)]
+        self.peers = [stand_in(Peer, id=MEMBER)]
         self.lines: list[tuple[str, str, dict[str, Any]]] = []
         self.trips: list[tuple[int, int]] = []
         self.asked: list[Callable[[int, bytes], None]] = []
-        clock = SimpleNamespace(unix_time_ns=lambda: NOW_UNIX_NS + self.now_ns)
-        durations = SimpleNamespace(round_trip=lambda *trip: self.trips.append(trip))
+        clock = stand_in(Clock, unix_time_ns=lambda: NOW_UNIX_NS + self.now_ns)
+        durations = stand_in(PeerDurations, round_trip=lambda *trip: self.trips.append(trip))
         self.prober = Prober(self, clock, durations)  # type: ignore[arg-type]
 
     def post(self, member: int, path: str, *rest: Any, verb: str) -> None:

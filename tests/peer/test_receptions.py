@@ -15,11 +15,14 @@ from corum.common.steps import Steps
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb.codec.raft import encode_message
 from corum.peer.codec import frame
+from corum.peer.local import SnapshotSink
 from corum.peer.receptions import IDLE_NS, RECEIVED_MAX, Incoming
 from corum.peer.rules import Identity
+from corum.peer.stream import Wire
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.core.peering import LinkStatistics, PeerDurations, SnapshotTimes
 from corum.telemetry.metrics import Metrics
+from support.stand_ins import stand_in
 
 ME, SENDER, OTHER, CLUSTER = 1, 2, 3, 0xC1
 SNAPSHOT = Snapshot(7, 1, ConfState((ME, SENDER, OTHER)), b"")
@@ -31,11 +34,11 @@ class Peers:
     def __init__(self) -> None:
         self.now_ns = 0
         self.identity = Identity(ME, CLUSTER, "3.7.3")
-        self.wire = SimpleNamespace(consume=lambda call, size: None)
+        self.wire = stand_in(Wire)
         self.work: deque[tuple[Callable[[], Any], Callable[[Any], None]]] = deque()
         self.offered: list[Callable[[Any], None]] = []
         self.metrics = Metrics()
-        sink = SimpleNamespace(offer=lambda message, done: self.offered.append(done))
+        sink = stand_in(SnapshotSink, offer=lambda message, done: self.offered.append(done))
         self.durations = PeerDurations(self.metrics.network, self.metrics.disk)
         self.noted: list[dict[str, Any]] = []
         self.unreadable: list[str] = []

@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 from collections import deque
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from corum import v2store
+from corum.backend.backend import Backend, View, ViewCopy
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.common.values import NS_PER_MS
 from corum.pb.codec.raft import encode_message
 from corum.peer.codec import frame
+from corum.peer.links import Channel, Peer
 from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
 from corum.peer.snapshots import RETRY_MAX_NS, RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
+from corum.peer.stream import Wire
 from corum.peer.transfer import ASK_NS, FEED_NS
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.core.peering import LinkStatistics, PeerDurations
 from corum.telemetry.metrics import Metrics
+from support.stand_ins import stand_in
 
 ME, MEMBER, CALL = 1, 2, 9
 
@@ -36,12 +38,13 @@ class Peers:
         self.calls: dict[int, Any] = {}
         self.identity = Identity(ME, 3, "3.7.3")
         self.peer_urls = ["http://127.0.0.1:2380"]
-        self.wire = SimpleNamespace(
-            http_send=self.send, http_finish=self.finish, http_abort=lambda call: None
+        self.wire = stand_in(
+            Wire, http_send=self.send, http_finish=self.finish, http_abort=lambda call: None
         )
-        self.peer = SimpleNamespace(
+        self.peer = stand_in(
+            Peer,
             id=MEMBER,
-            channel=SimpleNamespace(http_request=lambda *about: CALL),
+            channel=stand_in(Channel, http_request=lambda *about: CALL),
             statistics=LinkStatistics(),
             is_corum=False,
             failed=lambda channel: None,
@@ -135,7 +138,8 @@ def test_the_formats_alternate_while_transfers_fail() -> None:
     """A disk with space for a copy may have none for a bbolt file and its conversion."""
     peers, copies = Peers(), []
     peers.identity, peers.peer.copies_as = Identity(ME, 3, "3.7.3", "lmdb"), "lmdb"
-    peers.backend = Mock()
+    view = stand_in(View, open_copy=lambda: stand_in(ViewCopy))
+    peers.backend = stand_in(Backend, view=lambda: view)
     for _ in range(4):
         peers.outgoing.start(peers.peer, Message(MessageType.SNAP))  # type: ignore[arg-type]
         copies.append(peers.calls[CALL].file is not None)

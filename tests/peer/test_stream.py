@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 from corum.common.values import MIB, NS_PER_MS
 from corum.peer.codec import AppReader, AppWriter
-from corum.peer.stream import APP, InStream, OutStream, PeerTimeouts
+from corum.peer.stream import APP, InStream, OutStream, PeerTimeouts, Wire
 from corum.raft import Entry, EntryType, Message, MessageType
+from support.stand_ins import stand_in
 
 
 class Other:
@@ -89,7 +89,7 @@ def test_a_backlog_is_encoded_only_as_fast_as_the_follower_reads() -> None:
         unread.extend(chunk)
         return len(unread) > MIB
 
-    wire: Any = SimpleNamespace(http_send=http_send)
+    wire = stand_in(Wire, http_send=http_send)
     stream, reader, data = OutStream(wire, AppWriter), AppReader(2, 1), bytes(MIB)
     stream.attach(7, 1)
     entries = [Entry(1, index, EntryType.NORMAL, data) for index in range(1, 21)]
