@@ -255,8 +255,8 @@ def _warnings(survey: Survey) -> Iterator[str]:
         )
     if voters := _quorum_out_of_reach(survey):
         yield (
-            f"The old cluster has a quorum in {_names(voters)}. If that runs where it cannot reach "
-            "this machine, it takes writes, which the new cluster will not have."
+            f"If the old cluster still runs on {_names(voters)} and cannot reach this machine, "
+            "it takes writes that the new cluster will not have."
         )
     noted = (one.successor for one in survey.machines if one.successor)
     makers = {name_of(one.members[0]) for one in noted if one.members}

@@ -112,7 +112,7 @@ def test_a_running_survivor_that_is_newer_than_the_backup_becomes_the_cluster(
     assert ["m1", "(here)", "running", f"{old_id:x}", str(newest)] in [row[:5] for row in rows]
     assert ["backup", "saved", f"{old_id:x}", str(saved)] in [row[:4] for row in rows]
     assert "with the data of m1" in said
-    assert "has a quorum in m2 and m3" in said
+    assert "still runs on m2 and m3" in said
     assert read(cluster, m1) == "newest"  # nobody has started it again
     assert cluster_id(cluster, m1) != old_id
     assert set_aside(m1)
