@@ -7,6 +7,7 @@ change of permissions may refuse a request in flight.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import product
 from typing import Any, Final
 
 from corum import errors
@@ -126,10 +127,10 @@ class AuthWorkload:
             yield client.sleep(self.world.delay(30 * NS_PER_MS))
 
     def _use_tokens_at_once(self) -> None:
-        """Use each user's token at once, before all members have applied the change."""
-        for user, token in self._tokens.items():
+        """Try each user's token on each key, before all members have applied the change."""
+        for (user, token), key in product(self._tokens.items(), KEYS):
             client = self._client(f"{user}3")
-            put = rpc.PutRequest(key=self.world.rng.choice(KEYS).encode(), value=self.new_value())
+            put = rpc.PutRequest(key=key.encode(), value=self.new_value())
             spawn(self._try(client, user, put, token))
 
     def _try(self, client: Client, user: str, request: Any, token: Operation) -> Process:
