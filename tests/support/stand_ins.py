@@ -50,7 +50,7 @@ class _StandIn:
     def __getattr__(self, name: str) -> Any:
         owner = self._owner(name)
         found = getattr(owner, name, None)
-        if inspect.isfunction(found):
+        if inspect.isroutine(found):
             vars(self)[name] = _Method([], return_value=None, signature=inspect.signature(found))
             return vars(self)[name]
         if isinstance(found, property) and not getattr(owner, "_is_protocol", False):
@@ -58,7 +58,7 @@ class _StandIn:
         raise AttributeError(f"the test must give {owner.__name__}.{name} a value")
 
     def __setattr__(self, name: str, fact: Any) -> None:
-        if inspect.isfunction(getattr(self._owner(name), name, None)):
+        if inspect.isroutine(getattr(self._owner(name), name, None)):
             getattr(self, name).side_effect = fact
         else:
             vars(self)[name] = fact
