@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import tracemalloc
 from collections import deque
 from typing import Any
 
@@ -10,7 +12,7 @@ import pytest
 from corum import v2store
 from corum.backend.backend import Backend, View, ViewCopy
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
-from corum.common.values import NS_PER_MS
+from corum.common.values import MIB, NS_PER_MS
 from corum.pb.codec.raft import encode_message
 from corum.peer.codec import frame
 from corum.peer.links import Channel, Peer
@@ -180,3 +182,23 @@ def test_an_aborted_transfer_closes_its_view_once_no_worker_reads_it(is_blocked:
     for run, done in list(peers.work):
         done(run())
     assert (peers.outcomes, peers.backend.open_views) == ([False], 0)
+
+
+def test_an_aborted_transfer_frees_its_memory_without_the_collector() -> None:
+    peers = Peers()
+    peers.backend.put("key", b"large", bytes(3 * MIB))
+    peers.wire.http_send = lambda call, data: True
+    gc.disable()
+    tracemalloc.start()
+    try:
+        peers.outgoing.start(peers.peer, Message(MessageType.SNAP))  # type: ignore[arg-type]
+        run, done = peers.work.popleft()
+        done(run())
+        del run, done
+        peers.calls.pop(CALL).end(1, "reset", 0)
+        held_bytes, _ = tracemalloc.get_traced_memory()
+        gc.collect()
+        assert held_bytes - tracemalloc.get_traced_memory()[0] < MIB // 8
+    finally:
+        tracemalloc.stop()
+        gc.enable()

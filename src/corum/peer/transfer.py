@@ -139,6 +139,7 @@ class Transfer:
         if new in _WORKING:
             self._jobs.start_slice(RECOVERY, self._produce, self._produced)
         elif old in _READING and new not in _READING:
+            self._pieces = iter(())  # it refers to `self`, and a member seldom collects cycles
             if self.file is not None:
                 self.file.close()
             self._view.close()
