@@ -8,10 +8,7 @@ from typing import Any
 import pytest
 
 from corum import errors
-from corum.backend import BackendCorrupt
-from corum.backend.backend import View
-from corum.backend.chunks import Listed
-from corum.mvcc.held_view import HeldView
+from corum.backend import BackendCorrupt, schema
 from corum.mvcc.store import Store
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.maintenance import Downloads, Hashing
@@ -27,32 +24,33 @@ class Downloading(Stage):
 
     def __init__(self) -> None:
         super().__init__()
-        rows = [(b"k", bytes(2 * PIECES * BLOB_BYTES))]
-        chunk = Listed(rows, len(rows), 1 << 30)
-        self.held = stand_in(HeldView, view=stand_in(View))
-        self.held.etcd_buckets.return_value = {"key": lambda: iter([chunk])}
+        store = Store(self.backend)
+        self.backend.put(schema.LEASE, b"k", bytes(2 * PIECES * BLOB_BYTES))
         self.set(now_ns=SECOND)
-        Downloads(self, stand_in(Store, hold_all=lambda: self.held)).send_to_client(7, "3.7.0")
+        Downloads(self, store).send_to_client(7, "3.7.0")
         self.stream = self.streams.of(7)
 
     def has_ended(self) -> bool:
         self.stream.writable()
-        return (self.jobs.run(), self.held.close.call_count, self.streams.owners) == (0, 1, {})
+        return (self.jobs.run(), self.backend.open_views, self.streams.owners) == (0, 0, {})
 
-    def pause(self) -> Any:
-        """Send one batch to a client that then stops reading. Return the view's callback."""
+    def pause(self) -> None:
+        """Send one batch to a client that then stops reading."""
         self.stream.blocked()
         self.jobs.run()
-        assert (len(self.out.messages), self.held.renew.called) == (PIECES, True)
-        return self.held.view.renew.call_args.args[0]
+        assert len(self.out.messages) == PIECES
+
+    def expire_views(self) -> None:
+        for now_ns in (0, 3_600 * SECOND):
+            self.backend.expire_views(now_ns, is_nearly_full=False)
 
 
 def test_one_job_runs_at_a_time_and_the_whole_download_is_timed() -> None:
     stage = Downloading()
-    expired = stage.pause()
+    stage.pause()
     for _ in range(2):
         stage.stream.writable()
-    expired()  # the client has read again in time
+    stage.expire_views()  # the client has read again in time
     stage.set(now_ns=3 * SECOND)
     assert (stage.jobs.run(), stage.failures(), stage.has_ended()) == (2, [(7, "")], True)
     assert stage.metrics.disk.backend_snapshot_duration_seconds.sum == pytest.approx(2)
@@ -61,19 +59,19 @@ def test_one_job_runs_at_a_time_and_the_whole_download_is_timed() -> None:
 @pytest.mark.parametrize("end", ["gone", "stalled"])
 def test_a_paused_download_ends_at_once(end: str) -> None:
     stage = Downloading()
-    expired = stage.pause()
-    stage.stream.gone() if end == "gone" else expired()
-    expired()
+    stage.pause()
+    if end == "gone":
+        stage.stream.gone()
+    stage.expire_views()
     assert (stage.failures(), stage.has_ended()) == ([(7, STALLED)] * (end == "stalled"), True)
 
 
-def test_a_client_that_leaves_during_a_job_cancels_it_and_the_view_outlasts_it() -> None:
+def test_a_client_that_leaves_during_a_job_gets_nothing_and_the_view_outlasts_the_job() -> None:
     stage = Downloading()
     stage.stream.gone()
-    assert not stage.held.close.called
+    assert stage.backend.open_views == 1
     stage.jobs.run()
-    assert (stage.held.etcd_buckets.called, stage.out.messages, stage.failures()) == (False, [], [])
-    assert stage.has_ended()
+    assert (stage.out.messages, stage.failures(), stage.has_ended()) == ([], [], True)
 
 
 @pytest.mark.parametrize(
@@ -82,8 +80,9 @@ def test_a_client_that_leaves_during_a_job_cancels_it_and_the_view_outlasts_it()
 )
 def test_a_failed_download_never_tells_its_client_to_repeat_it(error: Exception, code: int) -> None:
     stage = Downloading()
-    stage.out.damage_code, stage.held.etcd_buckets.side_effect = errors.UNAVAILABLE, error
-    stage.jobs.run()
+    stage.out.damage_code = errors.UNAVAILABLE
+    _, finish_job = stage.jobs.queue.popleft()
+    finish_job(error)
     assert ([found for _, found, _ in stage.out.failures], stage.has_ended()) == ([code], True)
 
 
