@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -349,21 +350,27 @@ def test_a_home_keeps_a_backup_and_its_companions_end_with_the_member(tmp_path: 
 
 @pytest.mark.long
 def test_a_stolen_voters_disk_opens_nothing_after_the_manuals_steps(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[2] / "docs/operating/security.md").read_text()
+    section = page.partition("### A disk is stolen")[2].partition("\n#")[0]
+    removal, *renewals, access = re.findall(r"`corum (.*?)`", section)
     with Machines(tmp_path) as machines:
         machines.found("m1", "--backup", tmp_path / "store")
         machines.add("m2")
         machines.add("m3")
         machines.settle("m1", "m2", "m3")
-        add = ("access", "add", "app", "--output", tmp_path / "app", *machines.at("m2"))
+        add = (
+            *access.replace("NAME", "app").split(),
+            f"--output={tmp_path}/app",
+            *machines.at("m2"),
+        )
         ok(*add, "--prefix", "/app/")
         machines.kill("m1")
         stolen = machines.home("m1")
-        ok("member", "remove", "m1", *machines.at("m2"))
+        ok(*removal.replace("NAME", "m1").split(), *machines.at("m2"))
         login = map(stolen.file, ("tls/clients-ca.crt", "tls/login.crt", "tls/login.key"))
         until(lambda files=(*login,): not is_accepted(machines.url("m2"), *files), every_s=0.2)
-        ok("backup", "use", tmp_path / "other", *machines.at("m2"))
-        ok("authority", "rotate", "members", *machines.at("m2"))
-        ok("authority", "rotate", "clients", "--force", *machines.at("m2"))
+        for step in renewals:
+            ok(*step.replace("NEW-STORE", f"{tmp_path}/other").split(), *machines.at("m2"))
         assert "no valid certificate" in ok("access", "list", *machines.at("m2"))
         ok(*add)
         with machines.program(tmp_path / "app") as app:

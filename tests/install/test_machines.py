@@ -19,6 +19,7 @@ from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
 ALL = (1, 2, 3)
+UPGRADE = Path(__file__).parents[2] / "docs/operating/upgrade.md"
 INIT = "corum init --address 10.0.0.1"
 AS_APP = "set -a; . /shared/site/app/env; ETCDCTL_ENDPOINTS=https://10.0.0.{}:2379 etcdctl"
 NEW_DISK = (
@@ -72,6 +73,14 @@ def wait_for_doctors_approval(machines: Machines) -> None:
     until(approves, timeout_s=3 * WAIT_S, every_s=2, tolerating=(AssertionError,))
 
 
+def upgrade_as_the_manual_says(machines: Machines, machine: int) -> None:
+    before, install, after = re.findall(r"^m1\$ (.*)", UPGRADE.read_text(), re.MULTILINE)
+    machines.run(machine, f"cp /shared/new.deb corum_{CORUM_VERSION}_amd64.deb")
+    machines.run(machine, f"{before} || test $? = 3; {install}")
+    report = machines.run(machine, f"{after} || test $? = 3")
+    assert re.search(rf"^\W*m{machine}\b.* {re.escape(CORUM_VERSION)}", report, re.MULTILINE)
+
+
 def check_that_etcd_means_the_member(machines: Machines, machine: int) -> None:
     before = pid(machines, machine)
     machines.run(machine, "systemctl restart etcd; systemctl is-active etcd")
@@ -110,7 +119,7 @@ def test_three_machines_live_through_an_upgrade_a_reboot_a_new_disk_and_a_recove
     if first != "new":
         for machine in ALL:
             before = pid(machines, machine)
-            machines.install(machine)
+            upgrade_as_the_manual_says(machines, machine)
             assert pid(machines, machine) not in (0, before)
             assert CORUM_VERSION in machines.run(machine, "corum --version")
             survived(f"the upgrade of m{machine}")
