@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from corum import errors
-from corum.backend import BackendCorrupt, schema
+from corum.backend import BackendCorrupt, Reader, View, schema
+from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.store import Store
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.maintenance import Downloads, Hashing
@@ -19,11 +20,31 @@ from support.stand_ins import stand_in
 pytestmark = pytest.mark.interpreted
 
 
+class FailingBackend(MemoryBackend):
+    """Its views raise `read_error` once that is set."""
+
+    read_error: Exception | None = None
+    views_opened = failed_reads = 0
+
+    def view(self) -> View:
+        real = super().view()
+        self.views_opened += 1
+
+        def bucket(name: str) -> Reader:
+            if self.read_error:
+                self.failed_reads += 1
+                raise self.read_error
+            return real.bucket(name)
+
+        return stand_in(View, bucket=bucket, renew=real.renew, close=real.close)
+
+
 class Downloading(Stage):
     """A download of a little more than two batches has begun at second 1, as call 7."""
 
     def __init__(self) -> None:
         super().__init__()
+        self.backend = FailingBackend()
         store = Store(self.backend)
         self.backend.put(schema.LEASE, b"k", bytes(2 * PIECES * BLOB_BYTES))
         self.set(now_ns=SECOND)
@@ -66,12 +87,24 @@ def test_a_paused_download_ends_at_once(end: str) -> None:
     assert (stage.failures(), stage.has_ended()) == ([(7, STALLED)] * (end == "stalled"), True)
 
 
-def test_a_client_that_leaves_during_a_job_gets_nothing_and_the_view_outlasts_the_job() -> None:
+def test_a_long_download_moves_to_a_new_view_so_that_pages_can_be_reused() -> None:
     stage = Downloading()
+    stage.pause()
+    stage.set(now_ns=60 * SECOND)
+    stage.stream.writable()
+    stage.stream.blocked()
+    stage.jobs.run()
+    assert (stage.backend.views_opened, stage.backend.open_views) == (2, 1)
+
+
+def test_a_client_that_leaves_during_a_job_cancels_it_and_the_view_outlasts_it() -> None:
+    stage = Downloading()
+    stage.backend.read_error = OSError("I/O")
     stage.stream.gone()
     assert stage.backend.open_views == 1
     stage.jobs.run()
-    assert (stage.out.messages, stage.failures(), stage.has_ended()) == ([], [], True)
+    assert (stage.backend.failed_reads, stage.out.messages, stage.failures()) == (0, [], [])
+    assert stage.has_ended()
 
 
 @pytest.mark.parametrize(
@@ -80,9 +113,8 @@ def test_a_client_that_leaves_during_a_job_gets_nothing_and_the_view_outlasts_th
 )
 def test_a_failed_download_never_tells_its_client_to_repeat_it(error: Exception, code: int) -> None:
     stage = Downloading()
-    stage.out.damage_code = errors.UNAVAILABLE
-    _, finish_job = stage.jobs.queue.popleft()
-    finish_job(error)
+    stage.out.damage_code, stage.backend.read_error = errors.UNAVAILABLE, error
+    stage.jobs.run()
     assert ([found for _, found, _ in stage.out.failures], stage.has_ended()) == ([code], True)
 
 
