@@ -11,21 +11,22 @@ from pathlib import Path
 import pytest
 
 from corum.client.errors import ClientError
-from support.homes import Machines, run
+from support.homes import Machines, ok, run
 from support.scripts import printed
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
 from .test_operating import FOLDER, TIMEOUT_S
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(TIMEOUT_S)]
 ALL = ("m1", "m2", "m3")
-FAILS_COMPILED, FAILS_ALWAYS = 665, 666
+FAILS_COMPILED, FAILS_ALWAYS, FAILS_BUT_ON_M1 = 665, 666, 667
 BUGS = f"""
 import os
 from corum.server.writes.apply import Applier
 
 grant = Applier.lease_grant
 failing = [{FAILS_ALWAYS}] + [{FAILS_COMPILED}] * ("CORUM_INTERPRETED" not in os.environ)
+failing += [{FAILS_BUT_ON_M1}] * (os.environ.get("ETCD_NAME") != "m1")
 
 def broken(applier, request):
     if request.ID in failing:
@@ -38,7 +39,7 @@ Applier.lease_grant = broken
 
 @pytest.fixture
 def machines(tmp_path: Path) -> Iterator[Machines]:
-    """Three voters, which exit when they grant one of two leases."""
+    """Three voters, which exit when they grant certain leases."""
     (tmp_path / "sitecustomize.py").write_text(BUGS)
     with Machines(tmp_path, {"PYTHONPATH": str(tmp_path)}) as made:
         made.found("m1")
@@ -52,19 +53,27 @@ def quoted(page: str, start: str) -> list[str]:
     return re.findall(rf"`({start}[^`]*)`", (FOLDER / page).read_text())
 
 
+def stop(machines: Machines, name: str) -> None:
+    machines.processes[name].terminate()
+    machines.processes[name].wait(WAIT_S)
+    machines.kill(name)
+
+
 def restart(machines: Machines, *names: str, add: str = "", remove: str = "") -> None:
     for name in names:
         file = Path(machines.home(name).file("etcd.env"))
         file.write_text(f"{file.read_text().replace(remove, '')}{add}\n")
-        machines.kill(name)
+        stop(machines, name)
         machines.start(name)
 
 
 def meet_bug(machines: Machines, lease: int) -> str:
-    """Return the entry's name, once a majority has failed on it. The rest may never get so far."""
+    """Return the line that skips the entry, once a majority has failed on it."""
     seen = {name: len(machines.log(name)) for name in ALL}
-    with machines.client("m1") as client, contextlib.suppress(ClientError):
-        client.lease(3_600, lease_id=lease)
+    with machines.client("m1") as client:
+        client.put(f"before/{lease}", "kept")
+        with contextlib.suppress(ClientError):
+            client.lease(3_600, lease_id=lease)
 
     def named() -> list[str]:
         logs = (machines.log(name)[seen[name] :] for name in ALL)
@@ -72,7 +81,8 @@ def meet_bug(machines: Machines, lease: int) -> str:
 
     until(lambda: len(named()) > 1, every_s=0.5)
     [entry] = set(named())
-    return entry
+    [example] = quoted("failed-entries.md", "ETCD_")
+    return f"{example.partition('=')[0]}={entry}"
 
 
 def test_members_get_past_entries_that_they_cannot_apply(machines: Machines) -> None:
@@ -81,9 +91,7 @@ def test_members_get_past_entries_that_they_cannot_apply(machines: Machines) -> 
     restart(machines, *ALL, add=interpreted)
     machines.settle(*ALL)
 
-    entry = meet_bug(machines, FAILS_ALWAYS)
-    [example] = quoted("failed-entries.md", "ETCD_")
-    skip = f"{example.partition('=')[0]}={entry}"
+    skip = meet_bug(machines, FAILS_ALWAYS)
     restart(machines, *ALL, add=skip)
     machines.settle(*ALL)
     assert "tolerates 1 failure" in run("doctor", *machines.at("m1")).output
@@ -95,6 +103,31 @@ def test_members_get_past_entries_that_they_cannot_apply(machines: Machines) -> 
     for name in (*ALL, "m4"):
         with machines.client(name) as client:
             assert {FAILS_COMPILED, FAILS_ALWAYS} & set(client.leases()) == {FAILS_COMPILED}
+            assert client.get_text(f"before/{FAILS_ALWAYS}") == "kept"
+
+
+def test_an_entry_that_one_member_has_applied_is_kept(machines: Machines) -> None:
+    skip = meet_bug(machines, FAILS_BUT_ON_M1)
+    restart(machines, "m1", add=skip)
+    assert machines.processes["m1"].wait(WAIT_S) == 1
+    [refusal] = quoted("failed-entries.md", "has applied")
+    assert refusal in machines.log("m1")
+
+    machines.kill("m2", "m3")
+    restart(machines, "m1", remove=skip)
+    until(lambda: "1 of 3 members" in run("doctor", *machines.at("m1")).output, every_s=0.5)
+    [recovery] = quoted("failed-entries.md", "corum recover(?=`)")
+    stop(machines, "m1")  # under systemd, the recovery stops and starts it
+    ok(*recovery.split()[1:], "--yes", *machines.at("m1"))
+    machines.start("m1")
+    for name in ("m2", "m3"):
+        data = machines.folder / name / "data"
+        data.rename(data.with_name("aside"))
+        machines.start(name)
+    machines.settle(*ALL)
+    for name in ALL:
+        with machines.client(name) as client:
+            assert FAILS_BUT_ON_M1 in client.leases()
 
 
 def test_the_version_is_lowered(machines: Machines, tmp_path: Path) -> None:

@@ -36,8 +36,8 @@ class AlreadyApplied(ValueError):
     def __init__(self, name: str, who: str) -> None:
         super().__init__(
             f"{FLAG}={name}: {who} has applied that entry, so its data would differ from those of "
-            "members that skip it; start all members without the flag, and replace those that "
-            f"cannot apply the entry (see {PAGE})"
+            "members that skip it; if none has skipped it yet, start all members without the flag, "
+            f"and replace those that cannot apply the entry (see {PAGE})"
         )
 
 
