@@ -55,7 +55,7 @@ def failure_fields(entry: Entry, error: Exception) -> dict[str, object]:
         kind = raft_internal.InternalRaftRequest.DESCRIPTOR.fields_by_number[decode(entry)[1]].name
         remedy = (
             "start this member again; if it exits at the same entry, start every member with "
-            f"{FLAG}={name_of(entry)} (see {PAGE})"
+            f"{FLAG}={name_of(entry)} in the order of {PAGE}"
         )
     return {"index": entry.index, "type": kind, "error": repr(error), "remedy": remedy}
 
