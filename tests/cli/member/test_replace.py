@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from corum import Client
 from corum.cli.member import replace
-from support.clusters import Cluster
+from support.clusters import Cluster, call
 from support.moving import same_hash
 from support.production import Login, running
 from support.servers import Program, Server
@@ -202,6 +202,9 @@ def test_a_leader_whose_writes_time_out_gets_a_successor(cluster: Cluster, newes
     leader = cluster.leader()
     follower = next(member for member in cluster.members.values() if member is not leader)
     new = cluster.add(newest, "new")
+    # Go's etcd answers no Status during a commit, so the writes of its start must be on disk.
+    until(lambda: "updated storage version" in leader.log())
+    call(leader, "maintenance/defragment", {})
     with slow_syncs(leader.pid, 12_000):
         said = run(follower, leader.name, new.peer_url, "--timeout=0", status=1)
     assert f"added {leader.name}-new as a learner" in said
