@@ -65,6 +65,12 @@ def _exit_during_start(number: int, frame: FrameType | None) -> None:
     os._exit(0)
 
 
+def _end_at_signals() -> None:
+    # The first process of a container gets only signals that it handles.
+    for number in _SIGNALS:
+        signal.signal(number, _exit_during_start if os.getpid() == 1 else signal.SIG_DFL)
+
+
 class Daemon:
     """Runs one member as the main program of a process."""
 
@@ -78,9 +84,8 @@ class Daemon:
 
     def run(self) -> int:
         """Run until failure or removal and return the exit code. A signal ends the process."""
-        if os.getpid() == 1:  # the first process of a container gets only signals that it handles
-            for number in _SIGNALS:
-                signal.signal(number, _exit_during_start)
+        if os.getpid() == 1:
+            _end_at_signals()
         settings = settings_of(self.config)
         try:
             was = DataDir(self._data.path).contents()
@@ -150,8 +155,10 @@ class Daemon:
         if isinstance(failure, Replaced):
             with suppress(OSError):  # the next start hears of the successor again
                 markers.SUCCESSOR.write(self._data, to_json(failure.successor))
-        if (faults.may_be_damage(failure) or isinstance(failure, Replaced)) and not self.signal:
-            faults.restart()
+        if faults.may_be_damage(failure) or isinstance(failure, Replaced):
+            _end_at_signals()  # the restart would forget a signal that was only noted
+            if not self.signal:
+                faults.restart()
         return status
 
     def _serve(self, settings: Settings) -> int:

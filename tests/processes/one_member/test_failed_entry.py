@@ -1,6 +1,7 @@
 """A real member with an injected bug recovers by the advice in its log (failed-entries.md)."""
 
 import json
+import signal
 import sys
 from pathlib import Path
 
@@ -27,6 +28,13 @@ def broken(applier, request):
 Applier.lease_grant = broken
 sys.exit(main())
 """
+STOPPED_AT_ITS_RESTART = """
+import signal, sys
+from corum.daemon import faults
+
+faults.offer_restart([sys.executable, "-c", "print('restarted')"], {})
+sys.addaudithook(lambda event, _: event == "os.exec" and signal.raise_signal(signal.SIGTERM))
+"""
 
 
 def last_line(server: servers.Server) -> dict[str, str]:
@@ -52,5 +60,17 @@ def test_the_log_names_the_flag_that_skips_the_failing_entry(tmp_path: Path) -> 
         server.start(timeout_s=60)
         with Client(server.endpoint) as client:
             assert client.call("KV/Range", rpc.RangeRequest(key=b"a")).kvs[0].value == b"kept"
+    finally:
+        server.kill()
+
+
+def test_a_member_that_is_stopped_while_it_fails_does_not_restart(tmp_path: Path) -> None:
+    argv = (sys.executable, "-c", STOPPED_AT_ITS_RESTART + WITH_A_BUG)
+    server = servers.Server(servers.Program("with a bug", argv), tmp_path / "server")
+    try:
+        server.start(timeout_s=60)
+        with Client(server.endpoint) as client:
+            client.call("Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=666, TTL=60))
+        assert (server.wait(), "restarted" in server.log()) == (128 + signal.SIGTERM, False)
     finally:
         server.kill()
