@@ -78,7 +78,7 @@ def upgrade_as_the_manual_says(machines: Machines, machine: int) -> None:
     machines.run(machine, f"cp /shared/new.deb corum_{CORUM_VERSION}_amd64.deb")
     machines.run(machine, f"{before} || test $? = 3; {install}")
     report = machines.run(machine, f"{after} || test $? = 3")
-    assert re.search(rf"^\W*m{machine}\b.* {re.escape(CORUM_VERSION)}", report, re.MULTILINE)
+    assert f"10.0.0.{machine}: corum {CORUM_VERSION}" in report
 
 
 def check_that_etcd_means_the_member(machines: Machines, machine: int) -> None:
