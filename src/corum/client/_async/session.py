@@ -76,7 +76,8 @@ class Session:
         forks.register(self)
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if not is_finalizing():  # bound early: the module may be cleared by now
+        # The function is bound early, as `sys` may be cleared. Ctrl-C can end `__init__` early.
+        if not is_finalizing() and hasattr(self, "_network"):
             self._network.abandon()
 
     def forked(self) -> None:

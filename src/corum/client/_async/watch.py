@@ -60,7 +60,7 @@ class AsyncWatch:
             session.starting[self] = self._precede_write
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if not is_finalizing():
+        if not is_finalizing() and hasattr(self, "_watching"):  # Ctrl-C can end `__init__` early
             self._watching.abandon()
 
     def follows_read(self, on_resume: Work | None = None) -> AsyncWatch:
