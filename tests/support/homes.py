@@ -8,7 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from click.testing import CliRunner, Result
@@ -129,22 +129,20 @@ class Machines:
         return corum.Client.from_options(Options.from_flags(flags))
 
     def settle(self, *names: str) -> None:
-        """Wait until these members serve, and those that are no replicas vote and can sign."""
-
-        def serves(name: str) -> bool:
-            home = self.home(name)
-            own = contents.own_machine(home, contents.own_roster(home))
-            if not own.place.is_replica and not own.has_voted:
-                return False
-            with self.client(name) as client:
-                is_learner = client.status().is_learner
-                return bool(client.get("_corum/roster")) and is_learner == own.place.is_replica
-
         for name in names:
-            until(
-                lambda name=name: serves(name),
-                complaint=lambda name=name: self.log(name)[-3_000:],
-                timeout_s=3 * WAIT_S,
-                every_s=0.2,
-                tolerating=(ClientError,),
-            )
+            settle(self.home(name), lambda name=name: self.log(name)[-3_000:])
+
+
+def settle(home: Home, complaint: Callable[[], str]) -> None:
+    """Wait until a home's member serves and, unless it is a replica, votes and can sign."""
+
+    def serves() -> bool:
+        own = contents.own_machine(home, contents.own_roster(home))
+        if not own.place.is_replica and not own.has_voted:
+            return False
+        options = home.connection().replace(endpoints=[own.place.client_url])
+        with corum.Client.from_options(options) as client:
+            is_learner = client.status().is_learner
+            return bool(client.get("_corum/roster")) and is_learner == own.place.is_replica
+
+    until(serves, complaint=complaint, timeout_s=3 * WAIT_S, every_s=0.2, tolerating=(ClientError,))

@@ -3,10 +3,9 @@
 import os
 import random
 import ssl
-import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from threading import Event
 
@@ -23,13 +22,13 @@ from support import buckets
 from support.backups import agent_thread, cluster_keys, command, restore, wait_saved
 from support.buckets import Bucket
 from support.certificates import Authority
+from support.minio import account, minio
 from support.servers import Server, free_port
-from support.tools import need
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-USER, SECRET, STORE, KEY = "tester", "test-secret", "s3://bucket/etcd/main", b"k" * 32
+STORE, KEY = "s3://bucket/etcd/main", b"k" * 32
 
 
 @pytest.fixture
@@ -39,10 +38,8 @@ def address(monkeypatch: pytest.MonkeyPatch) -> str:
     for name in list(os.environ):
         if buckets.is_s3_setting(name):
             monkeypatch.delenv(name)
-    monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://{address}")
-    monkeypatch.setenv("AWS_REGION", "us-east-1")
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", USER)
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
+    for name, text in account(address).items():
+        monkeypatch.setenv(name, text)
     return address
 
 
@@ -51,25 +48,6 @@ def bucket(address: str, store: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
     with buckets.serving(store) as served:
         monkeypatch.setenv("AWS_ENDPOINT_URL", served.environment["AWS_ENDPOINT_URL"])
         yield served
-
-
-@contextmanager
-def minio(folder: Path, address: str) -> Iterator[None]:
-    def is_ready() -> bool:
-        with suppress(StoreUnavailable):
-            return not list(open_store(STORE).names("nothing"))
-        return False
-
-    (folder / "s3/bucket").mkdir(parents=True, exist_ok=True)
-    environment = {"MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": SECRET, "HOME": str(folder)}
-    environment |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    words = [need("minio"), "server", "--quiet", "--address", address, folder / "s3"]
-    with subprocess.Popen(words, env=environment) as process:
-        try:
-            until(is_ready)
-            yield
-        finally:
-            process.kill()
 
 
 @pytest.mark.compat
