@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -19,6 +20,7 @@ import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import corum
 from corum.client.errors import ClientError
@@ -124,6 +126,13 @@ class TwoSites:
         self.start(name)
         self.settle(name)
 
+    def admit(self, program: str, flags: str, by: str = "m1") -> Path:
+        """Give a program access, and return the folder with its files."""
+        files = self.folder / "programs" / program
+        files.parent.mkdir(exist_ok=True)
+        self.run(by, f"corum access add {program} {flags} --output {shlex.quote(str(files))}")
+        return files
+
     def _place(self, name: str) -> str:
         return f"--name {name} --address {self.machine(name).address}"
 
@@ -183,6 +192,21 @@ class TwoSites:
         """Return the witness's agent, without a shell that restarts it. It may not be running."""
         machine = self.machine(name)
         return sorted(set(machine.pids(AGENT)) - set(machine.pids("sh\0-c\0")))
+
+    def await_agents(self) -> None:
+        """Wait until both agents listen at the witness's peer URL."""
+
+        def listens(name: str) -> bool:
+            with self.client(name) as client:
+                [witness] = [member for member in client.members() if not member.client_urls]
+            return bool(self.run(name, f"ss -Hltn sport {urlsplit(witness.peer_urls[0]).port}"))
+
+        until(
+            lambda: all(map(listens, PAIR)),
+            complaint=self.logs,
+            every_s=0.3,
+            tolerating=(ClientError,),
+        )
 
     def objects(self) -> dict[str, int]:
         """Return the size of each object, past the relay.
