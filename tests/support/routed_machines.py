@@ -55,7 +55,7 @@ cat /proc/sys/kernel/random/uuid > /run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 mount -t sysfs none /sys; mount --bind /sys/class/net /run/net; mount -t tmpfs none /sys/class
 mkdir -p /sys/class/net /sys/class/dmi/id; mount --bind /run/net /sys/class/net
-echo "$HARDWARE" > /sys/class/dmi/id/product_uuid; chmod 400 /sys/class/dmi/id/product_uuid
+echo "$HARDWARE" > /sys/class/dmi/id/board_asset_tag
 echo ready
 cat  # until the power fails or the test ends; the shell reaps orphans meanwhile
 exit
@@ -111,7 +111,7 @@ def delay_line(delay_s: float) -> Iterator[None]:
 class Machine:
     """Machine mN has the address 10.0.0.N. Its /var/lib/etcd and /etc/machine-id are in `disk`.
 
-    `hardware` gives its DMI product UUID and its MAC address, from the next `power_on`.
+    `hardware` gives the asset tag of its board and its MAC address, from the next `power_on`.
     """
 
     def __init__(self, name: str, disk: Path) -> None:
