@@ -49,6 +49,10 @@ CORES: Final = (
         "apps/proxy/grpc/range_cache.py",
     ),
     *("apps/proxy/gateway/targets.py", "apps/proxy/grpc/watch_sharing.py"),
+    *("witness/rules.py", "witness/window.py", "witness/requests.py", "witness/journal.py"),
+    *("witness/stamps.py", "witness/packs.py", "witness/activity.py", "witness/context.py"),
+    *("witness/following.py", "witness/voting.py", "witness/hand_back.py"),
+    *("witness/agent.py", "witness/link.py"),
 )
 """Paths below src/corum that must not use I/O, clocks, randomness or threads."""
 IMPURE: Final = frozenset(

@@ -1,0 +1,163 @@
+"""What commands do with a witness. All functions block, and raise BackupError."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from threading import Barrier
+from typing import Final
+
+import msgspec
+
+from corum.apps.backup.errors import BackupError, StoreUnavailable
+from corum.apps.backup.stores import Store, open_store
+from corum.common.values import KIB, value
+from corum.daemon.blocking_http import ask_all
+from corum.pb.codec.raft_values import Entry
+from corum.witness import journal, packs, rules
+from corum.witness.bucket import Bucket
+from corum.witness.journal import CLOSED, RECORDS, Closing, JournalMissing, Record
+from corum.witness.requests import Delete, Job, Names
+from corum.witness.settings import STATUS_PATH, Location, Settings, Status
+
+RACES: Final = 20
+RACERS: Final = 8
+RACE_BYTES: Final = 16 * KIB
+STATUS_TIMEOUT_MS: Final = 3_000
+
+
+@value
+class Summary:
+    term: int
+    holder: int
+    log: rules.Log
+    closed: str
+    """The reason, if the journal is closed."""
+    is_trusted: bool
+    """False if the journal has lost records, or may hold a clone's entries."""
+
+
+def check_store(store: str) -> None:
+    """Refuse a store on which two agents could both write the same record, or miss one."""
+    if not store.startswith("s3://"):
+        raise BackupError(
+            f"a witness needs a backup store in S3, and {store} is a directory: network file "
+            "systems cache their listings"
+        )
+    opened, folder = open_store(store), f"witness/trial-{secrets.token_hex(8)}"
+    names = [f"{folder}/{number:02}" for number in range(RACES)]
+    try:
+        fault = _fault_of(opened, folder, names)
+    except BaseException:
+        with suppress(BackupError):
+            opened.delete(names)
+        raise
+    opened.delete(names)
+    if not fault and any(opened.names(folder)):
+        fault = "it lists objects that were deleted"
+    if fault:
+        raise BackupError(
+            f"the S3 server of {store} is not safe for a witness: {fault}. Upgrade it, use "
+            "another, or add a third machine instead"
+        )
+
+
+def _fault_of(store: Store, folder: str, names: list[str]) -> str:
+    ready = Barrier(RACERS)
+
+    def create(name: str) -> bytes | None:
+        data = secrets.token_bytes(RACE_BYTES)
+        ready.wait()
+        return data if store.create(name, [data]) else None
+
+    with ThreadPoolExecutor(RACERS) as pool:
+        for before, name in zip(["", *names], names, strict=False):
+            winners = [data for data in pool.map(create, [name] * RACERS) if data]
+            if len(winners) > 1:
+                return f"{len(winners)} clients could create the same object (If-None-Match)"
+            if list(store.names(folder, before)) != [name]:
+                return "a listing did not show exactly the new object"
+            with store.open(name) as file:
+                if winners and file.read() != winners[0]:
+                    return "a creation that it refused has replaced the object"
+    return ""
+
+
+def create_journal(location: Location) -> None:
+    """Begin the journal of a witness whose id no agent has used yet."""
+    bucket = _open(location)
+    if bucket.perform(Names(RECORDS)):
+        raise BackupError(f"{location} already holds a journal")
+    bucket.perform(journal.create_record(Record(1, rules.State(), {})))
+
+
+def read_journal(location: Location) -> Summary:
+    """Describe the journal. Unless it is closed, that may be outdated at once."""
+    return _open(location).run(_summary())
+
+
+def close_journal(location: Location, reason: str) -> Summary:
+    """End the witness. The result includes every entry that it has acknowledged or ever will."""
+    bucket = _open(location)
+    bucket.perform(journal.create_closing(Closing(reason, is_trusted=True)))
+    return bucket.run(_summary())
+
+
+def _summary() -> Job[Summary]:
+    names: list[str] = yield Names(RECORDS)
+    numbers = journal.numbers_in(names)
+    if not numbers:
+        raise JournalMissing
+    record = yield from journal.read_head(journal.record_name(numbers[-1]), Record)
+    if record is None:
+        raise StoreUnavailable("the witness's journal is in use: try again")
+    closing = (yield from journal.read_head(CLOSED, Closing)) or Closing("", is_trusted=True)
+    state, is_trusted = record.state, closing.is_trusted and journal.is_continuous(numbers)
+    return Summary(state.term, state.holder, state.log, closing.reason, is_trusted)
+
+
+def entries_after(location: Location, term: int, index: int) -> Iterator[Entry]:
+    """Yield the entries that a log which ends at this term and index lacks.
+
+    The first may replace entries of that log. The caller checks the term of the one before it.
+    """
+    bucket = _open(location)
+    log = bucket.run(_summary()).log
+    if (term, index) >= log.rank:
+        return
+    reached = rules.shared_index(log, (term, index))
+    if reached is None:
+        raise BackupError(f"the witness's entries follow entry {log.base}, which this log lacks")
+    while reached < log.last:
+        entries = bucket.run(packs.read_from(log, reached + 1))
+        reached += len(entries)
+        yield from entries
+
+
+def delete_journal(location: Location) -> None:
+    """Delete the journal of a removed witness, except for the mark that it is closed."""
+    _open(location).run(_delete())
+
+
+def _delete() -> Job[None]:
+    yield journal.create_closing(Closing("the witness was removed", is_trusted=False))
+    for folder in (packs.PACKS, RECORDS):
+        names: list[str] = yield Names(folder)
+        if unused := [name for name in names if name != CLOSED]:
+            yield Delete(unused)
+
+
+def status_of(settings: Settings) -> Status | None:
+    """Ask this machine's agent. Returns None if it does not answer, or serves another witness."""
+    tls = settings.client_tls()
+    for _, answer in ask_all([settings.url], STATUS_PATH, STATUS_TIMEOUT_MS, tls, None):
+        if answer.headers.get("x-server-from") == f"{settings.location.witness:x}":
+            return msgspec.convert(json.loads(answer.body), Status)
+    return None
+
+
+def _open(location: Location) -> Bucket:
+    return Bucket(open_store(location.store), location)

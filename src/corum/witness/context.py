@@ -1,0 +1,88 @@
+"""What the parts of an agent share: the journal, the member list, and the way to the member."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from random import Random
+
+from corum.membership.members import Member
+from corum.pb.codec.raft_values import Entry, Message
+from corum.telemetry.logger import Logger
+from corum.witness.activity import Clock
+from corum.witness.journal import Journal, Record
+from corum.witness.packs import Limits, Upkeep
+from corum.witness.requests import Ask, Job
+from corum.witness.rules import State
+from corum.witness.stamps import Note, Stamps
+
+
+class Context:
+    def __init__(
+        self,
+        note: Note,
+        clock: Clock,
+        limits: Limits,
+        rng: Random,
+        send: Callable[[Message], None],
+        logger: Logger,
+    ) -> None:
+        self.witness, self.member = note.witness, note.member
+        self.clock = clock
+        self.limits = limits
+        self.send = send
+        self.logger = logger
+        self.stamps = Stamps(note, rng)
+        self.journal = Journal(self.stamps, limits.kept_records)
+        self.upkeep = Upkeep(limits)
+        self.members: list[Member] = []
+        self.reached_ns = self.written_ns = clock.now_ns - clock.check_ns
+        """When the journal was last read or written, and when the last write began."""
+        self.changed_ns = clock.now_ns
+        """When this agent first saw the newest record."""
+        self._is_outdated = True
+
+    @property
+    def voters(self) -> list[int]:
+        return [member.id for member in self.members if not member.is_learner]
+
+    @property
+    def other(self) -> Member | None:
+        """The voter on the other machine."""
+        for member in self.members:
+            if not member.is_learner and member.id not in (self.witness, self.member):
+                return member
+        return None
+
+    def read_members(self) -> Job[bool]:
+        """Ask the member for its list, and return whether it has answered."""
+        body: bytes | None = yield Ask("/members")
+        try:
+            self.members = [Member.from_json(json.dumps(row)) for row in json.loads(body or b"")]
+        except (ValueError, TypeError):
+            return False
+        return True
+
+    def look(self) -> Job[Record]:
+        before = self.journal.record
+        record = yield from self.journal.look()
+        self.reached_ns, self._is_outdated = self.clock.now_ns, False
+        if record is not before:
+            self.changed_ns = self.clock.now_ns
+        return record
+
+    def guess(self) -> Job[Record]:
+        """Return a record that is probably the newest. If it is not, `write` fails."""
+        record, clock = self.journal.record, self.clock
+        if record is None or self._is_outdated or clock.since(self.reached_ns) > clock.election_ns:
+            return (yield from self.look())
+        return record
+
+    def write(self, state: State, entries: Sequence[Entry] = ()) -> Job[None]:
+        before, began_ns = self.journal.record, self.clock.now_ns
+        self._is_outdated = True
+        yield from self.journal.append(state, entries)
+        self.reached_ns, self.written_ns, self._is_outdated = self.clock.now_ns, began_ns, False
+        assert before is not None
+        assert self.journal.record is not None
+        self.upkeep.written(before, self.journal.record, entries)

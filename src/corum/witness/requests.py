@@ -1,0 +1,110 @@
+"""The agent's requests to the outside, as values.
+
+A *job* is a generator that yields requests. It is resumed with each result, or with a BackupError.
+A request that has failed may still take effect at any later time. Names are relative to the
+journal's folder.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from typing import Any, TypeAlias, TypeVar
+
+from corum.apps.backup.errors import BackupError
+from corum.common.values import value
+from corum.pb.codec.raft_values import Entry
+
+T = TypeVar("T")
+
+
+@value
+class Content:
+    """An object in the bucket, before its encryption."""
+
+    head: bytes
+    entries: Sequence[Entry] = ()
+
+
+@value
+class Names:
+    """Returns the sorted names after `after`."""
+
+    folder: str
+    after: str = ""
+    limit: int | None = None
+
+
+@value
+class Read:
+    """Returns the `Content`, or None if there is no such object."""
+
+    name: str
+
+
+@value
+class Create:
+    """Returns False if the object exists."""
+
+    name: str
+    content: Content
+
+
+@value
+class Delete:
+    names: Sequence[str]
+
+
+@value
+class SaveNote:
+    """Replaces the agent's local file durably."""
+
+    data: bytes
+
+
+@value
+class Ask:
+    """Returns the body of a member's answer to a GET, or None. "" is the agent's own member."""
+
+    path: str
+    url: str = ""
+
+
+BucketRequest: TypeAlias = Names | Read | Create | Delete
+Request: TypeAlias = BucketRequest | SaveNote | Ask
+Job: TypeAlias = Generator[Request, Any, T]
+Done: TypeAlias = Callable[[object], None]
+Start: TypeAlias = Callable[[Request, Done], None]
+"""Begins a request. The callback runs later, on the agent's thread."""
+
+
+class Lane:
+    """Runs one job at a time. The number of lanes limits the requests that are under way."""
+
+    def __init__(self, start: Start, on_end: Callable[[], None]) -> None:
+        self._start = start
+        self._on_end = on_end
+        self._job: Job[None] | None = None
+
+    @property
+    def is_free(self) -> bool:
+        return self._job is None
+
+    def run(self, job: Job[None]) -> None:
+        assert self._job is None, "the lane is busy"
+        self._job = job
+        self._resume(None)
+
+    def _resume(self, result: object) -> None:
+        job = self._job
+        assert job is not None
+        try:
+            request = job.throw(result) if isinstance(result, BackupError) else job.send(result)
+        except StopIteration:
+            self._job = None
+        else:
+            self._start(request, self._answered)
+
+    def _answered(self, result: object) -> None:
+        self._resume(result)
+        if self._job is None:
+            self._on_end()
