@@ -55,6 +55,7 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     ] {
         module.add(name, kind)?;
     }
+    module.add("IS_QUICK_BUILD", env!("OPT_LEVEL") == "0")?;
     module.add("TransportError", module.py().get_type::<python::errors::TransportError>())?;
     module.add("SyncFailed", module.py().get_type::<python::errors::SyncFailed>())?;
     module.add("RpcError", python::errors::rpc_error(module.py())?)?;

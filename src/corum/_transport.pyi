@@ -126,6 +126,9 @@ RESPONSE_END: Final[int]
 DRAINED: Final[int]
 HANDSHAKE_FAILED: Final[int]
 
+IS_QUICK_BUILD: Final[bool]
+"""Whether the extension was built without optimisation."""
+
 class TransportError(OSError):
     """An I/O failure: an address in use, a file missing, a bad certificate, a closed transport.
 

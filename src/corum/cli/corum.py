@@ -83,7 +83,7 @@ def version() -> None:
     from importlib.metadata import PackageNotFoundError
     from importlib.metadata import version as installed
 
-    from corum.common.versions import DEFAULT, EMULATED
+    from corum.common.versions import DEFAULT, EMULATED, is_quick_build, modules_form
 
     rows = {
         "corum": BUILD_VERSION,
@@ -95,6 +95,8 @@ def version() -> None:
             rows[package] = installed(package)
         except PackageNotFoundError:
             rows[package] = "missing"
+    build = "quick (slow, for tests and laptops)" if is_quick_build() else "optimised"
+    rows["build"] = f"{build}, {modules_form()}"
     click.echo("\n".join(f"{name:10}{text}" for name, text in rows.items()))
 
 

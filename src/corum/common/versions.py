@@ -56,6 +56,8 @@ EMULATED: Final[dict[str, Emulated]] = {
 
 GIT_SHA: Final = f"corum-{BUILD_VERSION}"
 """Printed in place of etcd's commit hash."""
+QUICK_MARK: Final = "-quick"
+"""In the `go_version` of a quick build, which members publish as a metric."""
 
 Version: TypeAlias = tuple[int, int]
 """Major and minor."""
@@ -79,10 +81,22 @@ def without_patch(version: str) -> str:
     return ".".join(version.split(".")[:2])
 
 
+def is_quick_build() -> bool:
+    """Whether the Rust extension is unoptimised, as after a quick install."""
+    import corum._transport as extension
+
+    return getattr(extension, "IS_QUICK_BUILD", False)  # a checkout's extension may be older
+
+
+def modules_form() -> str:
+    """Say how the busiest modules run."""
+    return "compiled" if native.is_used() else "interpreted"
+
+
 def go_version() -> str:
-    """Name the Python runtime, in place of etcd's Go version."""
-    form = "compiled" if native.is_used() else "interpreted"
-    return f"{sys.implementation.name}{sys.version.split()[0]}-{form}"
+    """Name the Python runtime and the build, in place of etcd's Go version."""
+    mark = QUICK_MARK if is_quick_build() else ""
+    return f"{sys.implementation.name}{sys.version.split()[0]}{mark}-{modules_form()}"
 
 
 def os_arch() -> tuple[str, str]:

@@ -16,6 +16,7 @@ from corum.client.results import Status
 from corum.common.gotext import format_duration
 from corum.common.remedies import Steps
 from corum.common.values import NS_PER_S
+from corum.common.versions import QUICK_MARK
 
 SCRUBBED: Final = "corum_scrub_last_success_timestamp_seconds"
 SCRUB_INTERVAL: Final = "corum_scrub_interval_seconds"
@@ -40,6 +41,9 @@ def details(cluster: Cluster) -> Iterator[tuple[str, str]]:
         metrics = answer.metrics
         builds = [f"corum {build}" for build in metrics.by_label("corum_build_info", "version")]
         parts = builds or [f"version {status.version or 'unknown'}"]
+        runtimes = metrics.by_label("etcd_server_go_version", "server_go_version")
+        if any(QUICK_MARK in runtime for runtime in runtimes):
+            parts.append("quick build (slow, for tests and laptops)")
         if SCRUB_INTERVAL in metrics:
             parts.append(_last_scrub(metrics))
         parts += [text for _, text in _repairs(metrics)]
