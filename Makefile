@@ -21,7 +21,7 @@ run: ## set up, and start a member with its data in default.etcd; PORT=2379
 
 help: ## show this list
 	@awk -F ':.*## ' '/^##@/ {print "\n" substr($$0, 5)} \
-	  /^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	  /^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 ##@ Build
 
@@ -159,6 +159,9 @@ chaos: dev native .build/.go $(BUILT_RELEASES) ## real clusters under faults (ne
 	  $(if $(COMPARE),--compare$(if $(filter-out all,$(COMPARE)),=$(COMPARE))) \
 	  $(foreach name,$(RELEASES),--release=$(name)=.build/releases/$(name)/.venv/bin) $(CHAOS)
 
+chaos-two-sites: dev native .build/.go ## two homes and a witness under faults (needs root); MINUTES=10 SEEDS=1-5
+	@PYTHONPATH=tests $(BIN)/python -m chaos.two_sites $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) $(CHAOS)
+
 fuzz: ## fuzz the parsers of network input (needs a C++ compiler); FUZZ="60 http2"
 	@$(PREPARE) build --group=fuzz
 	@bash tools/fuzz.sh $(or $(FUZZ),300)
@@ -208,5 +211,5 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: aged-clusters sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-client
-.PHONY: bench-script profile mutants diagrams
+.PHONY: chaos-two-sites bench-script profile mutants diagrams
 .PHONY: check-macos releases last-release wheel dist release-check newest

@@ -126,6 +126,7 @@ STEPS: Final = {
         lambda folder: folder != "docs",
     ),
     "chaos": Step("an hour of faults", "make chaos MINUTES=60"),
+    "two-sites": Step("an hour of faults with a witness", "make chaos-two-sites MINUTES=60"),
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
     "packages": Step("the files in dist/ build", "make dist", built=DIST),
     "installs": Step(

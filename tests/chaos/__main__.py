@@ -3,32 +3,21 @@
 from __future__ import annotations
 
 import argparse
-import itertools
-import random
 import shlex
 import shutil
-import signal
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from chaos import steady_state
+from chaos.command_line import announced, common_parser, require, run_seeds
 from chaos.comparison import compare
 from chaos.run import run_seed
 from chaos.setups import ALL_GO, GO, TESTED, draw_setup
 from chaos.shapes import CLIENTS, CONDITIONS, PAIRS, SHAPES, draw_shapes, is_pair
 from chaos.steps import DURING_FAULTS, FAULTS, OPERATIONS, draw_steps, is_step
 from support.servers import REPOSITORY
-from support.tools import need
-
-
-def seeds(text: str) -> list[int]:
-    ranges = [part.split("-", 1) for part in text.split(",")]
-    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 
 
 def steps(text: str) -> list[str]:
@@ -61,17 +50,13 @@ def release(text: str) -> tuple[str, Path]:
 
 
 def parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m chaos", description=__doc__)
+    parser = common_parser("python -m chaos", __doc__)
     add = parser.add_argument
-    add("--seeds", type=seeds, help="such as 7 or 1-20,31; default: from a random one on")
-    add("--minutes", type=float, help="start no step after this; default: 10 without --seeds")
     add("--bin", type=build, default=str(Path(sys.executable).parent), help="the build under test")
     add("--go-bin", type=build, default=str(REPOSITORY / ".build/bin"), help="Go's etcd")
     add("--release", type=release, action="append", default=[], metavar="NAME=FOLDER")
     add("--mix", help=f"{TESTED}, {GO}, {ALL_GO} or a release's name, instead of the seed's choice")
     add("--steps", type=steps, help="such as kill+compactions,wipe, instead of the seed's choice")
-    add("--logs", type=Path, default=REPOSITORY / ".build/chaos", help="where failed seeds stay")
-    add("--keep", action="store_true", help="keep the logs of passed seeds too")
     compares = (
         "compare with Go's etcd under these loads, such as leases,gateway+slow_disk; default: all"
     )
@@ -83,19 +68,8 @@ def parse() -> argparse.Namespace:
     options = parser.parse_args()
     if options.mix not in (None, TESTED, GO, ALL_GO, *dict(options.release)):
         parser.error(f"--mix {options.mix} needs --release {options.mix}=FOLDER")
-    try:
-        for tool in ("chaos", "compare") if options.compare else ("chaos", "nginx", "haproxy"):
-            need(tool)
-    except pytest.skip.Exception as error:
-        parser.error(f"{error}; run tools/install_test_tools.sh, then `make chaos`")
+    require(parser, ("chaos", "compare") if options.compare else ("chaos", "nginx", "haproxy"))
     return options
-
-
-def announced(plan: list[str], end_s: float) -> Iterator[str]:
-    for step in plan:
-        if time.monotonic() < end_s:
-            print(f" {step}", end="", flush=True)
-            yield step
 
 
 def passes(seed: int, options: argparse.Namespace, end_s: float) -> bool:
@@ -107,10 +81,7 @@ def passes(seed: int, options: argparse.Namespace, end_s: float) -> bool:
     print(f"seed {seed}: {setup}\n ", end="", flush=True)
     start_s = time.monotonic()
     outcome = run_seed(seed, setup, announced(plan, end_s), builds, folder)
-    checked = ", ".join(f"{count} {kind}" for kind, count in outcome.checked.items())
-    print(f"\n  {time.monotonic() - start_s:.0f} s, checked {checked}")
-    for finding in outcome.findings:
-        print(f"  FOUND {finding}")
+    print(f"\n  {time.monotonic() - start_s:.0f} s, {outcome}")
     if outcome.findings:
         again = [sys.executable, "-m", "chaos", f"--seeds={seed}", f"--mix={setup.mix}"]
         again += [f"--bin={options.bin}", f"--go-bin={options.go_bin}", f"--steps={','.join(plan)}"]
@@ -146,17 +117,7 @@ def is_no_worse(seed: int, options: argparse.Namespace, end_s: float) -> bool:
 
 def main() -> int:
     options = parse()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clean up
-    options.logs.mkdir(parents=True, exist_ok=True)
-    end_s = time.monotonic() + 60 * (options.minutes or (float("inf") if options.seeds else 10))
-    results: dict[int, bool] = {}
-    for seed in options.seeds or itertools.count(random.randrange(1_000_000)):
-        if time.monotonic() >= end_s:
-            break
-        results[seed] = (is_no_worse if options.compare else passes)(seed, options, end_s)
-    failed = [seed for seed, has_passed in results.items() if not has_passed]
-    print(f"{len(results)} seeds, failed: {failed}")
-    return 1 if failed else 0
+    return run_seeds(options, is_no_worse if options.compare else passes)
 
 
 if __name__ == "__main__":

@@ -81,7 +81,7 @@ def equal_state(cluster: Cluster) -> None:
 
 
 def watches_catch_up(cluster: Cluster) -> None:
-    revision, names = cluster.write(), [member.name for member in cluster.serving]
+    revision, names = cluster.write(), [member.name for member in cluster.healthy]
     cluster.wait(
         f"each member's watch delivers revision {revision}",
         lambda: cluster.judge.call("watched", names=names)["watched"] >= revision,
@@ -103,23 +103,29 @@ def database_file(member: Member) -> Path:
     return folder / "db.lmdb" if (folder / "db.lmdb").exists() else folder / "db"
 
 
+def _limit(name: str, what: str, used: int, limit: int) -> None:
+    if used > limit:
+        raise Finding(f"resources: {name} has {used} {what}, limit {limit}")
+
+
+def process_resources(name: str, pid: int) -> None:
+    status = dict(re.findall(r"(\w+):\s+(\d+)", Path(f"/proc/{pid}/status").read_text()))
+    _limit(name, "MiB of memory", int(status["RssAnon"]) // 1024, MEMORY_MIB_MAX)
+    _limit(name, "threads", int(status["Threads"]), THREADS_MAX)
+    _limit(name, "descriptors", len(os.listdir(f"/proc/{pid}/fd")), DESCRIPTORS_MAX)
+
+
 def resources(cluster: Cluster) -> None:
     """Check the memory, descriptors, files and logs of the build under test."""
     cluster.poll()
     for member in cluster.serving:
         if member.program.name != TESTED:
             continue
-        status = dict(re.findall(r"(\w+):\s+(\d+)", Path(f"/proc/{member.pid}/status").read_text()))
+        process_resources(member.name, member.pid)
         files = [name for _, _, names in os.walk(member.data_dir) for name in names]
-        for what, used, limit in (
-            ("MiB of memory", int(status["RssAnon"]) // 1024, MEMORY_MIB_MAX),
-            ("threads", int(status["Threads"]), THREADS_MAX),
-            ("descriptors", len(os.listdir(f"/proc/{member.pid}/fd")), DESCRIPTORS_MAX),
-            ("files", sum(not name.endswith(".snap") for name in files), FILES_MAX),
-            ("database bytes", database_file(member).stat().st_size, 2 * cluster.setup.quota_bytes),
-        ):
-            if used > limit:
-                raise Finding(f"resources: {member.name} has {used} {what}, limit {limit}")
+        _limit(member.name, "files", sum(not name.endswith(".snap") for name in files), FILES_MAX)
+        size_bytes = database_file(member).stat().st_size
+        _limit(member.name, "database bytes", size_bytes, 2 * cluster.setup.quota_bytes)
         if "Traceback" in member.log():
             raise Finding(f"logs: {member.name} logged a traceback")
 

@@ -23,6 +23,7 @@ WAIT_S = 40.0
 
 class Cluster:
     member_type = Member
+    credentials_type = Credentials
 
     def __init__(
         self, seed: int, setup: Setup, builds: Mapping[str, Path], judge: Judge, folder: Path
@@ -33,7 +34,7 @@ class Cluster:
         self.builds = builds
         self.judge = judge
         self.folder = folder
-        self.credentials = Credentials(setup, folder / "certificates")
+        self.credentials = self.credentials_type(setup, folder / "certificates")
         self.machines = [
             self._machine(f"m{number}", build)
             for number, build in enumerate([*setup.builds, setup.builds[0]], 1)
@@ -43,9 +44,11 @@ class Cluster:
         self.machines += [self._machine(f"r{n + 1}", TESTED) for n in range(setup.replicas)]
         self.faulty: list[Member] = []
         self._first_revision = 0
-        self._delay = SchedulingDelay(
-            lambda: [os.getpid(), judge.process.pid, *(m.pid for m in self.machines if m.alive())]
-        )
+        self._delay = SchedulingDelay(self._pids)
+
+    def _pids(self) -> list[int]:
+        """Return the processes that a request passes through."""
+        return [os.getpid(), self.judge.process.pid, *(m.pid for m in self.machines if m.alive())]
 
     def _machine(self, name: str, build: str) -> Member:
         folder = self.folder / name
@@ -79,6 +82,9 @@ class Cluster:
             self.wait("authentication is enabled", self._enable_auth)
         for replica in self.machines[len(self.members) + 1 :]:
             self._add_replica(replica)
+        self._start_clients()
+
+    def _start_clients(self) -> None:
         self._first_revision = self.write()
         self.await_members()
         for member in self.serving:

@@ -25,9 +25,13 @@ class Outcome:
     checked: dict[str, int]
     """How many operations, writes, ranges and watches the judge has checked."""
 
+    def __str__(self) -> str:
+        checked = ", ".join(f"{count} {kind}" for kind, count in self.checked.items())
+        return "\n  FOUND ".join([f"checked {checked}", *self.findings])
+
 
 @contextmanager
-def _collecting(findings: list[str]) -> Iterator[None]:
+def collecting(findings: list[str]) -> Iterator[None]:
     try:
         yield
     except Finding as finding:
@@ -46,19 +50,19 @@ def run_seed(
         closing(Cluster(seed, setup, builds, judge, folder)) as cluster,
     ):
         cluster.note(f"seed {seed}: {setup}")
-        with _collecting(findings):
+        with collecting(findings):
             cluster.start()
             with backup_agent(cluster) as backup, python_clients(cluster) as clients:
                 for number, step in enumerate(steps):
                     run_step(cluster, Random(f"{seed} {number}"), step)
                     clients.check()
             checks.leases_expire(cluster)
-        with _collecting(findings):
+        with collecting(findings):
             checks.foreign_files(cluster)
         checked = judge.call("verdict", report=str(folder / "linearizability.html"))["counts"]
         findings = list(dict.fromkeys(findings + judge.findings))
     if not findings:
-        with _collecting(findings):
+        with collecting(findings):
             checked["restores"] = compare_restores(backup, seed, setup.restores)
     cluster.note("\n".join(findings) or "no findings")
     return Outcome(findings, checked)
