@@ -51,6 +51,7 @@ nav:
       - docs/operating/security.md
       - docs/operating/kubernetes.md
       - docs/operating/members.md
+      - docs/operating/two-sites.md
       - docs/operating/replicas.md
       - docs/operating/backup.md
       - docs/operating/recovery.md

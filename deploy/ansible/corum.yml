@@ -122,11 +122,14 @@
   serial: 1
   vars:
     place: *place
+    role: &role
+      tiebreaker: "{{ corum_tiebreaker | default(false) | bool }}"
+      no-tiebreaker: "{{ not corum_tiebreaker | default(true) | bool }}"
   tasks:
     - name: Invite the machine
       corum:
         command: [invite]
-        options: "{{ place }}"
+        options: "{{ place | combine(role) }}"
       delegate_to: "{{ groups.corum_manager[0] }}"
       register: corum_invite
       failed_when: false
@@ -146,12 +149,27 @@
   hosts: corum_manager
   become: true
   gather_facts: false
+  vars:
+    place: *place
+    role: *role
   tasks:
+    - name: Mark this machine as a tiebreaker, or end that
+      corum:
+        command: [invite]
+        options: "{{ place | combine(role) }}"
+      when: corum_tiebreaker is defined
+      no_log: true
+
     - name: Keep a backup. Copy /var/lib/etcd/backup.key to a safe place yourself
       corum:
         command: [backup, use, "{{ corum_backup }}"]
         variables: "{{ corum_backup_variables | default({}) }}"
       when: corum_backup is defined
+
+    - name: Let the backup's bucket vote, or end that
+      corum:
+        command: [witness, "{{ 'add' if corum_witness | bool else 'remove' }}"]
+      when: corum_witness is defined
 
     - name: Add further names to the members' certificates
       corum:

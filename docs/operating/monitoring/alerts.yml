@@ -12,6 +12,19 @@ groups:
       - record: etcd:targets:count
         expr: count by (job, namespace) (etcd:member:up)
 
+      # A witness is a member, but no target. It is up if each voter that answers can use it.
+      - record: etcd:witnesses:count
+        expr: >
+          max by (job, namespace) (corum_home_witness_state and on (job, namespace, witness)
+          label_replace(etcd_network_known_peers, "witness", "$1", "Remote", "(.*)"))
+          or 0 * etcd:targets:count
+
+      - record: etcd:witnesses:up
+        expr: >
+          0 * max by (job, namespace) (corum_home_witness_state{state!~"resting|active"}
+          unless on (job, namespace, instance) etcd_server_is_learner == 1)
+          or etcd:witnesses:count
+
       # A pod without an address is no target at all. So ask the members how many they are, and
       # if none answers, take the most targets of the last day.
       - record: etcd:members:count
@@ -35,7 +48,7 @@ groups:
           action: "Look at its log. If it is lost, `corum doctor` says how to replace it."
 
       - alert: EtcdMemberMissing
-        expr: etcd:members:count - (etcd:targets:count or 0 * etcd:members:count) > 0
+        expr: etcd:members:count - (etcd:targets:count + etcd:witnesses:count or 0 * etcd:members:count) > 0
         for: 3m
         labels:
           severity: warning
@@ -46,6 +59,7 @@ groups:
       - alert: EtcdQuorumAtRisk
         expr: >
           (sum by (job, namespace) (etcd:member:up unless etcd_server_is_learner == 1)
+          + etcd:witnesses:up
           or 0 * etcd:voters:count) <= floor(etcd:voters:count / 2) + 1 < etcd:voters:count
         for: 3m
         labels:
@@ -57,6 +71,7 @@ groups:
       - alert: EtcdQuorumLost
         expr: >
           (sum by (job, namespace) (etcd:member:up unless etcd_server_is_learner == 1)
+          + etcd:witnesses:up
           or 0 * etcd:voters:count) <= floor(etcd:voters:count / 2)
           unless on (job, namespace) etcd_server_has_leader == 1
         for: 1m

@@ -10,7 +10,7 @@ from corum.apps.doctor.facts import Cluster, ask_members
 from corum.apps.doctor.stopping import obstacle
 from corum.cli.homes import plain_errors
 from corum.client.options import Options
-from corum.home import contents
+from corum.home import checkup, contents
 from corum.home.admissions import member_at
 from corum.home.layout import Home
 
@@ -22,6 +22,9 @@ def report_can_stop(
     if not name and not home and len(connection.endpoints) != 1:
         raise ValueError("with several endpoints, --can-stop needs --member NAME")
     cluster = ask_members(connection, metrics_port)
+    if home and cluster.witness:
+        with plain_errors():
+            cluster = checkup.with_roster(cluster, home)
     if name:
         member_id = _named(cluster, name)
     elif home:

@@ -18,7 +18,7 @@ from queue import SimpleQueue
 from threading import Thread, get_ident
 from typing import Final, NoReturn
 
-from corum.home import layout, monitor, steward
+from corum.home import contents, layout, monitor, steward
 from corum.home.companions import AGAIN, RESTART_S, AgentCommand, agent_command
 from corum.home.comparing import Comparer
 from corum.home.layout import Home, Refused
@@ -38,15 +38,21 @@ class _Companions:
         self._main = get_ident()
         self._status = 1
         self._first = SimpleQueue[AgentCommand]()
+        self._comparer = Comparer(home)
+        self._monitor = monitor.Monitor(home, self._comparer)
+        self._environment = dict(os.environ)
+        """The service's own, before the backup agent adds a store's variables."""
+        self._roster_ns = 0
+        self._duties: dict[str, Callable[[], None]] = {}
+        self._threads: dict[str, Thread] = {}
 
     def run(self) -> NoReturn:
         self._exit_at_signals()
         Thread(target=self._watch, daemon=True).start()
         Thread(target=_keep, args=("steward", self._steward), daemon=True).start()
         # On a thread of its own, so that a slow store does not hold up the steward.
-        comparer = Comparer(self._home)
-        Thread(target=_keep, args=("comparison of the data", comparer.run), daemon=True).start()
-        checks = monitor.Monitor(self._home, comparer).run
+        compare, checks = self._comparer.run, self._monitor.run
+        Thread(target=_keep, args=("comparison of the data", compare), daemon=True).start()
         Thread(target=_keep, args=("check of the promises", checks), daemon=True).start()
         command = self._first.get()
         os.environ.update(command.variables)
@@ -65,10 +71,15 @@ class _Companions:
     def _agent(self, command: AgentCommand) -> None:
         from click import ClickException
 
+        from corum.apps.backup.errors import BackupError
         from corum.cli.backup import run
+        from corum.home.clones import require_original
 
         try:
+            require_original(self._home)
             run.main(command.arguments, "corum backup run", standalone_mode=False)
+        except (Refused, BackupError) as error:
+            _log.error("the backup agent cannot work", error=str(error))
         except ClickException as error:
             _log.error("the backup agent cannot work", error=error.format_message())
         else:
@@ -87,6 +98,7 @@ class _Companions:
     def _wait_for_end(self) -> int:
         running, seen, reported = None, None, ""
         while True:
+            self._start_duties()
             try:
                 if (changed := self._changed_ns()) != seen:
                     wanted, seen = agent_command(self._home), changed
@@ -100,6 +112,19 @@ class _Companions:
             if select.select([sys.stdin], [], [], LOOK_S)[0]:
                 return 0
 
+    def _start_duties(self) -> None:
+        with suppress(Refused, OSError):  # the steward reports it
+            changed_ns = os.stat(self._home.file(layout.ROSTER)).st_ctime_ns
+            if changed_ns != self._roster_ns:
+                self._duties, self._roster_ns = (
+                    _duties(self._home, self._monitor, self._environment),
+                    changed_ns,
+                )
+        for name, work in self._duties.items():
+            if name not in self._threads or not self._threads[name].is_alive():
+                self._threads[name] = Thread(target=_attempt, args=(name, work), daemon=True)
+                self._threads[name].start()
+
     def _changed_ns(self) -> list[int]:
         found: list[int] = []
         for name in (layout.SETTINGS, layout.BACKUP_SETTINGS, layout.LOGIN):
@@ -108,10 +133,36 @@ class _Companions:
         return found
 
 
+def _duties(
+    home: Home, checks: monitor.Monitor, environment: dict[str, str]
+) -> dict[str, Callable[[], None]]:
+    """Return the work that only some rosters ask for. Each returns when its roster ends it."""
+    roster, found = contents.own_roster(home), dict[str, Callable[[], None]]()
+    own = contents.own_machine(home, roster)
+    if own.place.name in roster.tiebreakers:
+        from corum.home.tiebreaker import HandBack
+
+        found["tiebreaker's hand-back"] = HandBack(home).run
+    if roster.witness:
+        from corum.home.witnessing.agent import duty_of
+        from corum.home.witnessing.supervisor import Supervisor
+
+        if duty_of(home, roster):
+            found["witness's supervisor"] = Supervisor(home, environment, checks.note_witness).run
+    return found
+
+
 def _keep(name: str, work: Callable[[], None]) -> NoReturn:
     while True:
+        _attempt(name, work)
+        time.sleep(RESTART_S)
+
+
+def _attempt(name: str, work: Callable[[], None]) -> None:
+    """Repeat the work until it returns."""
+    while True:
         try:
-            work()
+            return work()
         except SystemExit:
             raise
         except BaseException as error:  # a panic of an extension is not an Exception

@@ -25,6 +25,7 @@ from corum.cli.run import run
 from corum.cli.top import top
 from corum.cli.usage import usage
 from corum.cli.v2_commands import copy_v2, discovery
+from corum.cli.witness import witness
 from corum.common.versions import BUILD_VERSION
 
 SENTENCE_CHARS_MAX: Final = 200
@@ -105,7 +106,7 @@ backup.add_command(use_store)
 
 SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
     "Try it on this machine": (run, cluster),
-    "Create a cluster": (init, invite, join, access, authority),
+    "Create a cluster": (init, invite, join, witness, access, authority),
     "Run and repair members": (member, recover, discovery),
     "Examine a cluster": (doctor, console, top, usage, history),
     "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),

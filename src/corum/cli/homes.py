@@ -242,6 +242,12 @@ def _finish(home: Home, *, has_new_store: bool = False) -> None:
 @click.command()
 @_place_options
 @click.option("--replica", is_flag=True, help="a read replica: it never votes or signs")
+@click.option(
+    "--tiebreaker/--no-tiebreaker",
+    default=None,
+    help="a far or small voter: it hands the leadership back, and is left out of programs' "
+    "endpoints  [default: as before, or no]",
+)
 @click.option("--ttl", type=duration, default="1h", show_default=True, help="time until it expires")
 @repeatable("make no invitation if the machine runs as a member")
 @home_option
@@ -250,6 +256,7 @@ def invite(
     name: str | None,
     port: int,
     replica: bool,
+    tiebreaker: bool | None,
     ttl: float,
     if_needed: bool,
     home: Home,
@@ -271,8 +278,10 @@ def invite(
             place = changes.named_as_before(manager, place)
         if if_needed and changes.runs_at(manager, place):
             note(f"{place.name} is a member already.")
-            return _result(False, place) | {"invitation": ""}
-        invitation = changes.invite(manager, place, ttl).encode()
+            if is_marked := changes.mark(manager, place, tiebreaker):
+                note("Its role has changed. `corum access add` updates a program's endpoints.")
+            return _result(is_marked, place) | {"invitation": ""}
+        invitation = changes.invite(manager, place, ttl, tiebreaker).encode()
     if not prints_json():  # it would go to standard error, which tools log
         click.echo(invitation)
     return _result(True, place) | {"invitation": invitation}

@@ -36,6 +36,8 @@ class Observed:
     """Whether its disk has no space, which makes it stop following the leader."""
     kind: str = ""
     """The kind of cluster that it reports, which chooses the remedies."""
+    is_witness: bool = False
+    """A witness counts as answering if the machines that answer report that they can use it."""
 
     @property
     def is_catching_up(self) -> bool:
@@ -96,7 +98,7 @@ def verdict_of(members: Sequence[Observed]) -> Verdict:
 
 def _without_majority(members: Sequence[Observed], voters: Sequence[Observed]) -> Verdict:
     running = sum(one.answers for one in voters)
-    silent = [one for one in voters if not one.answers]
+    silent = [one for one in voters if not one.answers and not one.is_witness]
     is_followed = any(one.is_learner and one.has_leader for one in members) and not running
     if is_followed or any(one.serves for one in voters):
         others = [one for one in voters if not one.serves]
@@ -110,7 +112,10 @@ def _without_majority(members: Sequence[Observed], voters: Sequence[Observed]) -
         text = f"{running} of {len(voters)} members {verb} reachable, so the cluster has no quorum."
         survivor = next((one.name for one in members if one.answers), "")
         recover = in_words(_remedies(members).recover(survivor))
-        step = f"Start {_names(silent)}. Recover only if they are lost for good. {recover}"
+        repairs = [f"Start {_names(silent)}."] if silent else []
+        if any(one.is_witness for one in voters):
+            repairs.append("Check the witness's bucket.")
+        step = f"{' '.join(repairs)} Recover only if they are lost for good. {recover}"
         return Verdict("critical", text, step, has_quorum=False)
     if sum(one.has_leader for one in voters) > len(voters) // 2:
         text = "The cluster has a leader, but no member has served a read in time."
@@ -123,7 +128,10 @@ def _problems(members: Sequence[Observed]) -> tuple[list[str], list[str]]:
     """Return a sentence for each kind of member in trouble, and the steps to take."""
     problems: list[str] = []
     steps: list[str] = []
-    if silent := [one for one in members if not one.answers]:
+    if any(one.is_witness and not one.answers for one in members):
+        problems.append("The witness cannot vote.")
+        steps.append('Run "corum doctor" on both machines.')
+    if silent := [one for one in members if not one.answers and not one.is_witness]:
         problems.append(_stated(silent, "unreachable"))
         name = silent[0].name if len(silent) == 1 else "EACH-MEMBER"
         start = in_words(_remedies(members).start(name))

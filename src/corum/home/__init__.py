@@ -14,4 +14,5 @@ Decision 17 has the design. Read in this order:
    the metrics, and `results` at the end of a command. `saving` reports on the backup,
    `comparing` on the members' data, and `idle_settings` on `etcd.env`.
 6. `recovering` and `replacing`: the home's part in `corum recover` and `corum member replace`.
+7. `tiebreaker` and `witnessing`: the third vote of two sites. `clones` guards the backup's store.
 """

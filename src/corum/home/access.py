@@ -251,9 +251,8 @@ def _write(path: Path, content: bytes) -> None:
 
 
 def _endpoints(roster: Roster) -> list[str]:
-    """Include the voters that have joined a moment ago, and do not vote yet."""
-    joining = [m.place for m in roster.machines if not m.has_voted and not m.place.is_replica]
-    return [*contents.endpoints(roster), *(place.client_url for place in joining)]
+    """A tiebreaker serves programs only if no other voter is left, as after a recovery."""
+    return [place.client_url for place in roster.preferred_voters()] or contents.endpoints(roster)
 
 
 def _grant(manager: Manager, user: str, permissions: Permissions) -> None:

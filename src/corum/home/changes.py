@@ -9,15 +9,28 @@ from functools import partial
 from typing import Final
 
 from corum import errors
+from corum.apps.doctor.facts import STARTED, Cluster, ask_members
 from corum.apps.doctor.pages import read_page
+from corum.apps.doctor.samples import Samples
+from corum.apps.doctor.stopping import obstacle
 from corum.client.sockets import handshake
+from corum.common import witnesses
 from corum.common.retry import Blocked
 from corum.common.versions import major_minor
 from corum.home import admissions, contents, saving, stores
 from corum.home.certificates import DAY_S
 from corum.home.layout import Refused
-from corum.home.manager import Manager
-from corum.home.roster import Invited, Machine, Place, Roster, Secrets, checked_host, saving_key
+from corum.home.manager import Manager, connection
+from corum.home.roster import (
+    FORMAT,
+    Invited,
+    Machine,
+    Place,
+    Roster,
+    Secrets,
+    checked_host,
+    saving_key,
+)
 from corum.home.rotation import require_usable
 from corum.home.steps import Backup, Invitation
 
@@ -46,13 +59,45 @@ def runs_at(manager: Manager, place: Place) -> bool:
     return True
 
 
-def invite(manager: Manager, place: Place, life_s: float) -> Invitation:
+def invite(
+    manager: Manager, place: Place, life_s: float, is_tiebreaker: bool | None = None
+) -> Invitation:
+    """Without `is_tiebreaker`, a machine of this name keeps its mark."""
+
     def edit(roster: Roster, secrets: Secrets) -> Invitation:
+        others = [machine for machine in roster.machines if machine is not roster.at(place)]
+        _mark(manager, roster, place, is_tiebreaker, others)
         return admissions.invite(roster, secrets, place, time.time() + life_s)
 
     invitation = manager.repeat(partial(manager.change, edit))
     manager.repeat(manager.match_users)
     return invitation
+
+
+def mark(manager: Manager, place: Place, is_tiebreaker: bool | None) -> bool:
+    """Make a running machine a tiebreaker or an ordinary voter. Return whether that is new."""
+
+    def edit(roster: Roster, _: Secrets) -> bool:
+        return _mark(manager, roster, place, is_tiebreaker, roster.machines)
+
+    return manager.repeat(partial(manager.change, edit))
+
+
+def _mark(
+    manager: Manager, roster: Roster, place: Place, wanted: bool | None, readers: Sequence[Machine]
+) -> bool:
+    if wanted in (None, place.name in roster.tiebreakers):
+        return False
+    if not wanted:
+        roster.tiebreakers.remove(place.name)
+        return True
+    if place.is_replica:
+        raise Refused("a tiebreaker votes, and a replica does not: choose one")
+    if not set(roster.preferred_voters()) - {place}:
+        raise Refused("no other voter could lead: first add one that is no tiebreaker")
+    require_newest_format(manager, roster, readers)
+    roster.tiebreakers.append(place.name)
+    return True
 
 
 def is_gone(manager: Manager, name: str) -> bool:
@@ -67,11 +112,35 @@ def remove_machine(manager: Manager, name: str) -> None:
     """Remove a machine's member, and end its login and its invitations."""
     roster = manager.repeat(manager.roster)
     if not (logins := _called(roster, name)):
+        if roster.witness and name == witnesses.NAME:
+            raise Refused("the witness is no machine: run `corum witness remove`")
         names = {login.place.name for login in (*roster.machines, *roster.invited)}
         raise Refused(f"no machine is called {name}; the cluster has {', '.join(sorted(names))}")
     if contents.own_machine(manager.home, roster).place.name == name:
         raise Refused(f"this machine is {name}: run the command on another voter")
+    if roster.witness:
+        manager.repeat(partial(_require_spare, manager, logins[0].place))
     dismiss_machine(manager, logins[0].place)
+
+
+def examined(manager: Manager) -> Cluster:
+    """Return what each member says about itself."""
+    roster = contents.own_roster(manager.home)
+    own = contents.own_machine(manager.home, roster).place
+    return ask_members(connection(manager.home, roster), own.metrics_port)
+
+
+def _require_spare(manager: Manager, place: Place) -> None:
+    """A member's own check takes a witness for healthy even if its bucket is not."""
+    from corum.home.witnessing.bucket import with_trial_of_bucket
+
+    members = manager.client.members()
+    member = admissions.member_at(members, place)
+    has_witness = any(witnesses.is_witness(one) and not one.is_learner for one in members)
+    if has_witness and member and not member.is_learner:
+        cluster = with_trial_of_bucket(examined(manager), manager.home)
+        if reason := obstacle(cluster, member.member_id):
+            raise Refused(f"the cluster needs {place.name}: {reason}. See `corum doctor`")
 
 
 def dismiss_machine(manager: Manager, place: Place) -> None:
@@ -114,15 +183,25 @@ def use_store(manager: Manager, location: str) -> None:
     roster = manager.repeat(manager.roster)
     own = contents.own_machine(manager.home, roster)
     manager.repeat(partial(_require_upgraded, manager, [own]))
+    _require_journal_stays(roster, stores.backup_at(location))
     backup = stores.checked_backup(manager.home, location, roster.store)
 
     def edit(roster: Roster, secrets: Secrets) -> None:
+        _require_journal_stays(roster, backup)
         backup.record(roster, secrets)
         roster.generation += 1  # even for the same settings, the voters try the store again
 
     manager.repeat(partial(manager.client.delete, saving_key(""), prefix=True))
     manager.repeat(partial(manager.change, edit))
     manager.repeat(lambda: manager.require_applied(manager.roster(), [own.user]))
+
+
+def _require_journal_stays(roster: Roster, backup: Backup) -> None:
+    if roster.witness and not roster.witness.is_in(backup.store, backup.variables):
+        raise Refused(
+            "a witness cannot move to another store or S3 endpoint: run `corum witness remove` "
+            "first, and `corum witness add` afterwards"
+        )
 
 
 def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str]) -> list[str]:
@@ -141,13 +220,33 @@ def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str])
     return manager.repeat(partial(manager.change, edit))
 
 
+def require_newest_format(manager: Manager, roster: Roster, machines: Sequence[Machine]) -> None:
+    """Refuse a change that a machine's steward could not read. Raises Blocked, too."""
+    if roster.format == FORMAT:
+        return
+    for place in (machine.place for machine in machines):
+        metrics, release = _metrics_and_release(manager, place)
+        if metrics.total("corum_home_roster_format_max") >= FORMAT:
+            continue
+        # Just after an upgrade, a member still serves the metrics of the earlier steward.
+        is_current = metrics.total("corum_home_checked_timestamp_seconds") > metrics.total(STARTED)
+        if is_current or major_minor(release) < STEWARD_RELEASE_MIN:
+            raise Refused(f"{place.name} runs an older release of corum ({release}): upgrade it")
+        raise Blocked(f"the steward of {place.name} has not reported yet")
+
+
 def _require_upgraded(manager: Manager, machines: Sequence[Machine]) -> None:
     for place in (machine.place for machine in machines):
-        page = read_page(place.client_url, manager.home.connection().tls, place.metrics_port)
-        if not page.metrics:
-            raise Blocked(f"{place.name} does not answer: start it, or `corum member remove` it")
-        release = next(iter(page.metrics.by_label("corum_build_info", "version")), None)
-        if release is None:
-            raise Blocked(f"{place.name} is starting, or does not run corum")
+        _, release = _metrics_and_release(manager, place)
         if major_minor(release) < STEWARD_RELEASE_MIN:
             raise Blocked(f"{place.name} runs corum {release} and needs an upgrade")
+
+
+def _metrics_and_release(manager: Manager, place: Place) -> tuple[Samples, str]:
+    page = read_page(place.client_url, manager.home.connection().tls, place.metrics_port)
+    if not page.metrics:
+        raise Blocked(f"{place.name} does not answer: start it, or `corum member remove` it")
+    release = next(iter(page.metrics.by_label("corum_build_info", "version")), None)
+    if release is None:
+        raise Blocked(f"{place.name} is starting, or does not run corum")
+    return page.metrics, release

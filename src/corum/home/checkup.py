@@ -19,6 +19,10 @@ from corum.home.manager import connection
 
 def with_roster(cluster: Cluster, home: Home) -> Cluster:
     """Add what the home knows to doctor's facts. Raises Refused, OSError."""
+    if cluster.witness:
+        from corum.home.witnessing.bucket import with_trial_of_bucket
+
+        cluster = with_trial_of_bucket(cluster, home)
     places = [machine.place for machine in contents.own_roster(home).machines]
     return replace(cluster, kind="home", machines={place.peer_url: place.name for place in places})
 
@@ -35,7 +39,11 @@ def examine(found: Sequence[Finding], home: Home, cluster: Cluster) -> list[Find
 
 def merged(found: Sequence[Finding], outcomes: Sequence[promises.Outcome]) -> list[Finding]:
     """Name each problem once."""
-    kept = list(found)
+    # Doctor sees that an agent fails, but the promise on its machine knows why.
+    explained = {(new.topic, new.member) for outcome in outcomes for new in outcome.findings}
+    kept = [
+        old for old in found if old.topic != "witness" or (old.topic, old.member) not in explained
+    ]
     named = {(old.topic, old.member.partition(" at ")[0]) for old in kept if old.severity != "note"}
     for outcome in outcomes:
         kept += [

@@ -193,8 +193,9 @@ def _install_backup(home: Home, roster: Roster, secrets: Secrets) -> None:
 
 
 def endpoints(roster: Roster) -> list[str]:
-    """Return the client URLs of the voters."""
-    return [machine.place.client_url for machine in roster.machines if machine.has_voted]
+    """Return the client URLs of the voters, those of tiebreakers last."""
+    machines = sorted(roster.machines, key=lambda one: one.place.name in roster.tiebreakers)
+    return [machine.place.client_url for machine in machines if machine.has_voted]
 
 
 def login(home: Home, roster: Roster) -> dict[str, str]:

@@ -31,6 +31,7 @@ DATA: Final = "data"
 BACKUP_KEY: Final = "backup.key"
 BACKUP_SETTINGS: Final = "backup.env"
 REVOKED: Final = "tls/revoked.crl"
+HARDWARE: Final = "hardware.json"
 METRICS: Final = "promises.prom"
 _ANCHORS: Final = {
     "ETCD_PEER_KEY_FILE": "/tls/peer.key",

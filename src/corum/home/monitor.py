@@ -6,17 +6,20 @@ import os
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from threading import Lock
 from typing import Final
 
 from corum import Client
 from corum.client.errors import ClientError
 from corum.common.files import write_file
 from corum.common.retry import Blocked
+from corum.common.witnesses import STATE_METRIC
 from corum.home import contents, layout, promises
 from corum.home.comparing import Comparer
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, connection
 from corum.home.promises import Outcome, Site
+from corum.home.roster import FORMAT
 from corum.home.saving import Reporter
 from corum.telemetry import logs
 from corum.telemetry.prometheus import Registry
@@ -43,6 +46,13 @@ class HomeMetrics:
             p + "promise_unchecked", "1 if a promise's check could not run.", "promise"
         )
         self._checked = r.gauge(p + "checked_timestamp_seconds", "Time of the last checks.")
+        r.gauge(p + "roster_format_max", "Newest format of the roster that it can read.").set(
+            FORMAT
+        )
+        self._is_tiebreaker = r.gauge(p + "is_tiebreaker", "1 if this machine is a tiebreaker.")
+        self.witness = r.gauges(
+            STATE_METRIC, "1 for the state of the witness's agent.", "witness", "state"
+        )
         self._expiry = r.gauges(
             p + "certificate_expiry_timestamp_seconds",
             "When the next certificate of an authority, a program or this machine ends.",
@@ -59,6 +69,7 @@ class HomeMetrics:
                 count = sum(finding.severity == severity for finding in outcome.findings)
                 self._breaches.labels(name, severity).set(count)
         with suppress(*_FAILURES):  # the certificates then count as unchecked
+            self._is_tiebreaker.set(int(site.own.place.name in site.roster.tiebreakers))
             for expiry in promises.expiries(site.home, site.roster, site.now_s):
                 self._expiry.labels(expiry.kind, expiry.name).set(expiry.time_s)
         return self.registry.text()
@@ -71,6 +82,25 @@ class Monitor:
         self._reporter = Reporter()
         self._due_s: dict[str, float] = {}
         """When to log each current breach."""
+        self._lock = Lock()
+        self._checked: tuple[Site, Sequence[Outcome]] | None = None
+        self._witness = 0, ""
+
+    def note_witness(self, member_id: int, state: str) -> None:
+        """Publish the agent's state at once, from any thread: a check may wait for the bucket."""
+        if (member_id, state) != self._witness:
+            self._witness = member_id, state
+            with suppress(OSError):
+                self._publish()
+
+    def _publish(self) -> None:
+        with self._lock:
+            metrics, (member_id, state) = HomeMetrics(), self._witness
+            if member_id:
+                metrics.witness.labels(f"{member_id:x}", state).set(1)
+            text = metrics.text(*self._checked) if self._checked else metrics.registry.text()
+            # `Home.write` may change the process's user for a moment, also for the other threads.
+            write_file(self._home.path / layout.METRICS, [text.encode()])
 
     def run(self) -> None:
         """Check each minute, and more often while things settle after a change of the roster."""
@@ -99,8 +129,8 @@ class Monitor:
                 self._reporter.update(Manager(home, client), roster)
             site = Site(home, roster, serving, time.time(), self._comparer.last)
             outcomes = promises.evaluate(site)
-        # `Home.write` may change the process's user for a moment, also for the other threads.
-        write_file(home.path / layout.METRICS, [HomeMetrics().text(site, outcomes).encode()])
+        self._checked = site, outcomes
+        self._publish()
         breaches = (breach for outcome in outcomes for breach in outcome.breaches)
         self._report({breach.summary: " ".join(breach.next_steps) for breach in breaches})
         return not any(outcome.findings or outcome.obstacle for outcome in outcomes)

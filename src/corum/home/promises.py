@@ -322,6 +322,13 @@ def _unconnected(site: Site, others: dict[int, Place]) -> Iterator[Finding]:
             )  # fmt: skip
 
 
+def _witness(site: Site) -> Iterator[Finding]:
+    if site.roster.witness:
+        from corum.home.witnessing.promise import check
+
+        yield from check(site.home, site.roster, site.roster.witness, site.client)
+
+
 def _data(site: Site) -> Iterator[Finding]:
     if site.compared:
         yield from differences(site.compared, Shell({}, ["ETCDCTL_ENDPOINTS"]))
@@ -364,6 +371,7 @@ PROMISES: Final = (
     Promise("backup", "each voter can save the backup", _backup),
     Promise("certificates", "the certificates are valid", _certificates),
     Promise("members", "every machine votes, or serves as a replica", _members),
+    Promise("witness", "this machine can use the witness, if there is one", _witness),
     Promise("data", "all members have the same data", _data),
     Promise("settings", "this machine's settings are understood", _settings),
 )

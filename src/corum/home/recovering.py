@@ -31,7 +31,7 @@ from corum.home.service import Service
 from corum.home.stores import s3_variables
 from corum.membership.copies import Copy
 from corum.repair import sources
-from corum.repair.machine import Machine
+from corum.repair.machine import Machine, Outside
 from corum.repair.network import STATUS_S, Network
 from corum.repair.recovery import Operator, recover
 from corum.repair.sources import Backups, Content, Source
@@ -66,11 +66,15 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
         named = stack.enter_context(sources.named(given.wanted, given.key_file))
         files = [replace(one, fetch=partial(_fetch_own, home, one)) for one in named]
 
+        journal = change.journal()
+
         def machine_at(asking: Home) -> Machine:
             flags = _settings(asking, home)
             login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
             network = Network(flags, login, given.endpoints)
-            machine = Machine(flags, network, given.backups, files, hidden_users=_ROSTER_USERS)
+            machine = Machine(
+                flags, network, given.backups, files, hidden_users=_ROSTER_USERS, outside=journal
+            )
             return stack.enter_context(closing(machine))
 
         def set_up() -> Machine:
@@ -89,6 +93,7 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
 
 def start_service(home: Home, report: Callable[[str], None]) -> bool:
     """Wait until the recovered member serves. Return False if the home has no service."""
+    home.remove(layout.HARDWARE)  # even a clone is the original from now on
     Service(home).start()
     return setting_up.finish(home, report)
 
@@ -238,6 +243,17 @@ class Change:
         is_elsewhere = any(name.startswith("AWS_ENDPOINT") for name, _ in differences)
         return backups.store if backups.store != old or is_elsewhere else ""
 
+    def journal(self) -> Outside | None:
+        """Return the witness's journal in the given store, which may be a copy of the roster's."""
+        witness, backups = self._roster.witness, self._given.backups
+        if witness is None:
+            return None
+        from corum.repair.witnessed import Journal
+        from corum.witness.settings import Location
+
+        store, key = backups.store if backups else witness.store, self._secrets().backup_key
+        return Journal(Location(store, key.encode(), witness.cluster, witness.member))
+
     def _take_if_newer(self, document: bytes | None) -> None:
         """The rebuilt roster outranks all others, so an outdated one would undo removals."""
         self._roster = verified(document, self._roster) or self._roster
@@ -277,6 +293,8 @@ def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, now_s: f
         same = [
             m for m in roster.machines if m is old or m.keys == keys or m.place.name == place.name
         ]
+        if any(machine.place.name in roster.tiebreakers for machine in same):
+            roster.tiebreakers.append(place.name)
         roster.dismiss([*roster.invited, *same])
         roster.machines.insert(0, steps.new_machine(place, keys, has_voted=True))
     roster.generation += REBUILT_AHEAD

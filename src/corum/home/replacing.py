@@ -51,15 +51,20 @@ class Homes(Machines):
         place = _place_at(urls)
         return place.name if place else super().name_for(old, urls)
 
-    def how_to_start(self, view: View, new: Member, name: str) -> str:
+    def traits_of(self, urls: Sequence[str]) -> list[str]:
+        roster = contents.own_roster(self._home)
+        machine = _machine_at(roster, urls)
+        return ["--tiebreaker"] if machine and machine.place.name in roster.tiebreakers else []
+
+    def how_to_start(self, view: View, new: Member, name: str, traits: Sequence[str]) -> str:
         place = _place_at(new.peer_urls)
         if place is None:
-            return super().how_to_start(view, new, name)
+            return super().how_to_start(view, new, name, traits)
         layout.bypass_proxy([place.client_url])
         roster = contents.own_roster(self._home)
         others = [machine.place for machine in roster.machines if machine != roster.at(place)]
         text = f"Add {name} in another shell:"
-        words = ["corum", "invite", "--address", place.host]
+        words = ["corum", "invite", "--address", place.host, *traits]
         if place.port != PORT:
             words += ["--port", str(place.port)]
         if not NAME.fullmatch(name) or any(other.name == name for other in others):

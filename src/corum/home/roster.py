@@ -6,7 +6,7 @@ import json
 import re
 import time
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from ipaddress import ip_address
@@ -14,13 +14,18 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from corum.apps.backup.settings import S3_ENDPOINT_VARIABLES
 from corum.common.values import value
 from corum.home import certificates, keys
 from corum.home.certificates import Authority
 from corum.home.layout import Refused
 
-FORMAT: Final = 2
-"""Format 2 adds `names` and `has_moved_in`. Without them a roster has format 1, for 0.5.0."""
+FORMAT: Final = 3
+_ADDED_FIELDS: Final = {2: ("names", "has_moved_in"), 3: ("tiebreakers", "witness")}
+"""A roster has the lowest format that holds its content: 0.5.0 reads 1, and 0.6.0 also reads 2.
+
+An older format is read with the defaults of these fields.
+"""
 LOOPBACK_IPS: Final = ("127.0.0.1", "::1")
 LOOPBACK: Final = ("localhost", *LOOPBACK_IPS)
 PREFIX: Final = "_corum/"
@@ -193,6 +198,25 @@ class Secrets:
         return Authority(chain, self.authorities[certificates.fingerprint(chain)])
 
 
+@value
+class Witness:
+    """A voter whose disk is the backup's bucket. A recovery ends it, but leaves this record."""
+
+    cluster: int
+    member: int
+    urls: list[str]
+    store: str
+    endpoint: str
+
+    def is_in(self, store: str, variables: Mapping[str, str]) -> bool:
+        return (store, endpoint_in(variables)) == (self.store, self.endpoint)
+
+
+def endpoint_in(variables: Mapping[str, str]) -> str:
+    """Return the S3 server that these variables name, or "" for Amazon's."""
+    return next(filter(None, map(variables.get, S3_ENDPOINT_VARIABLES)), "")
+
+
 @dataclass
 class Roster:
     cluster: str
@@ -212,6 +236,14 @@ class Roster:
     """Further names by which clients reach the members, such as a balancer's."""
     has_moved_in: bool = False
     """Made by `init --from`: the clients' authority may have signed for the old members, too."""
+    tiebreakers: list[str] = field(default_factory=list[str])
+    """The names of the voters that should neither lead nor serve programs."""
+    witness: Witness | None = None
+
+    @property
+    def format(self) -> int:
+        used = (n for n, names in _ADDED_FIELDS.items() for name in names if getattr(self, name))
+        return max(used, default=1)
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -220,6 +252,16 @@ class Roster:
 
     def at(self, place: Place) -> Machine | None:
         return next((one for one in self.machines if one.place.peer_url == place.peer_url), None)
+
+    def voters_and_invited(self) -> list[Place]:
+        places = dict.fromkeys(login.place for login in (*self.machines, *self.invited))
+        return [place for place in places if not place.is_replica]
+
+    def preferred_voters(self) -> list[Place]:
+        """Return the places of the voters, also of those that still join, but no tiebreaker's."""
+        machines = sorted(self.machines, key=lambda machine: not machine.has_voted)
+        voters = [machine.place for machine in machines if not machine.place.is_replica]
+        return [place for place in voters if place.name not in self.tiebreakers]
 
     def end(self, program: Program) -> None:
         """Revoke a program's certificates, and forget its user."""
@@ -255,6 +297,8 @@ class Roster:
     def sign_next(self, secrets: Secrets) -> bytes:
         """Become the next generation, and return its signed form."""
         self.generation, self.signed_ns = self.generation + 1, time.time_ns()
+        names = {login.place.name for login in (*self.machines, *self.invited)}
+        self.tiebreakers = sorted(names.intersection(self.tiebreakers))
         chains = [chain for one in self.trust.values() for chain in (one.current, one.other)]
         used = {certificates.fingerprint(chain) for chain in chains if chain}
         secrets.authorities = {name: secrets.authorities[name] for name in sorted(used)}
@@ -267,10 +311,10 @@ class Roster:
         revoked = clients.revoke(one.serial for one in self.revoked)
         self.revocation_list = b64encode(revoked).decode()
         signer = secrets.authority(self.trust["members"].current)
-        content = {"format": FORMAT, **asdict(self)}
-        if not (self.names or self.has_moved_in):
-            content["format"] = 1
-            del content["names"], content["has_moved_in"]
+        content = {"format": self.format, **asdict(self)}
+        for number in range(self.format + 1, FORMAT + 1):
+            for name in _ADDED_FIELDS[number]:
+                del content[name]
         return signed("roster", content, signer.key)
 
     @staticmethod
@@ -280,7 +324,7 @@ class Roster:
         Raises ValueError, Refused.
         """
         found = opened("roster", content, signers)
-        if found.get("format", 1) not in (1, FORMAT):
+        if found.get("format", 1) not in range(1, FORMAT + 1):
             raise Refused("a newer release has written the roster: upgrade corum")
         try:
             return msgspec.convert(found, Roster)

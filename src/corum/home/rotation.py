@@ -13,6 +13,7 @@ from typing import Final
 from corum import _transport
 from corum.client.options import Tls
 from corum.client.sockets import handshake, reason
+from corum.common.addresses import parse
 from corum.common.retry import Blocked
 from corum.daemon.blocking_http import ask_all
 from corum.home import certificates, keys, revocations
@@ -63,6 +64,7 @@ class Rotation:
     def _require_all(self, roster: Roster) -> None:
         """Raise Blocked if a machine is down, and Refused if a member would be left behind."""
         known = {machine.place.peer_url for machine in roster.machines}
+        known.update(roster.witness.urls if roster.witness else ())  # it uses their certificates
         for member in self._manager.client.members():
             if known.isdisjoint(member.peer_urls):
                 raise Refused(
@@ -85,6 +87,8 @@ class Rotation:
         if self._side == "clients":
             revocations.require_unrevoked(new.chain, {issued.serial for issued in roster.revoked})
         hosts = {host for machine in roster.machines for host in machine.place.hosts}
+        if roster.witness and self._side == "members":
+            hosts.update(parse(url).host for url in roster.witness.urls)
         require_usable(new, hosts.union(roster.names if self._side == "clients" else ()))
         roster.trust[self._side] = Trust(trust.current, secrets.keep(new), 1)
         roster.dismiss(roster.invited)  # they name the old authority

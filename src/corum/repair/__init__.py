@@ -14,6 +14,7 @@
 - `search` finds the copies of the data, and `survey` lists them.
 - `choice` has the rules that choose one. `losses` and `users` say what that choice costs.
 - `sources` reads the copy, with `replay` or `salvage`, and `rebuild` makes a cluster of it.
+- `witnessed` adds the writes that a witness holds.
 
 `replacement` is `corum member replace`.
 """

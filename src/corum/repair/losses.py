@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from corum.apps.backup.times import format_time
 from corum.common.values import MemberId
+from corum.common.witnesses import is_witness
 from corum.membership.copies import Copy
 from corum.membership.lineage import Successor
 from corum.membership.members import Member
@@ -148,6 +149,7 @@ def _majority_out_of_reach(survey: Survey) -> list[str]:
     for members in _member_lists(survey):
         voters = [member for member in members if not member.is_learner]
         unreached = [voter for voter in voters if voter.name not in names and voter.id not in ids]
+        unreached = [voter for voter in unreached if not is_witness(voter)]  # see `witnessed`
         if len(unreached) > len(voters) // 2:
             return [name_of(voter) for voter in unreached]
     return []

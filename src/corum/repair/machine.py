@@ -32,12 +32,28 @@ from corum.repair.search import Search
 from corum.repair.sources import Backups, Source, read_directory, read_member, reading
 from corum.repair.survey import Survey
 from corum.repair.users import changes, users_in
+from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import no_log
-from corum.wal import DataDirLocked
+from corum.wal import DataDir, DataDirLocked
 from corum.wal.replay import ids_in
 
 RESTART_S: Final = 30
 """How long a stopped member gets to come back as `corum member run` and take the new data."""
+
+
+class Outside:
+    """A voter that is no machine. By default there is none; see `witnessed`."""
+
+    def sources(self, seen: Survey, data: DataDir, config: NodeConfig) -> Sequence[Source]:
+        """Return the copies that it makes together with the local data."""
+        return ()
+
+    def review(self, seen: Survey, plan: Plan, *, is_named: bool) -> Plan:
+        """Add what the plan loses of it. Raises Blocked, unless the operator has named the copy."""
+        return plan
+
+    def fence(self) -> None:
+        """End its vote for good. Raises Blocked if it has changed since the review."""
 
 
 class Machine:
@@ -51,6 +67,7 @@ class Machine:
         given: Sequence[Source] = (),
         first: FirstList | None = None,
         hidden_users: tuple[str, ...] = (),
+        outside: Outside | None = None,
     ) -> None:
         """`backups` is read again for each survey, and `given` is not.
 
@@ -61,7 +78,8 @@ class Machine:
         self._config = config
         self._network = network
         self._backups = backups
-        self._given = given
+        self._named = self._given = given
+        self.outside = outside or Outside()
         self._first = first
         self._hidden_users = hidden_users
         self._local = LocalData(self.data, no_log)
@@ -112,6 +130,8 @@ class Machine:
         has_answered = seen.local is not files
         if has_answered and not seen.live:
             self._check_own(seen.local)
+        joined = self.outside.sources(seen, self.data, node_config_of(self._config))
+        self._given = [*self._named, *joined]
         given = tuple(source.copy for source in self._given)
         self._seen = replace(seen, store_error=store_error, given=given)
         return self._seen

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 
 from corum.common.values import value
+from corum.common.witnesses import is_witness
 from corum.daemon.joining import Running
 from corum.membership.copies import Copy
 from corum.membership.lineage import Successor
@@ -40,7 +41,8 @@ class Peers:
             members += noted.members
         urls = set(flags.other_urls)
         for member in members:
-            urls.update(member.peer_urls)
+            if not is_witness(member):
+                urls.update(member.peer_urls)
         self.urls = sorted(urls - flags.own_urls)
         """Every peer URL at which another member may be."""
 
@@ -87,6 +89,8 @@ class Peers:
             running_voters = [voter for voter in voters if urls.intersection(voter.peer_urls)]
             if len(running_voters) > len(voters) // 2:
                 return True
+            if any(map(is_witness, voters)) and self._network.with_quorum(sorted(urls)):
+                return True  # a witness answers only to a running member
         return False
 
     def has_running_voter(self, cluster: int) -> bool:
@@ -159,7 +163,7 @@ class Peers:
     @cached_property
     def mute_url(self) -> str:
         """The URL of a member that accepts connections but does not answer: it may be healthy."""
-        stored_urls = [member.peer_urls for member in self.stored]
+        stored_urls = [member.peer_urls for member in self.stored if not is_witness(member)]
         for urls in (*self._flags.others.values(), *stored_urls):
             has_answered = any(url in self._answers for url in urls)
             if not has_answered and not self._network.connect_error(urls[0]):

@@ -3,6 +3,7 @@
 1. The new data is built beside the old. Nothing else has changed yet.
 2. Each running survivor is stopped for good, unless it has found a leader or taken a write since
    the survey. So the old cluster takes no write that the operator was not told of.
+   The same goes for a witness, whose journal is closed.
 3. One file commits the recovery. After that, a repeated command or `corum member run` finishes it.
 
 An interruption before step 3 leaves every copy as it was, and a repeated command starts over.
@@ -66,6 +67,7 @@ def recover(
             with operator.watching():
                 seen = _survey(machine, wanted)
     plan = choose(seen, wanted, machine.now_ns())
+    plan = machine.outside.review(seen, plan, is_named=bool(wanted))
     if any(machine.now_ns() - point.time_ns < RECENT_NS for point in seen.backups):
         if operator.is_dry_run:
             operator.say("The backup is recent. A recovery refuses if it is still being written.")
@@ -149,6 +151,7 @@ def carry_out(machine: Machine, seen: Survey, plan: Plan) -> Built:
     now = machine.survey()
     require_no_quorum(now)
     _require_unchanged(seen, now, plan.source)
+    machine.outside.fence()
     _stop_survivors(machine, now, built)
     machine.commit(built.successor)
     return built

@@ -24,6 +24,7 @@ from corum.client.results import Member
 from corum.common.addresses import parse
 from corum.common.retry import Blocked, retry
 from corum.common.values import value
+from corum.common.witnesses import is_witness
 from corum.config.urls import is_ip
 from corum.repair.admin import Admin, View, label
 
@@ -60,6 +61,7 @@ class Record(msgspec.Struct):
     old: int
     name: str
     old_urls: list[str]
+    traits: list[str] = []
 
 
 class Machines:
@@ -72,7 +74,11 @@ class Machines:
         """Return the default name of the new member."""
         return f"{old}-new"
 
-    def how_to_start(self, view: View, new: Member, name: str) -> str:
+    def traits_of(self, urls: Sequence[str]) -> list[str]:
+        """Return what a successor inherits from this machine, for `how_to_start`."""
+        return []
+
+    def how_to_start(self, view: View, new: Member, name: str, traits: Sequence[str]) -> str:
         return start_command(view.members, new, name)
 
     def how_to_remove(self, member: Member) -> str:
@@ -123,6 +129,7 @@ class Replacement:
         listed = view.by_id(self._old_id)
         self._old_urls = list(listed.peer_urls) if listed else record.old_urls
         self._name = name or (new and new.name) or record.name or machines.name_for(old, urls)
+        self._traits = machines.traits_of(self._old_urls) if listed else record.traits
         self._check_new(view, new)
         self.steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
 
@@ -138,13 +145,13 @@ class Replacement:
         """Take the remaining steps, and report each. Raises Blocked, ClientError."""
         with suppress(OSError):  # without the record, a rerun stops and prints instructions
             self._record.parent.mkdir(parents=True, exist_ok=True)
-            record = Record(self._old_id, self._name, self._old_urls)
+            record = Record(self._old_id, self._name, self._old_urls, self._traits)
             self._record.write_bytes(msgspec.json.encode(record))
         view = self._view
         for step in self.steps:
             new = view.at(self._urls)
             if new is not None and new.is_learner and not view.serves(new):
-                report(self._machines.how_to_start(view, new, self._name))
+                report(self._machines.how_to_start(view, new, self._name, self._traits))
             take = partial(self._take, step)
             view = retry(
                 take, step.timeout_s, on=TEMPORARY, report=lambda why: report(f"waiting: {why}")
@@ -181,6 +188,8 @@ class Replacement:
         old, *namesakes = candidates
         if namesakes:
             raise Blocked(f"give an id: the name fits {', '.join(map(label, candidates))}")
+        if is_witness(old):
+            raise Blocked("the witness is no machine: run `corum witness remove`, and invite one")
         remove = f"`{self._machines.how_to_remove(old)}`"
         if old.is_learner:
             raise Blocked(f"{label(old)} is a learner and does not vote: remove it with {remove}")
@@ -211,7 +220,8 @@ class Replacement:
     def _check_rest(self, view: View, coming: int = 0) -> None:
         """Raise Blocked unless the other voters, plus `coming` new ones, would have a quorum."""
         rest = [member for member in view.voters if member.member_id != self._old_id]
-        down = [member for member in rest if not view.serves(member)]
+        # Beside a witness the old member is down, so the view's quorum proves that it works.
+        down = [member for member in rest if not view.serves(member) and not is_witness(member)]
         voters = len(rest) + coming
         if voters - len(down) < _quorum(voters):
             raise Blocked(
@@ -261,6 +271,11 @@ class Replacement:
             return [add, promote]
         if old is None:
             return [end_login, add, promote]
+        if any(map(is_witness, view.voters)) and (new or self._admin.is_connected(view, old)):
+            raise Blocked(
+                f"only two machines may vote beside a witness: first stop {self._old_text}, or run "
+                "`corum witness remove`"
+            )
         self._check_rest(view, coming=0 if new in view.voters else 1)
         if new is None and self._must_remove_first(view, old):
             return [self._removal(old, is_down=True), end_login, add, promote]

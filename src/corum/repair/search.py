@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from corum.common.values import MemberId, value
+from corum.common.witnesses import is_witness
 from corum.config import Config
 from corum.membership.copies import Copy
 from corum.membership.members import Member
@@ -125,7 +126,7 @@ def _members_in(copies: Sequence[Copy]) -> list[Member]:
     for copy in copies:
         if copy.successor:
             members += copy.successor.members
-    return members
+    return [member for member in members if not is_witness(member)]  # it describes no data
 
 
 def _peer_urls(members: Iterable[Member]) -> list[str]:

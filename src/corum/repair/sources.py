@@ -190,7 +190,11 @@ def read_directory(data: DataDir, config: NodeConfig, scratch: Path) -> Content:
     That includes entries that are not marked as committed: the leader answers a client before it
     tells the followers.
     """
-    found = Stopped(data)
+    return read_files(Stopped(data), config, scratch)
+
+
+def read_files(found: Stopped, config: NodeConfig, scratch: Path) -> Content:
+    data = found.data
     database, entries, v2 = found.database, found.unapplied(), found.v2_store()
     if database and found.row_damage:
         if database != data.backend and not is_lmdb(database):  # Go's has no checksums

@@ -38,7 +38,7 @@ class Survey:
     unrelated: tuple[Copy, ...] = ()
     """Members of unrelated clusters with a quorum, at addresses that this cluster has used."""
     given: tuple[Copy, ...] = ()
-    """A file or directory that the user has named."""
+    """A file or directory that the user has named, and the local data with a witness's writes."""
     has_moved: bool = False
     """Whether the local data lists this member at another address."""
 

@@ -17,6 +17,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
+from corum.apps.backup.settings import S3_ENDPOINT_VARIABLES
 from corum.common.values import MIB, NS_PER_S
 
 if TYPE_CHECKING:
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 _PART_BYTES: Final = 5 * MIB  # S3's minimum; its 10,000 parts then hold 48 GiB
 _SMALL_CHUNKS_MAX: Final = 4
 _RETRIES_MAX: Final = 3
-_ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 
 
 class S3:
@@ -169,7 +169,7 @@ class S3:
 
 def _client_options() -> ClientConfig:
     options: ClientConfig = {}
-    for name in _ENDPOINT_VARIABLES:
+    for name in S3_ENDPOINT_VARIABLES:
         endpoint = os.environ.get(name)
         if endpoint is not None and not re.fullmatch(r"https?://[^\s/]\S*", endpoint):
             raise BackupError(f"{name}={endpoint!r} is not a URL such as https://s3.example.com")

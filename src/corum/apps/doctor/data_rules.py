@@ -44,6 +44,10 @@ def details(cluster: Cluster) -> Iterator[tuple[str, str]]:
         runtimes = metrics.by_label("etcd_server_go_version", "server_go_version")
         if any(QUICK_MARK in runtime for runtime in runtimes):
             parts.append("quick build (slow, for tests and laptops)")
+        if metrics.total("corum_home_is_tiebreaker"):
+            parts.append("tiebreaker")
+        if cluster.witness and not status.is_learner:
+            parts.append(f"the witness's agent is {answer.agent_state(cluster.witness)}")
         if SCRUB_INTERVAL in metrics:
             parts.append(_last_scrub(metrics))
         parts += [text for _, text in _repairs(metrics)]

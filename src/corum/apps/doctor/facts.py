@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import filterfalse
 from pathlib import PurePosixPath
 from typing import Final, Literal
 
@@ -29,6 +30,7 @@ from corum.common.addresses import parse
 from corum.common.plain_text import printable
 from corum.common.remedies import KIND_METRIC, Kind, Remedies, kind_among, own_remedies
 from corum.common.values import value
+from corum.common.witnesses import READY_STATES, STATE_METRIC, is_witness
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 from corum.pb import rpc
 
@@ -98,6 +100,16 @@ class Answer:
         log, member = paths[0], paths[1].parent.parent
         return [str(member)] if log.is_relative_to(member) else [str(log), str(member)]
 
+    def agent_state(self, witness: int) -> str:
+        """Return the state of the agent that plays this witness on the member's machine."""
+        states = self.metrics.where("witness", f"{witness:x}").by_label(STATE_METRIC, "state")
+        return printable(next(iter(states), "not running"))
+
+    def agent_problem(self, witness: int) -> str:
+        if (state := self.agent_state(witness)) not in READY_STATES:
+            return f"its agent is {state}"
+        return "" if witness in self.page.active_peers else "its agent is not connected"
+
     @property
     def quota_used(self) -> float:
         """The fraction of the quota in use. corum may count free pages as free space."""
@@ -163,6 +175,23 @@ class Cluster:
     kind: Kind = "by-hand"
     machines: Mapping[str, str] | None = None
     """The names of a home's machines by their peer URLs, if its roster can be read."""
+    journal_problem: str = ""
+    """Why this machine has just failed to read the witness's journal."""
+
+    @property
+    def witness(self) -> int:
+        """The id of the witness that votes, or 0."""
+        return next((m.member_id for m in self.members if is_witness(m) and not m.is_learner), 0)
+
+    def witness_problem(self, answer: Answer) -> str:
+        """Return why this voter cannot rely on the witness, or "" if it can or there is none."""
+        return (answer.agent_problem(self.witness) or self.journal_problem) if self.witness else ""
+
+    @property
+    def has_working_witness(self) -> bool:
+        """Whether some voter answers, and each that does can rely on the witness."""
+        voters = [answer for answer, status in self.statuses if not status.is_learner]
+        return bool(self.witness and voters) and not any(map(self.witness_problem, voters))
 
     @property
     def remedies(self) -> Remedies:
@@ -336,7 +365,7 @@ def _with_certificates(cluster: Cluster, tls: Tls | None, peer_ca_file: str | No
     for answer in cluster.answers:
         name = cluster.name_of(answer)
         ports.append(("client port", name, target(answer.endpoint, tls=tls is not None)))
-    for member in cluster.members:
+    for member in filterfalse(is_witness, cluster.members):  # it shows a machine's certificate
         name = cluster.name(member.member_id)
         ports.extend(("peer port", name, url) for url in member.peer_urls)
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:

@@ -12,6 +12,7 @@ from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.observations import all_observed, member_at, observed
 from corum.client.results import Member
 from corum.common.remedies import Remedies, Steps
+from corum.common.witnesses import is_witness
 
 ENTRIES_BEHIND: Final = 5_000
 CHECK_PEERS: Final = (
@@ -146,6 +147,8 @@ def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     connected = {peer for answer in cluster.serving for peer in answer.page.active_peers}
     for member in cluster.members:
         if member.client_urls or member.member_id in connected:  # it may be receiving a snapshot
+            continue
+        if is_witness(member):
             continue
         remedies, name = cluster.remedies, "NAME"
         if cluster.machines is not None:

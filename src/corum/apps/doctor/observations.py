@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 from corum.apps.doctor.facts import DISK_FULL, Answer, Cluster
 from corum.client.results import Member
 from corum.common.addresses import parse
 from corum.common.plain_text import printable
 from corum.common.verdict import Observed
+from corum.common.witnesses import is_witness
 
 
 def observed(cluster: Cluster, answer: Answer) -> Observed:
@@ -37,9 +39,18 @@ def all_observed(cluster: Cluster) -> list[Observed]:
     return [
         observed(cluster, answers[member.member_id])
         if member.member_id in answers
-        else Observed(f"{member.member_id:x}", _name(member), member.is_learner)
+        else _without_answer(cluster, member)
         for member in cluster.members
     ]
+
+
+def _without_answer(cluster: Cluster, member: Member) -> Observed:
+    found = Observed(f"{member.member_id:x}", _name(member), member.is_learner)
+    if not is_witness(member):
+        return found
+    works = cluster.has_working_witness
+    serves = works and bool(cluster.serving)
+    return replace(found, is_witness=True, answers=works, has_leader=serves, serves=serves)
 
 
 def _name(member: Member) -> str:

@@ -51,7 +51,9 @@ def lost(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         fact = "is lost: no member that answers has a leader"
         steps.insert(0, "# The member list cannot be read: name all members in --endpoints.")
     steps.append("# Start the members that are down, if they have their data: that loses nothing.")
-    if _running_voters(cluster) < needed:
+    if cluster.witness:
+        steps.append("# One machine is enough once it has caught up with the witness.")
+    if _running_voters(cluster) + int(cluster.has_working_witness) < needed:
         steps += _recovery(cluster)
     meaning = "These members accept no writes and no linearizable reads."
     yield Finding("critical", "quorum", "", f"the quorum {fact}", meaning, tuple(steps))
@@ -100,9 +102,9 @@ def _recovery(cluster: Cluster) -> Steps:
 def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report clusters that have a quorum, but survive fewer failures than they should."""
     voters = sum(not member.is_learner for member in cluster.members)
-    serving, needed = len(cluster.serving), voters // 2 + 1
+    serving, needed = len(cluster.serving) + int(cluster.has_working_witness), voters // 2 + 1
     behind = sum(observed(cluster, answer).is_catching_up for answer, _ in cluster.statuses)
-    if not serving or (behind and serving + behind > needed):  # `cut_off` reports those
+    if not cluster.serving or (behind and serving + behind > needed):  # `cut_off` reports those
         return
     fact = f"{serving} of {voters} voting members serve this client; {needed} are needed"
     if voters == 1:
@@ -119,6 +121,8 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         )  # fmt: skip
     elif serving == needed:
         steps = cluster.remedies.grow(3) if serving == voters else _return_of_a_voter(cluster)
+        if len(cluster.serving) == voters and cluster.kind == "home":
+            steps += ("# Or, with a backup in S3 at a third place: corum witness add",)
         yield Finding("warning", "quorum", "", fact, "One more failure stops all writes.", steps)
     elif voters % 2 == 0:
         yield Finding(
@@ -129,7 +133,8 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def _return_of_a_voter(cluster: Cluster) -> Steps:
-    silent = [one.name for one in all_observed(cluster) if not one.answers and not one.is_learner]
+    machines = [one for one in all_observed(cluster) if not one.is_witness]
+    silent = [one.name for one in machines if not one.answers and not one.is_learner]
     if not silent:
         return ("# Follow the findings about the members that do not serve.",)
     return (

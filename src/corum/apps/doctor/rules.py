@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from corum.apps.doctor import data_rules as data
-from corum.apps.doctor import difference_rules
+from corum.apps.doctor import difference_rules, witness_rules
 from corum.apps.doctor import machine_rules as machines
 from corum.apps.doctor import member_rules as members
 from corum.apps.doctor import quorum_rules as quorum
@@ -23,7 +23,7 @@ ALWAYS: Final = (
 FOR_ONE_CLUSTER: Final = (
     *(difference_rules.differences, difference_rules.not_compared),
     *(quorum.lost, members.cut_off, quorum.reserve, members.corruption, space.quota),
-    *(members.not_started, members.lagging, members.learner_places),
+    *(members.not_started, members.lagging, members.learner_places, witness_rules.agents),
     *(space.small_disks, machines.leader_changes, machines.network),
     *(machines.clocks, space.history, space.free_pages, members.versions, machines.descriptors),
     *(machines.idle_flags, machines.blind),

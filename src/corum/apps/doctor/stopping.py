@@ -9,6 +9,7 @@ from corum.apps.doctor.data_rules import DAMAGED
 from corum.apps.doctor.facts import DISK_FULL, Answer, Cluster
 from corum.apps.doctor.member_rules import is_split
 from corum.apps.doctor.observations import observed
+from corum.apps.doctor.samples import Samples
 
 
 def obstacle(cluster: Cluster, member_id: int) -> str:
@@ -23,27 +24,36 @@ def obstacle(cluster: Cluster, member_id: int) -> str:
     serving = {answer.member_id: answer for answer in cluster.serving}
     fit: list[Answer] = []
     problems: list[str] = []
-    for other in sorted(voters - {member_id}, key=cluster.name):
+    for other in sorted(voters - {member_id, cluster.witness}, key=cluster.name):
         if problem := _unfitness(serving.get(other)):
             problems.append(f"{cluster.name(other)} {problem}")
         else:
             fit.append(serving[other])
-    if len(fit) < needed:
-        count = f"{len(fit)} of {len(voters)} voters would be left, and the quorum is {needed}"
+    witnesses = int(bool(fit) and cluster.witness not in (0, member_id))
+    for answer in fit if witnesses else ():
+        if problem := cluster.witness_problem(answer):
+            problems.append(f"{cluster.name_of(answer)} cannot use the witness: {problem}")
+            witnesses = 0
+    left = len(fit) + witnesses
+    if left < needed:
+        count = f"{left} of {len(voters)} voters would be left, and the quorum is {needed}"
         return "; ".join([*problems, count])
     rest = [observed(cluster, answer) for answer in fit]
-    if not any(len(rest) - len(one.unconnected(rest)) >= needed for one in rest):
+    if not any(left - len(one.unconnected(rest)) >= needed for one in rest):
         return "the other voters are not connected to each other, so none of them could lead"
     return ""
 
 
 def _unfitness(answer: Answer | None) -> str:
-    if answer is None:
-        return "does not serve"
-    if answer.metrics.total(DISK_FULL):
+    return "does not serve" if answer is None else disk_problem(answer.metrics)
+
+
+def disk_problem(metrics: Samples) -> str:
+    """Return why a quorum cannot rely on the member with these metrics, or ""."""
+    if metrics.total(DISK_FULL):
         return "has a full disk"
-    if answer.metrics.total("corum_disk_stalled"):
+    if metrics.total("corum_disk_stalled"):
         return "has a disk that hangs"
-    if answer.metrics.total(DAMAGED):
+    if metrics.total(DAMAGED):
         return "has damaged data, and may exit for its repair"
     return ""

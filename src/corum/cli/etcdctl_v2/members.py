@@ -16,6 +16,7 @@ from corum.cli.etcdctl_v2.api import (
     complaint,
     error,
 )
+from corum.common import witnesses
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
@@ -118,7 +119,11 @@ def _unlisted(failure: Failure) -> int:
 
 
 def _check(run: Run, members: list[JsonObject]) -> int:
-    healthy = sum(_member_is_healthy(run, member) for member in members)
+    # A witness has no address to ask. A machine that needs it is healthy only while it works.
+    machines = [m for m in members if m.get("name") != witnesses.NAME or _urls(m, "clientURLs")]
+    healthy = sum(_member_is_healthy(run, member) for member in machines)
+    if healthy:
+        healthy += len(members) - len(machines)
     if healthy == len(members):
         print("cluster is healthy")
         return 0

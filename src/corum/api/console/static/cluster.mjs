@@ -13,6 +13,7 @@ export async function members(options) {
   const found = answer.members.map((member) => ({
     ...member,
     name: member.name || "(not started)",
+    isWitness: member.name === "witness" && !member.clientURLs?.length,
     isOwn: member.ID === own,
     root: rootOf(member, own),
   }));
@@ -35,6 +36,7 @@ export async function cluster(signal) {
   const found = await members({ signal });
   return Promise.all(
     found.map(async (member) => {
+      if (member.isWitness) return { ...member, problem: "votes from the backup's bucket" };
       if (!member.root) return { ...member, problem: "has not been started" };
       try {
         const options = { root: member.root, signal, timeout: STATUS_MS };
@@ -74,7 +76,19 @@ export async function examined(signal) {
     ]);
     return { ...member, metrics: text, sums: sums(text), serves };
   };
-  return Promise.all((await cluster(signal)).map(examine));
+  const found = await Promise.all((await cluster(signal)).map(examine));
+  return found.map((member) => (member.isWitness ? examinedWitness(member, found) : member));
+}
+
+/** A witness `works` if each voter that answers is connected to an agent that is ready. */
+function examinedWitness(witness, found) {
+  const isReady = (state) => state === "resting" || state === "active";
+  const canUse = ({ metrics: text }) =>
+    labelsOf(text, "corum_home_witness_state", "state").some(isReady) &&
+    labelsOf(text, "etcd_network_active_peers", "Remote").includes(hexId(witness.ID));
+  const voters = found.filter((one) => one.status && !one.isLearner);
+  const works = !witness.isLearner && voters.length > 0 && voters.every(canUse);
+  return { ...witness, works, serves: works && voters.some((one) => one.serves) };
 }
 
 /** Return "home" or "chart" if an examined member was set up that way. */
@@ -100,6 +114,12 @@ export async function verdictOf(found, signal) {
     ...(kindOf(member) && { kind: kindOf(member) }), // and this
     peers: labelsOf(member.metrics ?? "", "etcd_network_active_peers", "Remote"),
     alarms: (status?.errors ?? []).flatMap((text) => /alarm:(\w+)/.exec(text)?.[1] ?? []),
+    ...(member.isWitness && {
+      name: member.name,
+      is_witness: true,
+      answers: member.works,
+      has_leader: member.serves,
+    }),
   }));
   const request = { method: "POST", body: JSON.stringify(observed), signal };
   const answer = await fetchFrom(ROOT, "console/verdict", request);

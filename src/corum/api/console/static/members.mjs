@@ -45,7 +45,7 @@ function tableOf(found, draw) {
       [roleOf(member), member.root && member.problem && h("small", null, member.problem)],
       lines(member.peerURLs),
       lines(member.clientURLs),
-      [
+      !member.isWitness && [
         member.isLearner && !member.isReplica && button("Promote…", () => promote(member.ID, draw)),
         !member.isLearner &&
           isRunning(member) &&
@@ -67,7 +67,7 @@ const lines = (urls = []) => urls.map((url) => h("code", { class: "url" }, url))
 async function currentState(id) {
   const found = await examined();
   const voting = found.filter((member) => !member.isLearner);
-  const healthy = voting.filter(isRunning).length;
+  const healthy = voting.filter((member) => isRunning(member) || member.works).length;
   const member = found.find((one) => one.ID === id);
   if (id && !member) throw new Error("This member has been removed.");
   return { found, member, voters: voting.length, healthy };

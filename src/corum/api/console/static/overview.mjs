@@ -85,10 +85,14 @@ function alarmOf({ memberID, alarm }, found) {
 }
 
 export function roleOf(member) {
+  if (member.isWitness)
+    return member.works === false ? badge("witness, cannot vote", "bad") : badge("witness");
   if (!member.root) return badge("not started", "warn");
   if (isCatchingUp(member)) return badge("behind", "bad");
   if (member.problem) return badge("unreachable", "bad");
   if (isCutOff(member) && !member.isReplica) return badge("no leader", "bad");
+  if (member.sums?.corum_home_is_tiebreaker > 0 && !member.isLearner)
+    return member.isLeader ? badge("tiebreaker, leads", "warn") : badge("tiebreaker");
   if (member.isLeader) return badge("leader", "good");
   if (member.isBehind) return badge("read replica, behind", "warn");
   if (member.isReplica) return badge("read replica");

@@ -1,0 +1,20 @@
+"""Rules about a witness. Pure. It answers no client, so each machine reports on its own agent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from corum.apps.doctor.facts import Cluster
+from corum.apps.doctor.findings import Finding, Shell
+
+
+def agents(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report the voters that could not go on with the witness alone."""
+    for answer, status in cluster.statuses:
+        if not status.is_learner and (problem := cluster.witness_problem(answer)):
+            name = cluster.name_of(answer)
+            yield Finding(
+                "warning", "witness", name, f"cannot use the witness: {problem}",
+                "It does not serve without the other machine.",
+                (f"# For the cause, run on {name}: sudo corum doctor",),
+            )  # fmt: skip

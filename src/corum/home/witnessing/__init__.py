@@ -1,0 +1,6 @@
+"""A home's part in `corum.witness`. Only a cluster with a witness imports this package.
+
+- `commands`: `corum witness add` and `remove`, after the checks of `placement`.
+- `agent`: the process that plays the witness on this machine. `supervisor` keeps it running.
+- `promise`: what doctor and the alerts check. `bucket`: how commands reach the journal.
+"""

@@ -1,0 +1,139 @@
+"""Runs a home's witness agent until the member ends, or the roster changes its settings.
+
+It outlives the steward that has started it, because the quorum may depend on it. A lock keeps a
+second one out.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import select
+import sys
+import time
+from contextlib import suppress
+from dataclasses import field, replace
+from pathlib import Path
+from threading import Event, Thread
+from typing import Final
+
+from corum import config
+from corum.common.files import locked, make_directories
+from corum.common.values import value
+from corum.daemon.settings import settings_of
+from corum.home import contents, layout
+from corum.home.layout import Home, Refused
+from corum.home.roster import Roster, Secrets, Witness
+from corum.telemetry import logs
+from corum.witness import admin, process
+from corum.witness.settings import Location, Settings, Status
+
+FOLDER: Final = "witness"
+URL_FILE: Final = f"{FOLDER}/url"
+"""Where homes share a host, this names the one of the witness's URLs that the agent has taken."""
+PORT_TAKEN: Final = os.EX_UNAVAILABLE
+LOOK_S: Final = 1.0
+STOP_S: Final = 2.0
+
+
+@value
+class Duty:
+    witness: Witness
+    location: Location = field(repr=False)
+    variables: dict[str, str] = field(repr=False)
+
+
+def location_of(witness: Witness, secrets: Secrets) -> Location:
+    return Location(witness.store, secrets.backup_key.encode(), witness.cluster, witness.member)
+
+
+def duty_of(home: Home, roster: Roster) -> Duty | None:
+    """A machine that does not vote has no secrets, and its agent never opens the store."""
+    witness, secrets = roster.witness, contents.own_secrets(home, roster)
+    if witness is None:
+        return None
+    if len(witness.urls) > 1 and contents.own_machine(home, roster).place.is_replica:
+        return None  # it would take a voter's port
+    if secrets and not witness.is_in(roster.store, secrets.backup_variables):
+        return None  # a recovery has named a copy of the store, and a copied journal must not vote
+    secrets = secrets or Secrets()
+    return Duty(witness, location_of(witness, secrets), secrets.backup_variables)
+
+
+def settings_for(home: Home, roster: Roster, duty: Duty) -> Settings:
+    """Raises Refused."""
+    try:
+        flags = config.parse([], contents.start_settings(home, roster))
+    except config.ConfigError as error:
+        raise Refused(f"{home.file(layout.SETTINGS)}: {error.text}") from None
+    return Settings(
+        location=duty.location,
+        url=duty.witness.urls[0],
+        member_url=contents.own_machine(home, roster).place.peer_url,
+        note=home.path / FOLDER / f"{duty.witness.member:x}.note",
+        cert_file=home.file("tls/peer.crt"),
+        key_file=home.file("tls/peer.key"),
+        ca_file=home.file("tls/members-ca.crt"),
+        local_address=settings_of(flags).local_address,
+        election_ms=flags.election_timeout,
+    )
+
+
+def status_of(home: Home, witness: Witness, settings: Settings) -> Status | None:
+    """Return None if this home's agent does not answer."""
+    taken = (home.read(URL_FILE) or b"").decode(errors="replace")
+    return admin.status_of(replace(settings, url=taken) if taken in witness.urls else settings)
+
+
+def is_running(home: Home) -> bool:
+    try:
+        with suppress(FileNotFoundError), locked(home.path / FOLDER, fcntl.LOCK_NB):
+            pass
+    except BlockingIOError:
+        return True
+    return False
+
+
+def _stop_when_due(home: Home, duty: Duty, stop: Event) -> None:
+    seen = None
+    while not select.select([sys.stdin], [], [], LOOK_S)[0]:  # the member holds the pipe
+        with suppress(Refused, OSError):  # an unreadable file must not cost the quorum
+            if (document := home.read(layout.ROSTER)) != seen:
+                seen = document
+                if duty_of(home, contents.own_roster(home)) != duty:
+                    break
+    stop.set()
+    time.sleep(STOP_S)  # the bucket may hang
+    os._exit(0)
+
+
+def _serve(home: Home) -> int:
+    roster, stop = contents.own_roster(home), Event()
+    if (duty := duty_of(home, roster)) is None:
+        return 0
+    settings, urls = settings_for(home, roster, duty), duty.witness.urls
+    os.environ.update(duty.variables)
+    Thread(target=_stop_when_due, args=(home, duty, stop), daemon=True).start()
+    for url in urls:
+        if len(urls) > 1:
+            home.write(URL_FILE, url.encode())
+        try:
+            process.run(replace(settings, url=url), stop)
+            return 0
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+    logs.get("witness").error("another program has the witness's port", url=urls[0])
+    return PORT_TAKEN
+
+
+def main(home: Home) -> int:
+    make_directories(home.path / FOLDER)
+    with suppress(BlockingIOError, KeyboardInterrupt), locked(home.path / FOLDER, fcntl.LOCK_NB):
+        return _serve(home)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(Home(Path(sys.argv[1]))))

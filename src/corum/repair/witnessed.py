@@ -1,0 +1,124 @@
+"""The recovery of a cluster with a witness, whose journal may have the newest writes.
+
+The journal holds only the end of the log. With the local data, it makes one more copy in the
+survey. It is closed before the commit, so the other machine has no quorum if it returns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from corum.apps.backup.errors import BackupError
+from corum.common import progress
+from corum.common.retry import Blocked
+from corum.common.witnesses import NAME
+from corum.datadir.stopped import Stopped, count_writes
+from corum.membership.copies import Copy
+from corum.repair.choice import Plan
+from corum.repair.machine import Outside
+from corum.repair.sources import Content, Source, read_files
+from corum.repair.survey import Survey
+from corum.server.core.ports import NodeConfig
+from corum.wal import DataDir
+from corum.witness import admin
+from corum.witness.settings import Location
+
+
+class Journal(Outside):
+    def __init__(self, location: Location) -> None:
+        self._location = location
+        self._summary: admin.Summary | None = None
+        self._error = ""
+        self._reviewed: admin.Summary | None = None
+        """The journal as it was when the operator was asked."""
+
+    def sources(self, seen: Survey, data: DataDir, config: NodeConfig) -> Sequence[Source]:
+        try:
+            self._summary, self._error = admin.read_journal(self._location), ""
+        except BackupError as error:
+            self._summary, self._error = None, str(error)
+        local = seen.local
+        if seen.live or not self._continues(local):
+            return []
+        assert self._summary
+        log, writes = self._summary.log, local.unapplied
+        try:
+            for entry in admin.entries_after(self._location, local.term, local.index):
+                if (entry.term, entry.index) > (local.term, local.index):
+                    writes += count_writes([entry])
+                progress.report(
+                    "Reading the witness's journal", entry.index - log.base, log.last - log.base
+                )
+        except BackupError as error:
+            self._summary, self._error = None, str(error)
+            return []
+        term, index = log.rank
+        whole = replace(local, name=f"{local.name}+{NAME}", state="stopped", time_ns=0)
+        whole = replace(whole, unapplied=writes, term=term, index=index)
+        return [Source(whole, partial(self._read, self._summary, data, config))]
+
+    def _read(
+        self, summary: admin.Summary, data: DataDir, config: NodeConfig, scratch: Path
+    ) -> Content:
+        files = Stopped(data)
+        end = files.copy()
+        if entries := list(admin.entries_after(self._location, end.term, end.index)):
+            files.continue_log(summary.log.term_at(entries[0].index - 1), entries)
+        return read_files(files, config, scratch)
+
+    def _is_ahead_of(self, copy: Copy) -> bool:
+        if self._summary is None or copy.cluster != self._location.cluster:
+            return False
+        log = self._summary.log
+        return log.last > log.base and log.rank > (copy.term, copy.index)
+
+    def _continues(self, copy: Copy) -> bool:
+        summary = self._summary
+        if summary is None or not summary.is_trusted or copy.fault:
+            return False
+        base = summary.log.base
+        has_base = copy.index >= base and copy.term >= summary.log.term_at(base)
+        return has_base and self._is_ahead_of(copy)
+
+    def review(self, seen: Survey, plan: Plan, *, is_named: bool) -> Plan:
+        self._reviewed = summary = self._summary
+        losses, warnings = list(plan.losses), list(plan.warnings)
+        if all(copy.cluster != self._location.cluster for copy in seen.copies):
+            return plan  # an earlier recovery has ended this witness
+        if summary is None:
+            losses.append(f"any write that only the witness has: {self._error}")
+            warnings.append("If its bucket is only out of reach, the other machine may be serving.")
+        elif not summary.is_trusted:
+            losses.append(f"any write that only the witness has, because {summary.closed}")
+        elif self._is_ahead_of(plan.source):
+            for other in () if is_named else seen.others.values():
+                if self._continues(other):
+                    raise Blocked(
+                        f"the witness has newer writes, which continue the log of {other.name}: "
+                        "run `corum recover` on that machine"
+                    )
+            losses.append("any newer write in the witness's journal, which only continues a member")
+        if summary and not summary.closed:
+            warnings.append(
+                "This ends the witness. Until then, one machine with its data has a quorum with "
+                "the bucket: if you can start one, do that instead."
+            )
+        return replace(plan, losses=tuple(losses), warnings=tuple(warnings))
+
+    def fence(self) -> None:
+        reason = "`corum recover` has replaced its cluster"
+        if self._reviewed is None:  # the operator has agreed to do without it
+            with suppress(BackupError):
+                admin.close_journal(self._location, reason)
+            return
+        # Look before closing too, so that a cluster that has come back keeps its witness.
+        self._require_unchanged(admin.read_journal(self._location))
+        self._require_unchanged(admin.close_journal(self._location, reason))
+
+    def _require_unchanged(self, now: admin.Summary) -> None:
+        if self._reviewed and now.log.rank != self._reviewed.log.rank:
+            raise Blocked("the witness has taken writes, so nothing was recovered: run this again")

@@ -1,0 +1,88 @@
+"""What depends on separate machines: the witness's place and port, replicas, and clones."""
+
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum.home.layout import Refused
+from corum.home.roster import Place
+from corum.home.witnessing import placement
+from support.routed_machines import SERVICES
+from support.two_sites import S3_PORT, TwoSites, two_sites
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(900)]
+ANY = (0, 1, 3, 4)
+
+
+@pytest.fixture
+def sites(tmp_path: Path) -> Iterator[TwoSites]:
+    with two_sites(tmp_path) as made:
+        yield made
+
+
+def logs(sites: TwoSites, name: str, text: str, times: int = 1) -> None:
+    until(
+        lambda: sites.log(name).count(text) >= times,
+        complaint=sites.logs,
+        timeout_s=2 * WAIT_S,
+        every_s=0.5,
+    )
+
+
+def test_what_fails_together_is_refused(sites: TwoSites) -> None:
+    own, other = Place("m1", SERVICES), Place("m2", "10.0.0.2")
+    placement.require_apart(own, other, "http://10.0.0.3:9000")
+    for host, name in (("localhost", "m1"), (SERVICES, "m1"), ("10.0.0.2", "m2")):
+        with pytest.raises(Refused, match=f"is on {name}"):
+            placement.require_apart(own, other, f"http://{host}:{S3_PORT}")
+    with pytest.raises(Refused, match="share a host"):
+        placement.require_apart(own, Place("m2", SERVICES, 3379), "")
+
+
+def test_a_taken_port_a_replica_a_killed_agent_and_a_near_bucket(sites: TwoSites) -> None:
+    sites.set_up(witness=False)
+    squat = "import socket, time; s = socket.create_server(('127.0.0.1', 2383)); time.sleep(900)"
+    with subprocess.Popen([*sites.machine("m2").wrapper, sys.executable, "-c", squat]):
+        try:
+            assert "in use on m2" in sites.run("m1", "corum witness add", (1,))
+        finally:
+            sites.machine("m2").signal(signal.SIGKILL, sites.machine("m2").pids("create_server"))
+    assert len(sites.etcdctl("m1", "member list").splitlines()) == 2
+    sites.run("m1", "corum witness add")
+    sites.add("m3", "--replica")
+    assert sites.etcdctl("m1", "endpoint health --cluster").count("is healthy") == 3
+    with sites.far("m2", 0.02):
+        said = sites.run("m1", "corum doctor", ANY)
+    assert "may be at the site of m1" in said
+    assert "The cluster tolerates 1 failure." in said
+
+    sites.machine("m1").signal(signal.SIGKILL, sites.agent_pids("m1"))
+    sites.power_off("m2")
+    put = "put /k v"
+    until(lambda: "OK" in sites.etcdctl("m1", put, ANY), complaint=sites.logs, every_s=1)
+    said = sites.run(
+        "m1", "XDG_STATE_HOME=$PWD corum member replace m2 https://10.0.0.4:2380 --timeout=0", (1,)
+    )
+    assert "corum invite --address 10.0.0.4" in said
+
+
+def test_a_clone_never_takes_the_store_but_a_moved_machine_does(sites: TwoSites) -> None:
+    sites.init("m1")
+    sites.start("m1")
+    logs(sites, "m1", "saving changes")
+    sites.clone("m1", "m8")
+    sites.start("m8")
+    logs(sites, "m8", "stop this clone")
+    sites.clone("m1", "m9")
+    sites.power_off("m1", "m8")
+    sites.start("m8")
+    logs(sites, "m8", "stop this clone", sites.log("m8").count("stop this clone") + 1)
+    assert "saving changes" not in sites.log("m8")
+    sites.power_off("m8")
+    sites.start("m9")
+    logs(sites, "m9", "saving changes")

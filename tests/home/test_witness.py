@@ -1,0 +1,235 @@
+"""`corum witness`, and the other commands beside a witness, with two homes on loopback."""
+
+import json
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum import Client
+from corum.client.errors import ClientError
+from corum.home import contents
+from corum.home.manager import Manager
+from support import buckets
+from support.homes import Machines, free_ports, ok, refused, run
+from support.releases import released
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(900)]
+
+
+@pytest.fixture
+def bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[buckets.Bucket]:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    with buckets.serving(tmp_path / "s3") as made:
+        for name, text in made.environment.items():
+            monkeypatch.setenv(name, text)
+        yield made
+
+
+@pytest.fixture
+def one(tmp_path: Path, bucket: buckets.Bucket) -> Iterator[Machines]:
+    with Machines(tmp_path) as machines:
+        machines.found("m1", "--backup", buckets.STORE)
+        machines.settle("m1")
+        yield machines
+
+
+@pytest.fixture
+def two(one: Machines) -> Machines:
+    assert "exactly two voters" in refused("witness", "add", *one.at("m1"))
+    one.add("m2")
+    one.settle("m2")
+    return one
+
+
+def changes(machines: Machines, *words: str, at: str = "m1") -> bool:
+    return json.loads(ok("witness", *words, "--json", *machines.at(at)))["changed"]
+
+
+def names(machines: Machines) -> list[str]:
+    with machines.client("m1") as client:
+        return sorted(member.name for member in client.members())
+
+
+def put(machines: Machines, name: str, key: str) -> None:
+    with machines.client(name) as client:
+        until(
+            lambda: client.put(key, "v"),
+            complaint=lambda: machines.log(name)[-3_000:],
+            tolerating=(ClientError,),
+        )
+
+
+def doctor_says(machines: Machines, text: str, *flags: str, at: str = "m1") -> str:
+    said = [""]
+
+    def says() -> bool:
+        said[0] = run("doctor", *flags, *machines.at(at)).output
+        return text in said[0]
+
+    until(says, complaint=lambda: said[0], every_s=2, timeout_s=2 * WAIT_S)
+    return said[0]
+
+
+def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
+    two: Machines, bucket: buckets.Bucket
+) -> None:
+    at = two.at("m1")
+    bucket.has_conditions = False
+    assert "S3 server" in refused("witness", "add", *at)
+    bucket.has_conditions = True
+    with socket.create_server(("127.0.0.1", port := free_ports())):
+        assert "another --port" in refused("witness", "add", "--port", port, *at)
+    assert names(two) == ["m1", "m2"]
+    assert contents.own_roster(two.home("m1")).format == 1
+
+    assert [changes(two, "add"), changes(two, "add", at="m2")] == [True, False]
+    assert names(two) == ["m1", "m2", "witness"]
+    assert " witness:" not in doctor_says(two, "The cluster tolerates 1 failure.")
+    ok("doctor", "--can-stop", *at)
+    for words in (
+        ("invite", *two.place("m3")),
+        ("backup", "use", f"{buckets.STORE}/other"),
+        ("member", "remove", "witness"),
+        ("member", "replace", "m2", f"https://127.0.0.1:{port}"),
+    ):
+        assert "corum witness remove" in refused(*words, *at)
+
+    bucket.before = lambda *_: 403
+    assert "cannot use the witness" in run("doctor", "--can-stop", *at).output
+    assert "the cluster needs m2" in refused("member", "remove", "m2", *at)
+    bucket.before = lambda *_: 0
+
+    two.kill("m2")
+    put(two, "m1", "/alone")
+    doctor_says(two, "m2 is unreachable. One more failure stops writes.")
+    assert "Do not stop m1" in run("doctor", "--can-stop", *at).output
+    ok("backup", "verify", buckets.STORE, "--key-file", two.home("m1").file("backup.key"))
+    two.start("m2")
+    two.settle("m2")
+
+    assert [changes(two, "remove"), changes(two, "remove", "--if-needed")] == [True, False]
+    assert names(two) == ["m1", "m2"]
+    assert contents.own_roster(two.home("m1")).format == 1
+
+
+def test_a_cluster_without_one_imports_nothing_of_it() -> None:
+    modules = "corum.cli.corum, corum.cli.companions, corum.home.clones, corum.home.recovering"
+    code = f"import sys, {modules}; assert 'corum.witness' not in sys.modules"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.long
+def test_an_older_release_and_a_directory_are_refused(one: Machines) -> None:
+    ok("join", "-", *one.at("m2"), text=one.invite("m2"))
+    one.start("m2", str(Path(released("8e83dbb").argv[0]).with_name("corum")))
+    one.settle("m2")
+    for words in (("witness", "add"), ("invite", *one.place("m3"), "--tiebreaker")):
+        assert "m2 runs an older release" in refused(*words, *one.at("m1"))
+    ok("backup", "use", one.folder / "store", *one.at("m1"))
+    assert "needs a backup in S3" in refused("witness", "add", *one.at("m1"))
+    assert names(one) == ["m1", "m2"]
+    assert contents.own_roster(one.home("m1")).format == 1
+
+
+class Killed(BaseException):
+    pass
+
+
+@pytest.mark.long
+def test_both_commands_can_be_interrupted_after_each_change(
+    two: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(command: str, owner: type, step: str) -> None:
+        real = getattr(owner, step)
+
+        def dying(*arguments: object, **options: object) -> object:
+            real(*arguments, **options)
+            raise Killed
+
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, step, dying)
+            with pytest.raises(Killed):
+                run("witness", command, *two.at("m1"))
+        put(two, "m2", "/serves")
+
+    interrupt("add", Client, "add_member")
+    interrupt("add", Manager, "change")
+    doctor_says(two, "the witness does not vote")
+    interrupt("add", Client, "promote_member")
+    assert not changes(two, "add")
+    assert names(two) == ["m1", "m2", "witness"]
+    interrupt("remove", Client, "remove_member")
+    assert changes(two, "remove", at="m2")
+    assert "has no witness" in refused("witness", "remove", *two.at("m1"))
+
+
+@pytest.mark.long
+def test_it_outlasts_rotations_and_a_lost_disk_and_goes_without_its_bucket(
+    two: Machines, bucket: buckets.Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    changes(two, "add")
+    for side in ("members", "clients"):
+        ok("authority", "rotate", side, *two.at("m1"))
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "another")
+    ok("backup", "use", buckets.STORE, *two.at("m1"))
+    two.kill("m2")
+    put(two, "m1", "/alone")
+    assert "would be no quorum" in refused("witness", "remove", *two.at("m1"))
+    shutil.rmtree(two.home("m2").file("data"))
+    two.start("m2")
+    two.settle("m2")
+    doctor_says(two, "keeps serving", "--can-stop")
+    two.kill("m1")
+    put(two, "m2", "/rejoined")
+    two.start("m1")
+    two.settle("m1")
+    bucket.before = lambda *_: 403
+    assert "The journal is left" in run("witness", "remove", *two.at("m1")).output
+    assert names(two) == ["m1", "m2"]
+    put(two, "m1", "/after")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
+    two: Machines, bucket: buckets.Bucket, is_running: bool
+) -> None:
+    changes(two, "add")
+    bucket.before = lambda verb, name: 403 if verb == "PUT" and name.startswith("log/") else 0
+    two.kill("m2")
+    put(two, "m1", "/only/0")
+    with two.client("m1") as client:
+        [own] = [member for member in client.members() if member.name == "m1"]
+        client.update_member(own.member_id, own.peer_urls)  # the witness hands no such entry back
+        for number in range(1, 20):
+            client.put(f"/only/{number}", "v")
+    two.kill("m1")
+    bucket.before = lambda *_: 0
+    if is_running:
+        two.start("m2")
+        doctor_says(two, "corum recover", at="m2")
+        until(lambda: "m2+witness" in run("recover", "--dry-run", *two.at("m2")).output, every_s=2)
+    key = "--key-file", two.home("m1").file("backup.key")
+    ok("init", *two.place("drill"), *two.at("drill"), "--from", buckets.STORE, *key)
+    assert contents.own_roster(two.home("drill")).witness is None
+
+    assert "with the data of m2+witness" in ok("recover", "--yes", *two.at("m2"))
+    if not is_running:
+        two.start("m1")
+        doctor_says(two, "has replaced its cluster")
+        with two.client("m1") as client, pytest.raises(ClientError):
+            client.put("/fenced", "v", timeout_s=5)
+        two.kill("m1")
+        two.start("m2")
+    two.settle("m2")
+    with two.client("m2") as client:
+        assert len(list(client.range("/only/", prefix=True))) == 20
+    two.start("m1")
+    two.settle("m1")
+    assert changes(two, "add", at="m2")
