@@ -11,7 +11,7 @@ from corum.common.values import NS_PER_S
 from corum.pb.codec.raft_values import NO_MEMBER, Message, MessageType
 from corum.witness.context import Context
 from corum.witness.following import Following
-from corum.witness.journal import JournalClosed, Overtaken
+from corum.witness.journal import JournalClosed, Overtaken, Record
 from corum.witness.requests import Job, Lane, Start
 from corum.witness.settings import Mode, Status
 from corum.witness.voting import Voting
@@ -180,8 +180,12 @@ class Agent:
         urgent = self._journal_problem or self._voting.problem
         return urgent or self._note_problem or self._context.upkeep.problem
 
+    @property
+    def record(self) -> Record | None:
+        return self._context.journal.record
+
     def status(self) -> Status:
-        record = self._context.journal.record
+        record = self.record
         if record is None:
             return Status(self.mode, self._problem)
         state = record.state
