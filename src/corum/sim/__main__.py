@@ -18,6 +18,7 @@ from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.coverage import summary
 from corum.sim.pair_simulation import PAIRS, PairSimulation
 from corum.sim.simulation import Simulation
+from corum.sim.witness_simulation import WitnessSimulation
 from corum.sim.workloads.features import PLAIN, random_features
 
 STORY_LINES = 25
@@ -39,6 +40,7 @@ def main() -> int:
         "--pairs", nargs="?", const=ANY_PAIR, default="", choices=(ANY_PAIR, *PAIRS, ""),
         metavar="PROGRAM+CONDITION", help="uneven machines, with this pair or the seed's",
     )  # fmt: skip
+    parser.add_argument("--witness", action="store_true", help="two machines and a bucket")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--fail-fast", action="store_true", help="stop at the first failed seed")
     parser.add_argument("--steps", action="store_true", help="print the whole trace")
@@ -50,7 +52,7 @@ def main() -> int:
         seeds += range(int(first), int(last or first) + 1)
     seeds = seeds or [1]
     shown = (arguments.members, arguments.steps, arguments.story, arguments.plain, arguments.pairs)
-    jobs = [(seed, *shown) for seed in seeds]
+    jobs = [(seed, *shown, arguments.witness) for seed in seeds]
     begin, failed = time.monotonic(), list[int]()
     told: list[Counter[str]] = []
     for done, (seed, hash_, failure, counts) in enumerate(_outcomes(jobs, arguments.jobs), 1):
@@ -70,14 +72,14 @@ def main() -> int:
                 end=end, file=sys.stderr, flush=True,
             )  # fmt: skip
     took_s = time.monotonic() - begin
-    if len(seeds) > 1 and (arguments.members > 1 or arguments.pairs):
+    if len(seeds) > 1 and (arguments.members > 1 or arguments.pairs or arguments.witness):
         print(summary(told))
     print(f"{len(seeds)} seeds, {len(seeds) / took_s:.2f}/s, failed: {failed}")
     return 1 if failed else 0
 
 
 def _outcomes(
-    jobs: list[tuple[int, int, bool, int, bool, str]], processes: int
+    jobs: list[tuple[int, int, bool, int, bool, str, bool]], processes: int
 ) -> Iterator[Outcome]:
     if processes == 1:
         yield from starmap(run, jobs)
@@ -88,13 +90,21 @@ def _outcomes(
 
 
 def run(
-    seed: int, members: int, steps: bool, story: int, plain: bool = False, pair: str = ""
+    seed: int,
+    members: int,
+    steps: bool,
+    story: int,
+    plain: bool = False,
+    pair: str = "",
+    witness: bool = False,
 ) -> Outcome:
     """Run one seed; `plain` turns the optional features off. A pair needs three members."""
     on_trace = print if steps else None
     features = PLAIN if plain else random_features(seed)
     simulation: Simulation | ClusterSimulation | PairSimulation
-    if pair:
+    if witness:
+        simulation = WitnessSimulation(seed, on_trace=on_trace, features=features)
+    elif pair:
         pair = "" if pair == ANY_PAIR else pair
         simulation = PairSimulation(seed, members=max(3, members), pair=pair, on_trace=on_trace)
     elif members == 1:

@@ -95,6 +95,8 @@ class ClusterSimulation(Phases[ClusterWorkload]):
     phase_ns = PHASE_NS
     answer_ns = CONVERGED_NS
     timeout_ns = 5 * NS_PER_S
+    chaos_type = Chaos
+    workload_type = ClusterWorkload
 
     def __init__(
         self,
@@ -129,8 +131,8 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             pre_vote=rng.random() < 0.8,
             meta=ROOTS_META if self.features.auth else META,
         )
-        self.chaos = Chaos(self.cluster)
-        self.workload = ClusterWorkload(
+        self.chaos = self.chaos_type(self.cluster)
+        self.workload = self.workload_type(
             self.world,
             self.cluster,
             self.chaos,
@@ -151,8 +153,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
     def _run(self) -> None:
         workload = self.workload
         self.cluster.start()
-        if self.features.replicas:
-            self._until("no read replica can be added", workload.add_replicas)
+        self._set_up()
         for process in workload.processes():
             spawn(process)
         spawn(self._compare())
@@ -167,6 +168,10 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         self.world.trace(f"settled at {revision}")
         self.verdict()
         check_linearizable(workload.operations)
+
+    def _set_up(self) -> None:
+        if self.features.replicas:
+            self._until("no read replica can be added", self.workload.add_replicas)
 
     def _compare(self) -> Process:
         """Periodically compare all members' hashes at the same revision."""
@@ -352,7 +357,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         if leader is None:
             return False
         here = self._listed()
-        if len(here) != len(leader.node.members):
+        if len(here) != len(leader.node.members.by_id.keys() - {self.cluster.witness}):
             return False
         if any(not each.is_up or each.node.state.replaying for each in here):
             return False

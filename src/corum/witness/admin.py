@@ -18,7 +18,7 @@ from corum.common.values import KIB, value
 from corum.daemon.blocking_http import ask_all
 from corum.pb.codec.raft_values import Entry
 from corum.witness import journal, packs, rules
-from corum.witness.bucket import Bucket
+from corum.witness.bucket import open_bucket
 from corum.witness.journal import CLOSED, RECORDS, Closing, JournalMissing, Record
 from corum.witness.requests import Delete, Job, Names
 from corum.witness.settings import STATUS_PATH, Location, Settings, Status
@@ -88,7 +88,7 @@ def _fault_of(store: Store, folder: str, names: list[str]) -> str:
 
 def create_journal(location: Location) -> None:
     """Begin the journal of a witness whose id no agent has used yet."""
-    bucket = _open(location)
+    bucket = open_bucket(location)
     if bucket.perform(Names(RECORDS)):
         raise BackupError(f"{location} already holds a journal")
     bucket.perform(journal.create_record(Record(1, rules.State(), {})))
@@ -96,12 +96,12 @@ def create_journal(location: Location) -> None:
 
 def read_journal(location: Location) -> Summary:
     """Describe the journal. Unless it is closed, that may be outdated at once."""
-    return _open(location).run(_summary())
+    return open_bucket(location).run(_summary())
 
 
 def close_journal(location: Location, reason: str) -> Summary:
     """End the witness. The result includes every entry that it has acknowledged or ever will."""
-    bucket = _open(location)
+    bucket = open_bucket(location)
     bucket.perform(journal.create_closing(Closing(reason, is_trusted=True)))
     return bucket.run(_summary())
 
@@ -124,7 +124,7 @@ def entries_after(location: Location, term: int, index: int) -> Iterator[Entry]:
 
     The first may replace entries of that log. The caller checks the term of the one before it.
     """
-    bucket = _open(location)
+    bucket = open_bucket(location)
     log = bucket.run(_summary()).log
     if (term, index) >= log.rank:
         return
@@ -139,7 +139,7 @@ def entries_after(location: Location, term: int, index: int) -> Iterator[Entry]:
 
 def delete_journal(location: Location) -> None:
     """Delete the journal of a removed witness, except for the mark that it is closed."""
-    _open(location).run(_delete())
+    open_bucket(location).run(_delete())
 
 
 def _delete() -> Job[None]:
@@ -157,7 +157,3 @@ def status_of(settings: Settings) -> Status | None:
         if answer.headers.get("x-server-from") == f"{settings.location.witness:x}":
             return msgspec.convert(json.loads(answer.body), Status)
     return None
-
-
-def _open(location: Location) -> Bucket:
-    return Bucket(open_store(location.store), location)

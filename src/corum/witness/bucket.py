@@ -12,7 +12,7 @@ from typing import Final, TypeVar, assert_never
 
 from corum.apps.backup import frames
 from corum.apps.backup.errors import BackupError, Damaged
-from corum.apps.backup.stores import Store
+from corum.apps.backup.stores import Store, open_store
 from corum.pb.codec.raft import decode_message, encode_message
 from corum.pb.codec.raft_values import Message, MessageType
 from corum.witness.requests import BucketRequest, Content, Create, Delete, Job, Names, Read
@@ -23,12 +23,17 @@ T = TypeVar("T")
 FORMAT: Final = 1
 
 
+def open_bucket(location: Location, timeout_s: float | None = None) -> Bucket:
+    """Raises BackupError."""
+    if not location.key:
+        raise BackupError("the witness needs the backup's key, which this machine does not have")
+    return Bucket(open_store(location.store, timeout_s=timeout_s), location)
+
+
 class Bucket:
     """A journal's folder. Its methods block, and raise BackupError."""
 
     def __init__(self, store: Store, location: Location) -> None:
-        if not location.key:
-            raise BackupError("the witness needs the backup's key, because its records hold data")
         self._store = store
         self._key = location.key
         self._prefix = f"{location.folder}/"

@@ -11,12 +11,11 @@ from typing import Final, NoReturn
 
 from corum import _transport
 from corum.apps.backup.errors import BackupError
-from corum.apps.backup.stores import open_store
 from corum.common.files import write_file
 from corum.common.hardware import hardware_id
 from corum.common.values import KIB, NS_PER_MS
 from corum.telemetry import logs
-from corum.witness.bucket import Bucket
+from corum.witness.bucket import Bucket, open_bucket
 from corum.witness.link import SNAPSHOT_PATH, Link
 from corum.witness.packs import Limits
 from corum.witness.requests import BucketRequest, Create, Done, Names, SaveNote
@@ -117,8 +116,7 @@ class _Machine:
                 raise BackupError(f"cannot write {settings.note}: {error.strerror}") from None
         timeout_s = SMALL_TIMEOUTS * settings.election_ms / 1_000 if _is_small(request) else None
         if timeout_s not in self._buckets:
-            store = open_store(settings.location.store, timeout_s=timeout_s)
-            self._buckets[timeout_s] = Bucket(store, settings.location)
+            self._buckets[timeout_s] = open_bucket(settings.location, timeout_s)
         return self._buckets[timeout_s].perform(request)
 
 

@@ -1,5 +1,5 @@
 """Verifies a run against etcd's guarantees.
 
-`raft` and `availability` check the members while they run. The others check the clients' requests
-and responses at the end, against the models in `kv_model`, `auth_model` and `v2_model`.
+`raft`, `witness` and `availability` check the members while they run. The others check the clients'
+requests and responses at the end, against the models in `kv_model`, `auth_model` and `v2_model`.
 """

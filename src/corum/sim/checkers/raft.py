@@ -79,6 +79,8 @@ class Invariants:
         """The leader of each term."""
         self.entries: dict[tuple[int, int], tuple[int, EntryType, bytes]] = {}
         """(index, term) -> (term of the entry before, type, data)."""
+        self.writers: dict[tuple[int, int], set[int]] = {}
+        """(index, term) -> the members that have written that entry to their logs."""
         self.applied: dict[int, tuple[int, bytes]] = {}
         self.applied_max = 0
         self.states: dict[int, tuple[Any, ...]] = {}
@@ -108,6 +110,7 @@ class Invariants:
             ):
                 before = storage.term(entry.index - 1)
             here = (entry.index, entry.term)
+            self.writers.setdefault(here, set()).add(node.members.local)
             if before is not None:
                 content = (before, entry.type, entry.data)
                 found = known.setdefault(here, content)

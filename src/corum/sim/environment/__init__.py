@@ -2,5 +2,5 @@
 
 `world` provides time and randomness. `disk`, `log` and `databases` simulate storage, `jobs` the
 worker threads, `calls` the client port and `wire` the peer port. `member` boots, runs and crashes
-one member; `machines` and `cluster` connect several.
+one member; `machines` and `cluster` connect several. `witness` adds agents and their `bucket`.
 """

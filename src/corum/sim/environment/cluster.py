@@ -68,6 +68,8 @@ class Cluster:
         self.fabric = Fabric(world)
         self.invariants = Invariants()
         self.machines: list[Machine] = []
+        self.witness = 0
+        """The id of a member that has no machine, if any."""
         names = [f"m{number}" for number in range(1, members + 1)]
         initial = {name: [url_of(name)] for name in names}
         for name in names:

@@ -93,6 +93,8 @@ class Fabric:
         self.world = world
         self.hosts: dict[str, Host] = {}
         """Hosts by peer URL."""
+        self.loopbacks: dict[tuple[str, str], Host] = {}
+        """Processes that only their own machine can reach, by its name and their URL."""
         self.cut: set[Link] = set()
         """Blocked links. Sent data waits, since TCP would retransmit it."""
         self.exchanges: dict[int, Exchange] = {}
@@ -249,7 +251,7 @@ class Fabric:
         """See `Channel.http_request`."""
         world = self.world
         client = End(host, self.call_id())
-        other = self.hosts.get(url)
+        other = self.hosts.get(url) or self.loopbacks.get((host.name, url))
         if other is None:
             self._fail(client, "no such host")
             return client.call

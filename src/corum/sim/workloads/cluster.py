@@ -256,7 +256,7 @@ class ClusterWorkload(Workload):
             return False
         known = {url for each in self.cluster.machines for url in each.urls}
         for member in listed.response.members:
-            if not known.intersection(member.peerURLs):
+            if self.cluster.witness != member.ID and not known.intersection(member.peerURLs):
                 name = member.peerURLs[0].split("//")[1].split(":")[0]
                 self._join(name, listed.response.header.cluster_id, listed.response.members)
         return is_current

@@ -1,0 +1,330 @@
+"""Two machines and a bucket: some random runs, each failure, and each guard."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.pb import rpc
+from corum.sim.environment.machines import Machine
+from corum.sim.environment.witness import URL, SimAgent, Witness
+from corum.sim.witness_simulation import WitnessSimulation
+from corum.witness import journal
+from corum.witness.packs import Limits
+from corum.witness.settings import Status
+
+from .cluster_scenes import ClusterScene
+
+pytestmark = pytest.mark.slow
+
+USUAL = Limits()
+SMALL = Limits(2_000, pack_bytes=8_000, merged_records=4, swept_records=8, kept_records=2)
+
+
+class Sites(ClusterScene):
+    """`a` leads, `b` follows, and the witness rests. The bucket is 30 ms away."""
+
+    def __init__(self, limits: Limits = USUAL, **options: Any) -> None:
+        super().__init__(members=2, **options)
+        added = self.change("Add", rpc.MemberAddRequest(peerURLs=[URL], isLearner=True))
+        self.id = added.member.ID
+        self.witness = Witness(self.cluster, added.header.cluster_id, self.id, limits)
+        self.bucket, self.objects = self.witness.bucket, self.witness.bucket.store.objects
+        self.wait(2)
+        self.change("Promote", rpc.MemberPromoteRequest(ID=self.id))
+        self.wait(4)
+        self.a, (self.b,) = self.leader, self.followers
+
+    def change(self, kind: str, request: Any) -> Any:
+        answer = self.ask(self.leader, f"Cluster/Member{kind}", request)
+        assert answer.succeeded, answer
+        return answer.response
+
+    def agent(self, machine: Machine) -> SimAgent:
+        return self.witness.agents[machine.name]
+
+    def status(self, machine: Machine) -> Status:
+        return self.agent(machine).link.status()
+
+    def power_off(self, machine: Machine) -> None:
+        machine.stay_away(3_600 * NS_PER_S)
+        machine.crash(power=True)
+
+    def seconds_to_write(self, machine: Machine) -> float:
+        began_ns, answers = self.world.now_ns, self.puts([machine], every_ms=100, for_ms=6_000)
+        self.until(lambda: any(answer.succeeded for answer in answers), "no write succeeds")
+        return (self.world.now_ns - began_ns) / NS_PER_S
+
+    def takes_writes(self, machine: Machine) -> bool:
+        return self.ask(machine, "KV/Put", rpc.PutRequest(key=b"trial")).succeeded
+
+    def restart_agent(self, machine: Machine, note: bytes | None) -> None:
+        self.agent(machine).crash()
+        self.agent(machine).note = note
+        self.wait(3)
+
+
+@pytest.mark.parametrize("seed", range(1, 4))
+def test_random_faults_break_no_guarantee(seed: int) -> None:
+    WitnessSimulation(seed).run()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4, 101))
+def test_more_random_faults_break_no_guarantee(seed: int) -> None:
+    WitnessSimulation(seed).run()
+
+
+# ---- failures
+
+
+def test_two_working_machines_do_not_need_the_bucket() -> None:
+    sites = Sites(snapshot_count=20, snapshot_catchup_entries=50)
+    sites.bucket.requests.clear()
+    answers = sites.puts([sites.a, sites.b], every_ms=20, for_ms=2_000)
+    sites.wait(6)
+    assert sum(answer.succeeded for answer in answers) == 200
+    assert not sites.bucket.requests
+    assert sites.a.node.raft_storage.first_index() > 100
+    assert sites.a.node.members.get(sites.id).name == "witness"
+
+
+def test_the_loss_of_the_follower_needs_no_election() -> None:
+    sites = Sites()
+    term = sites.a.node.state.term
+    sites.power_off(sites.b)
+    sites.wait(3)
+    assert sites.seconds_to_write(sites.a) < 0.3
+    assert (sites.a.node.state.term, sites.status(sites.a).state) == (term, "active")
+
+
+def test_writes_resume_within_three_seconds_after_the_leader_loses_power() -> None:
+    sites = Sites()
+    sites.power_off(sites.a)
+    assert sites.seconds_to_write(sites.b) < 3
+
+
+@pytest.mark.parametrize("who", ["a", "b"])
+def test_a_hung_disk_pauses_writes_for_under_a_second(who: str) -> None:
+    sites = Sites()
+    getattr(sites, who).log_hangs_until_ns = sites.world.now_ns + 60 * NS_PER_S
+    assert sites.seconds_to_write(sites.b if who == "a" else sites.a) < 1
+
+
+def test_a_cut_link_leaves_the_leader_in_place_unless_its_disk_hangs() -> None:
+    sites = Sites()
+    term = sites.a.node.state.term
+    sites.cut_off(sites.b)
+    assert not sites.takes_writes(sites.b)
+    assert sites.takes_writes(sites.a)
+    assert sites.a.node.state.term == term
+    sites.a.log_hangs_until_ns = sites.world.now_ns + 60 * NS_PER_S
+    assert not sites.takes_writes(sites.a)
+    assert sites.takes_writes(sites.b)
+
+
+def test_a_distant_bucket_keeps_a_lone_leader_and_a_lost_one_does_not() -> None:
+    sites = Sites()
+    term, sites.bucket.trip_ns = sites.a.node.state.term, 400 * NS_PER_MS
+    sites.power_off(sites.b)
+    assert all(sites.takes_writes(sites.a) for _ in range(5))
+    assert sites.a.node.state.term == term
+    sites.bucket.cut.add(sites.a.name)
+    assert not sites.takes_writes(sites.a)
+    assert sites.cluster.leader is None
+    assert not sites.status(sites.a).is_ready
+
+
+def test_a_leader_that_stops_just_after_an_outage_hands_over_to_the_other_machine() -> None:
+    sites = Sites()
+    sites.power_off(sites.b)
+    sites.put(b"k", b"v")
+    sites.b.come_back()
+    sites.converge()
+    sites.a.stay_away(60 * NS_PER_S)
+    sites.a.stop()
+    assert sites.seconds_to_write(sites.b) < 1
+
+
+def test_the_witness_takes_no_database_when_the_log_was_compacted_without_it() -> None:
+    sites = Sites(snapshot_count=5, snapshot_catchup_entries=0)
+    sites.agent(sites.a).away_until_ns = sites.world.now_ns + 2 * NS_PER_S
+    sites.agent(sites.a).crash()
+    sites.puts([sites.a], every_ms=20, for_ms=600)
+    sites.wait(5)
+    sites.power_off(sites.b)
+    assert sites.seconds_to_write(sites.a) < 1
+
+
+def test_a_long_outage_leaves_few_objects_and_all_its_writes_reach_the_other_machine() -> None:
+    sites = Sites(SMALL)
+    sites.power_off(sites.b)
+    for number in range(300):
+        sites.put(b"k%d" % number, bytes(100))
+    assert len(sites.objects) < 30
+    assert len(sites.witness.invariants.newest.state.log.parts) < 12
+    sites.power_off(sites.a)
+    sites.b.come_back()
+    sites.until(lambda: sites.b.is_up and sites.b.node.stores.kv.keys_total > 0, "no entries")
+    assert sites.b.node.raft.log.last_index < 200, "it applies entries while they arrive"
+    assert sites.get(b"k299") == bytes(100)
+    assert sites.b.node.stores.kv.keys_total == 300
+    sites.a.come_back()
+    sites.wait(5)
+    assert (sites.status(sites.b).state, sites.status(sites.b).entries) == ("resting", 0)
+    assert not [name for name in sites.objects if "packs" in name]
+
+
+def test_entries_that_the_bucket_has_lost_are_reported_and_not_skipped() -> None:
+    sites = Sites(SMALL)
+    sites.power_off(sites.b)
+    for _ in range(20):
+        sites.put(b"k", bytes(1_000))
+    sites.wait(4)
+    del sites.objects[min(name for name in sites.objects if "packs" in name)]
+    sites.until(lambda: "has lost" in sites.status(sites.a).problem, "no report")
+    sites.power_off(sites.a)
+    sites.b.come_back()
+    sites.until(lambda: "has lost" in sites.status(sites.b).problem, "no report")
+    assert not sites.takes_writes(sites.b)
+
+
+# ---- changes of members
+
+
+def test_a_machine_that_has_missed_its_replacement_cannot_lead() -> None:
+    sites = Sites()
+    sites.power_off(sites.b)
+    sites.wait(6)
+    sites.change("Remove", rpc.MemberRemoveRequest(ID=sites.b.node.members.local))
+    sites.power_off(sites.add(learner=True))
+    sites.power_off(sites.a)
+    sites.b.come_back()
+    sites.wait(8)
+    assert sites.cluster.leader is None
+    assert "members have changed" in sites.status(sites.b).problem
+
+
+def test_the_witness_and_one_of_three_machines_are_no_majority() -> None:
+    sites = Sites()
+    third = sites.add(learner=False)
+    sites.wait(3)
+    sites.power_off(sites.b)
+    sites.put(b"k", b"v")
+    sites.power_off(sites.a)
+    sites.power_off(third)
+    sites.b.come_back()
+    sites.wait(8)
+    assert sites.b.node.stores.kv.keys_total == 0
+
+
+def test_the_only_machine_gets_back_a_change_that_it_lost_in_a_power_failure() -> None:
+    sites = Sites(strict_reconfig=False)
+    sites.power_off(sites.b)
+    sites.put(b"k", b"v")
+    sites.wait(1)
+    remove = rpc.MemberRemoveRequest(ID=sites.b.node.members.local)
+    saved = [bytes(segment.data) for segment in sites.a.disk.segments]
+    sites.a.log_hangs_until_ns = sites.world.now_ns + 10 * NS_PER_S
+    assert not sites.ask(sites.a, "Cluster/MemberRemove", remove).succeeded
+    sites.a.crash(power=True)
+    for segment, data in zip(sites.a.disk.segments, saved, strict=True):
+        segment.data[:] = data
+    sites.until(lambda: sites.status(sites.a).state == "handing back", "no hand-back")
+    assert sites.get(b"k") == b"v"
+
+
+# ---- guards
+
+
+def test_an_agent_on_other_hardware_leaves_the_bucket_alone() -> None:
+    sites = Sites()
+    sites.power_off(sites.a)
+    sites.agent(sites.b).hardware = "board:clone"
+    sites.bucket.requests.clear()
+    sites.restart_agent(sites.b, sites.agent(sites.b).note)
+    assert not sites.takes_writes(sites.b)
+    assert "clone" in sites.status(sites.b).problem
+    assert not sites.bucket.requests
+
+
+def test_an_old_copy_of_a_machine_closes_the_journal_before_it_can_vote() -> None:
+    sites = Sites()
+    sites.witness.invariants.is_tampered = True
+    copied = sites.agent(sites.b).note
+    sites.wait(125)
+    sites.cut_off(sites.b)
+    sites.restart_agent(sites.b, copied)
+    assert sites.cluster.leader is None or sites.cluster.leader is sites.a
+    assert all("cloned" in sites.status(each).problem for each in (sites.a, sites.b))
+    sites.heal()
+    sites.wait(4)
+    assert sites.takes_writes(sites.b), "two machines need no witness"
+
+
+def test_a_resting_agent_finds_the_record_of_a_fresh_clone_within_a_minute() -> None:
+    sites = Sites()
+    sites.witness.invariants.is_tampered = True
+    original = sites.agent(sites.b)
+    clone = SimAgent(sites.witness, sites.b)
+    clone.note = original.note
+    clone.boot(sites.b)
+    original.paused_until_ns = sites.world.now_ns + 3 * NS_PER_S
+    sites.cluster.fabric.break_between(sites.b.name, sites.b.name)
+    sites.until(lambda: clone.link.status().is_ready, "the clone does not write")
+    clone.crash()
+    sites.until(lambda: "cloned" in sites.status(sites.b).problem, "not found", within_s=61)
+    assert any(name.endswith(journal.CLOSED) for name in sites.objects)
+
+
+@pytest.mark.parametrize("note", [None, b"{"])
+def test_an_agent_without_its_note_stops(note: bytes | None) -> None:
+    sites = Sites()
+    sites.witness.invariants.is_tampered = True
+    sites.restart_agent(sites.a, note)
+    assert sites.status(sites.a).state == "stopped"
+    remove = rpc.MemberRemoveRequest(ID=sites.b.node.members.local)
+    assert not sites.ask(sites.a, "Cluster/MemberRemove", remove).succeeded
+    sites.change("Remove", rpc.MemberRemoveRequest(ID=sites.id))
+
+
+def test_a_missing_journal_is_not_created_again() -> None:
+    sites = Sites()
+    sites.objects.clear()
+    sites.power_off(sites.b)
+    assert not sites.takes_writes(sites.a)
+    assert "missing" in sites.status(sites.a).problem
+    assert not sites.objects
+
+
+@pytest.mark.parametrize("how", ["emptied", "rewound", "rewound during a restart"])
+def test_a_journal_that_loses_records_is_closed_for_both_machines(how: str) -> None:
+    sites = Sites()
+    sites.witness.invariants.is_tampered = True
+    earlier = {} if how == "emptied" else dict(sites.objects)
+    sites.power_off(sites.b)
+    sites.wait(3)
+    sites.put(b"k", b"v")
+    sites.objects.clear()
+    sites.objects.update(earlier)
+    if "restart" in how:
+        sites.agent(sites.a).crash()
+    assert not sites.takes_writes(sites.a)
+    sites.power_off(sites.a)
+    sites.b.come_back()
+    sites.wait(6)
+    assert sites.cluster.leader is None
+    assert "lost records" in sites.status(sites.b).problem
+
+
+def test_closing_the_journal_ends_the_reads_and_writes_of_a_lone_leader() -> None:
+    sites = Sites()
+    sites.power_off(sites.b)
+    sites.put(b"k", b"v")
+    sites.bucket.direct.perform(journal.create_closing(journal.Closing("recovered", True)))
+    answers = sites.puts([sites.a], every_ms=10, for_ms=100)
+    assert not sites.ask(sites.a, "KV/Range", rpc.RangeRequest(key=b"k")).succeeded
+    assert not any(answer.succeeded for answer in answers)
+    assert "recovered" in sites.status(sites.a).problem
