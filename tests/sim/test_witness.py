@@ -188,7 +188,8 @@ def test_entries_that_the_bucket_has_lost_are_reported_and_not_skipped() -> None
     sites.power_off(sites.a)
     sites.b.come_back()
     sites.until(lambda: "has lost" in sites.status(sites.b).problem, "no report")
-    assert not sites.takes_writes(sites.b)
+    sites.wait(4)
+    assert not sites.b.node.state.leader
 
 
 # ---- changes of members

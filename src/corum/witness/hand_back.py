@@ -9,16 +9,13 @@ campaign.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final
 
-from corum.apps.backup.errors import BackupError, StoreUnavailable
+from corum.apps.backup.errors import BackupError
 from corum.pb.codec.raft_values import Entry, Message, MessageType
 from corum.witness.activity import Clock
 from corum.witness.packs import read_from
 from corum.witness.requests import Job
 from corum.witness.rules import State, first_within
-
-READ_FAILURES_MAX: Final = 3
 
 
 class HandBack:
@@ -27,24 +24,22 @@ class HandBack:
     def __init__(
         self,
         state: State,
-        shared: int,
+        entries: Sequence[Entry],
         clock: Clock,
         message_bytes: int,
         send: Callable[[Message], None],
     ) -> None:
-        """`state` is stored, and has the witness's vote for itself."""
+        """`state` is stored, with the witness's own vote. `entries` are the first to send."""
         self.term = state.term
         self.is_over = False
-        self.problem = ""
         self._log = state.log
-        self._index = shared
+        self._index = entries[0].index - 1
         self._clock = clock
         self._message_bytes = message_bytes
         self._send = send
         self._is_elected = False
-        self._entries: Sequence[Entry] = ()
+        self._entries = entries
         """The next entries after `_index`."""
-        self._failures = 0
         self._heard_ns = self._sent_ns = clock.now_ns
         log_term, last = state.log.rank
         send(Message(MessageType.VOTE, term=self.term, log_term=log_term, index=last))
@@ -57,6 +52,7 @@ class HandBack:
             self.is_over = True
         elif message.type == MessageType.VOTE_RESP:
             self._is_elected = True
+            self._append()
         elif message.type == MessageType.APP_RESP and self._is_elected:
             self._acknowledged(message.index)
 
@@ -86,12 +82,10 @@ class HandBack:
         index = self._index
         try:
             entries = yield from read_from(self._log, index + 1)
-        except BackupError as error:
-            self._failures += 1
-            if not isinstance(error, StoreUnavailable) or self._failures >= READ_FAILURES_MAX:
-                self.is_over, self.problem = True, str(error)
+        except BackupError:
+            self.is_over = True  # the member's next campaign continues, or reports the error
         else:
-            self._entries, self._failures = entries[self._index - index :], 0
+            self._entries = entries[self._index - index :]
             self._append()
 
     def _append(self) -> None:

@@ -9,6 +9,7 @@ from corum.server.writes.skipped_entries import POSITION_PATH, Position
 from corum.witness import rules
 from corum.witness.context import Context
 from corum.witness.hand_back import HandBack
+from corum.witness.packs import EntryMissing, read_from
 from corum.witness.requests import Ask, Job
 from corum.witness.rules import State
 
@@ -61,8 +62,7 @@ class Voting:
 
     def _end_hand_back(self) -> None:
         if self.hand_back is not None and self.hand_back.is_over:
-            self.problem, self.hand_back = self.hand_back.problem, None
-            self._asked_ns = self._clock.now_ns
+            self.hand_back = None
 
     def next_job(self) -> Job[None] | None:
         if self._request is None or self._clock.now_ns < self._due_ns:
@@ -109,11 +109,16 @@ class Voting:
         if not rules.may_lead(state.log, shared, pair, context.voters, position.applied):
             self.problem = OTHER_MEMBERS
             return
+        try:  # a term that can deliver nothing would only disturb a recovery
+            entries = yield from read_from(state.log, shared + 1)
+        except EntryMissing as error:
+            self.problem = str(error)
+            return
         state = State(max(request.term, state.term) + 1, context.witness, state.log, context.member)
         yield from context.write(state)
         if connections == self._connections:
             text = "handing the bucket's entries to this member"
             context.logger("info", text, entries=state.log.last - shared, term=state.term)
             message_bytes = context.limits.record_bytes
-            self.hand_back = HandBack(state, shared, self._clock, message_bytes, context.send)
-            self._request = None
+            self.hand_back = HandBack(state, entries, self._clock, message_bytes, context.send)
+            self._request, self.problem = None, ""
