@@ -34,8 +34,8 @@ class S3:
 
     overwrite_interval_s = 900.0  # a versioned bucket keeps each write
 
-    def __init__(self, url: str) -> None:
-        self._url = url
+    def __init__(self, url: str, timeout_s: float | None = None) -> None:
+        self._url, self._timeout_s = url, timeout_s
         bucket, _, prefix = url.removeprefix("s3://").partition("/")
         if not bucket:
             raise BackupError(f"{url} names no bucket: write s3://bucket/prefix")
@@ -45,12 +45,15 @@ class S3:
 
     def _connected(self) -> S3Store:
         config: S3Config = {"checksum_algorithm": "SHA256"} if self._has_checksums else {}
+        options, retries = _client_options(), _RETRIES_MAX
+        if self._timeout_s is not None:
+            options["timeout"], retries = timedelta(seconds=self._timeout_s), 0
         with self._translated():
             return S3Store(
                 self._name,
                 config=config,
-                client_options=_client_options(),
-                retry_config={"max_retries": _RETRIES_MAX, "retry_timeout": timedelta(seconds=60)},
+                client_options=options,
+                retry_config={"max_retries": retries, "retry_timeout": timedelta(seconds=60)},
             )
 
     def _upload(self, put: Callable[[S3Store], object], *, is_repeatable: bool = True) -> None:

@@ -52,14 +52,17 @@ class Store(Protocol):
     def delete(self, names: Sequence[str]) -> None: ...
 
 
-def open_store(location: str, *, create: bool = False) -> Store:
-    """Return the store at a path or at s3://bucket/prefix. Raises BackupError."""
+def open_store(location: str, *, create: bool = False, timeout_s: float | None = None) -> Store:
+    """Return the store at a path or at s3://bucket/prefix. Raises BackupError.
+
+    With `timeout_s`, a request to S3 fails after that time, and is not repeated.
+    """
     if location.startswith("s3://"):
         try:
             from corum.apps.backup.s3 import S3
         except ModuleNotFoundError:
             raise BackupError("S3 needs the package obstore: pip install 'corum[backup]'") from None
-        return S3(location)
+        return S3(location, timeout_s)
     if "://" in location or not location:
         raise BackupError(f"{location!r} is not a store: give a directory or s3://bucket/prefix")
     path = Path(location)
