@@ -204,14 +204,19 @@ def test_doctor_finds_a_learner_that_go_lists_as_a_voter(
     first = cluster.add(go_program, "a", f"--snapshot-count={snapshot_count}").start()
     learner, api = moving.add(cluster, go_program, "b", learner=True), Gateway(first)
     doctor = ("doctor", "--move", "--settings", first.pid)
-    assert "no vote" not in run(*doctor).stdout
+    refusal, own = ('only promote a learner member"',), api.header()["member_id"]
+    api.call("cluster/member/update", ID=own, peerURLs=[first.peer_url])
+    assert "error" in api.call("cluster/member/promote", refusal, ID=own)
+    before = run(*doctor)
+    assert "no vote" not in before.stdout
     (member_id,) = (found["ID"] for found in api.members() if found.get("isLearner"))
     api.call("cluster/member/update", ID=member_id, peerURLs=[learner.peer_url])
     assert all(moving.put(first, "k", value) for value in "abc")
     assert "b is listed as a voter, but has no vote" in run(*doctor).stdout
-    refusal = ('only promote a learner member"',)
     assert "error" in api.call("cluster/member/promote", refusal, ID=member_id)
-    assert "no vote" in run(*doctor).stdout
+    after = run(*doctor)
+    assert "no vote" in after.stdout
+    assert after.exit_code > before.exit_code
 
 
 def restarted(cluster: Cluster, member: Server, program: Program) -> Gateway:

@@ -10,7 +10,7 @@ import corum
 from corum import errors
 from corum.datadir.copy_v2 import Copy, copy_v2
 from corum.datadir.export import export
-from corum.datadir.stopped import Stopped
+from corum.datadir.stopped import Stopped, members_of
 from corum.v2store import KEYS_PREFIX
 from corum.wal import DataDir
 from support import servers
@@ -64,3 +64,19 @@ def test_a_conditional_write_after_one_learner_too_many_is_kept(
             copy_v2(data, Copy("", overwrite=False), WAIT_S)
             member.start()
             assert client.get_text("/k") == "two"
+
+
+def test_a_killed_member_lists_the_learners_that_only_its_log_has(
+    tmp_path: Path, our_program: servers.Program
+) -> None:
+    flags = "--max-learners=2", "--backend-batch-interval=1h"
+    with (
+        servers.running(our_program, tmp_path, *flags) as member,
+        corum.Client(member.endpoint, timeout_s=WAIT_S) as client,
+    ):
+        for _ in range(2):
+            client.add_member([f"http://127.0.0.1:{servers.free_port()}"], learner=True)
+        client.put("k", "writes the commit index")
+        listed = {one.member_id for one in client.members()}
+        member.kill()
+        assert {one.id for one in members_of(DataDir(member.data_dir))} == listed

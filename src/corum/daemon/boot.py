@@ -31,6 +31,7 @@ from corum.raft import (
     MemoryStorage,
     Snapshot,
 )
+from corum.server.cluster.changes import StoredMembers
 from corum.server.cluster.true_members import membership_at
 from corum.wal import (
     SEGMENT_BYTES,
@@ -164,7 +165,8 @@ def _members(backend: Backend, snapshot: Snapshot | None, log: Replay) -> tuple[
         backend.range(schema.CLUSTER),
     )
     applied = received_databases.consistent_index(backend)
-    return members, members.correct(membership_at(applied, members, snapshot, log.entries).members)
+    right = membership_at(applied, StoredMembers(members, applied), snapshot, log.entries)
+    return members, members.correct(right.members)
 
 
 def require_unused(data: DataDir, backend: Backend) -> None:

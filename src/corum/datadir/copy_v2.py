@@ -18,21 +18,22 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.saved import position_in
+from corum.backend.saved import open_saved, position_in
 from corum.common.files import give_to_owner, sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import applied, bbolt_locked, member_locked
 from corum.datadir.stopped import (
-    MEMBER_LISTS,
     Log,
     database_of,
     read_log,
     request_of,
+    stored_members,
     v2_store_after,
 )
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
 from corum.pb.codec.records import encode_lease
+from corum.server.cluster.changes import StoredMembers
 from corum.v2store import KEYS_PREFIX, Request
 from corum.v2store.copying import Copied, end_s, leases, of_tree
 from corum.wal import DataDir
@@ -65,8 +66,11 @@ def copy_v2(data: DataDir, copy: Copy, timeout_s: float) -> Done:
     """Copy the keys. Raises Refused, OSError, WalError, BboltError, BackendError, ValueError."""
     if database_of(data) == data.backend:
         data.backend.stat()
-        with member_locked(data, timeout_s), closing(LmdbBackend(data.backend)) as backend:
-            return _write(data, backend, copy)
+        with member_locked(data, timeout_s):
+            with open_saved(data.backend) as saved:
+                stored = stored_members(saved)
+            with closing(LmdbBackend(data.backend)) as backend:
+                return _write(data, backend, stored, copy)
     with bbolt_locked(data.bbolt, timeout_s):
         return _into_bbolt(data, copy)
 
@@ -77,8 +81,9 @@ def _into_bbolt(data: DataDir, copy: Copy) -> Done:
         with closing(LmdbBackend(Path(folder) / "db.lmdb")) as backend:
             with Database(data.bbolt) as saved:
                 index, term = position_in(saved)
+                stored = stored_members(saved)
                 load(saved, backend, consistent_index=index, term=term)
-            done = _write(data, backend, copy)
+            done = _write(data, backend, stored, copy)
             with closing(backend.view()) as view:
                 write_database(Path(folder) / "db", image_of(view))
         give_to_owner(data.bbolt, Path(folder) / "db")
@@ -87,7 +92,7 @@ def _into_bbolt(data: DataDir, copy: Copy) -> Done:
     return done
 
 
-def _write(data: DataDir, backend: Backend, copy: Copy) -> Done:
+def _write(data: DataDir, backend: Backend, stored: StoredMembers, copy: Copy) -> Done:
     index, term = applied(backend)
     log = read_log(data)
     _check_caught_up(log, index)
@@ -95,8 +100,7 @@ def _write(data: DataDir, backend: Backend, copy: Copy) -> Done:
         rebuild_index(backend)
     store = Store(backend)
     now_ns = time.time_ns()
-    listed = [key for name in MEMBER_LISTS for key, _ in backend.range(name)]
-    tree = v2_store_after(log.snapshot, log.committed(index), listed, index).tree
+    tree = v2_store_after(log.snapshot, log.committed(index), stored).tree
     keys = of_tree(tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
     keys = [key for key in keys if not key.expire_ns or key.expire_ns > now_ns]
     wanted = [key for key in keys if copy.overwrite or store.get(_v3(key, copy)) is None]

@@ -14,18 +14,18 @@ from corum import v2store
 from corum.backend import schema
 from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
-from corum.backend.saved import position_in, value_in
 from corum.common.files import write_file
 from corum.datadir.rewriting import Edit, image_with, new_directory
 from corum.datadir.stopped import (
-    MEMBER_LISTS,
     Log,
     database_of,
     read_log,
+    stored_members,
     v2_store_after,
 )
-from corum.membership.members import VERSION_KEY, Members
+from corum.membership.members import Members
 from corum.pb.codec.raft_values import Snapshot
+from corum.server.cluster.changes import StoredMembers
 from corum.server.cluster.reconfiguration import conf_state_json
 from corum.server.cluster.true_members import Membership
 from corum.server.cluster.v2_members import attributes, raft_attributes, uncounted
@@ -53,10 +53,9 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
         write_file(target.bbolt, [_UNFINISHED])
         log = read_log(source)
         with LmdbFile(source.backend) as saved:
-            index = position_in(saved)[0]
-            membership = log.membership(saved, index)
-            version = value_in(saved, schema.CLUSTER, VERSION_KEY)
-            _write_log(target, log, _snapshot_at(log, index, membership, version, with_v2=with_v2))
+            stored = stored_members(saved)
+            membership = log.membership(stored, stored.consistent_index)
+            _write_log(target, log, _snapshot_at(log, stored, membership, with_v2=with_v2))
             write_database(target.bbolt, image_with(saved, _rows_of(membership)))
 
 
@@ -68,36 +67,34 @@ def _rows_of(membership: Membership) -> Edit:
         schema.MEMBERS_REMOVED: {b"%x" % member: b"removed" for member in members.removed},
         schema.META: {schema.CONF_STATE: conf_state_json(membership.conf_state)},
     }
-    return Edit(rows, frozenset(MEMBER_LISTS))
+    return Edit(rows, frozenset((schema.MEMBERS, schema.MEMBERS_REMOVED)))
 
 
 def _snapshot_at(
-    log: Log, index: int, membership: Membership, version: bytes | None, *, with_v2: bool
+    log: Log, stored: StoredMembers, membership: Membership, *, with_v2: bool
 ) -> Snapshot:
     """Build a Raft snapshot of the v2 store and the membership at the backend's index."""
-    known = log.snapshot or Snapshot()
+    index, known = stored.consistent_index, log.snapshot or Snapshot()
     if index < known.index:
         raise ValueError(f"the backend (at {index}) is older than the snapshot (at {known.index})")
     entries = [entry for entry in log.replay.entries if entry.index <= index]
     if index > known.index and (not entries or entries[-1].index != index):
         raise ValueError(f"the log ends before the backend's entry {index}")
-    members = membership.members
-    listed = [b"%x" % member for member in (*members.by_id, *members.removed)]
-    store = v2_store_after(log.snapshot, entries, listed, index) if with_v2 else Store()
+    store = v2_store_after(log.snapshot, entries, stored) if with_v2 else Store()
     with uncounted(store):
-        _correct_members(store, members, version)
+        _correct_members(store, membership.members, stored.members.version)
     term = entries[-1].term if entries else known.term
     return Snapshot(index, term, membership.conf_state, v2store.capture(store).encode())
 
 
-def _correct_members(store: Store, members: Members, version: bytes | None) -> None:
+def _correct_members(store: Store, members: Members, version: str | None) -> None:
     """Write the member list, from which Go's etcd up to 3.5 starts."""
     wanted = dict(raft_attributes(member) for member in members)
     wanted |= dict(attributes(m.id, m.name, m.client_urls) for m in members if m.started)
     for removed in sorted(members.removed):
         wanted[f"{REMOVED_PREFIX}/{removed:x}"] = "removed"
     if version is not None:
-        wanted[_VERSION] = version.decode()
+        wanted[_VERSION] = version
     find = store.tree.find_or_none
     listed = find(MEMBERS_PREFIX, 0)
     for name in set((listed and listed.children) or ()) - {f"{one.id:x}" for one in members}:

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 
 from corum import errors, v2store
 from corum.backend import BackendCorrupt, BackendError, schema
-from corum.backend.bbolt import BboltError
+from corum.backend.bbolt import BboltError, Database
 from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, position_in, value_in
 from corum.common.values import MIB, ClusterId, MemberId, value
 from corum.datadir import markers
@@ -34,8 +34,9 @@ from corum.pb.codec.log import decode_metadata
 from corum.pb.codec.raft_values import Entry, EntryType, Snapshot
 from corum.pb.codec.records import alarm_bytes
 from corum.pb.lenient import internal_request
+from corum.server.cluster.changes import StoredMembers, votes_after
 from corum.server.cluster.true_members import Membership, membership_at
-from corum.server.cluster.v2_members import V2Members, votes_after
+from corum.server.cluster.v2_members import V2Members
 from corum.server.core.members_in_log import members_after
 from corum.server.core.space import CORRUPT
 from corum.server.core.v2_entries import decode as decode_v2
@@ -65,7 +66,6 @@ DECODED_MAX: Final = 1_000
 """Unapplied entries beyond this number count as writes without being decoded."""
 TAKEN_OVER: Final = "db.taken-over"
 """The name of Go etcd's database after its import. Only its consistent index is still read."""
-MEMBER_LISTS: Final = (schema.MEMBERS, schema.MEMBERS_REMOVED)
 _CONTENT: Final = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
 _KEY_WRITES: Final = ("put", "delete_range", "txn")
 _NO_WRITES: Final = (
@@ -171,14 +171,11 @@ class Stopped:
         """Return the v2 store after all entries of the log. Raises ValueError."""
         if self.log is None:
             return None
-        listed: list[bytes] = []
-        learners_max = sys.maxsize  # the files do not hold this setting
+        stored = no_stored_members(learners_max=sys.maxsize)
         if self.database:
             with suppress(*UNREADABLE, OSError), open_saved(self.database) as saved:
-                listed = [key for name in MEMBER_LISTS for key, _ in rows_in(saved, name)]
-                if is_bbolt(self.database):
-                    learners_max = 1  # fixed in those releases of Go's etcd that serve v2
-        return v2_store_after(self.log.snapshot, self._entries, listed, self.applied, learners_max)
+                stored = stored_members(saved)
+        return v2_store_after(self.log.snapshot, self._entries, stored)
 
     def copy(self, name: str = "") -> Copy:
         """Describe the data. Damage becomes its `fault`."""
@@ -333,6 +330,27 @@ def last_change_in(saved: Saved) -> int:
     return max((main_of(row[0]) for one in keys if (row := one.last())), default=0)
 
 
+def stored_members(saved: Saved) -> StoredMembers:
+    """Read a database's member list, and assume a --max-learners, which no file holds.
+
+    Go's etcd allows one by default. corum refuses a learner before it enters the log.
+    """
+    members = no_stored_members(1 if isinstance(saved, Database) else sys.maxsize).members
+    members.restore(
+        rows_in(saved, schema.MEMBERS),
+        rows_in(saved, schema.MEMBERS_REMOVED),
+        rows_in(saved, schema.CLUSTER),
+    )
+    return StoredMembers(members, position_in(saved)[0])
+
+
+def no_stored_members(learners_max: int) -> StoredMembers:
+    """Stand in for a database that cannot be read."""
+    members = Members(ClusterId(0), MemberId(0))
+    members.learners_max = learners_max
+    return StoredMembers(members, 0)
+
+
 def rows_in(saved: Saved, bucket: str) -> Iterator[tuple[bytes, bytes]]:
     found = (one for one in saved.buckets() if one.name == bucket.encode())
     return (row for one in found for batch in one.scan() for row in batch)
@@ -356,19 +374,15 @@ class Log:
         commit = max(self.replay.hard_state.commit, consistent_index)
         return [entry for entry in entries if entry.index <= commit]
 
-    def membership(self, saved: Saved, index: int) -> Membership:
+    def membership(self, stored: StoredMembers, index: int) -> Membership:
         """Return the members after entry `index`, given the member's database."""
-        local, cluster = decode_metadata(self.replay.metadata)
-        stored = Members(ClusterId(cluster), MemberId(local))
-        stored.restore(rows_in(saved, schema.MEMBERS), rows_in(saved, schema.MEMBERS_REMOVED), ())
-        if index <= position_in(saved)[0]:  # the version at later entries is unknown
-            stored.restore((), (), rows_in(saved, schema.CLUSTER))
         return membership_at(index, stored, self.snapshot, self.replay.entries)
 
     def newest_members(self, saved: Saved) -> Members:
         """Return the members after all entries that are known to be committed."""
-        index = max(position_in(saved)[0], self.replay.hard_state.commit)
-        return self.membership(saved, index).members
+        stored = stored_members(saved)
+        index = max(stored.consistent_index, self.replay.hard_state.commit)
+        return self.membership(stored, index).members
 
     def peers(self) -> list[Member]:
         """Return the other members, with only their ids and peer URLs. Raises ValueError."""
@@ -436,31 +450,22 @@ def v2_store_of(snapshot: Snapshot | None) -> Store:
 
 
 def v2_store_after(
-    snapshot: Snapshot | None,
-    entries: Sequence[Entry],
-    listed: Sequence[bytes],
-    applied: int,
-    learners_max: int = 1,
+    snapshot: Snapshot | None, entries: Sequence[Entry], stored: StoredMembers
 ) -> Store:
     """Replay entries into a snapshot's v2 store. Raises ValueError.
 
     Members and versions use up indexes too. Without them, a write with `prevIndex` would fail.
-    A refused learner uses none. `listed`, the keys of the database's `MEMBER_LISTS`, tells which
-    were added up to entry `applied`. After that, `learners_max` decides about the others.
+    A refused change uses none.
     """
     store = v2_store_of(snapshot)
-    members = V2Members(store, Members(ClusterId(0), MemberId(0)), lambda: 0)
+    members = V2Members(store, stored.members, lambda: 0)
     votes = (snapshot or Snapshot()).conf_state
     for entry in entries:
         request = request_of(entry)
         if entry.type == EntryType.CONF_CHANGE:
             change = raftpb.ConfChange.FromString(entry.data)
-            if b"%x" % change.node_id in listed:
-                limit = sys.maxsize
-            else:
-                limit = 0 if listed and entry.index <= applied else learners_max
             with suppress(errors.EtcdError):
-                members.check_replayed(change, votes, limit)
+                stored.check_replayed(entry.index, change, members.members_then(), votes)
                 members.mirror(change)
                 votes = votes_after(change, votes)
         elif isinstance(request, Request):

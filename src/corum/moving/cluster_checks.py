@@ -14,14 +14,11 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
 from corum.common.plain_text import printable
-from corum.common.values import ClusterId, MemberId
 from corum.config import Config, images
-from corum.datadir.stopped import UNREADABLE, Log, read_log
-from corum.membership.members import Members
+from corum.datadir.stopped import UNREADABLE, Log, no_stored_members, read_log
 from corum.moving.trial_start import finding
 from corum.pb import raftpb
 from corum.raft import EntryType
-from corum.server.cluster.true_members import membership_at
 from corum.wal import DataDir
 
 UNCHECKED: Final = "unchecked"
@@ -60,10 +57,7 @@ def check_votes(cluster: Cluster, data: DataDir) -> Iterator[Finding]:
     """Find the listed voters that are learners according to a member's log."""
     try:
         log = read_log(data)
-        last, no_rows = log.replay.last_index, Members(ClusterId(0), MemberId(0))
-        learners = membership_at(
-            last, no_rows, log.snapshot, log.replay.entries
-        ).conf_state.learners
+        learners = _learners_after(log.replay.last_index, log)
     except (OSError, *UNREADABLE) as error:
         meaning = "A listed voter may have no vote. Run the command again, as root."
         yield finding("warning", UNCHECKED, f"cannot read the member's log: {error}", meaning)
@@ -81,9 +75,13 @@ def check_votes(cluster: Cluster, data: DataDir) -> Iterator[Finding]:
             fact = f"{cluster.name(member.member_id)} was moved as a learner, and may have no vote"
             meaning = (
                 "Older versions of etcd refuse `member promote` after `member update`, but list a "
-                "voter. If its promotion failed, remove it, and add it again without its data."
+                "voter. Corum would count its vote. Remove it, and add it again without its data."
             )
-            yield finding("warning", "members", fact, meaning)
+            yield finding("critical", "members", fact, meaning)
+
+
+def _learners_after(index: int, log: Log) -> tuple[int, ...]:
+    return log.membership(no_stored_members(learners_max=1), index).conf_state.learners
 
 
 def _moved_before_promotion(log: Log) -> set[int]:
@@ -95,7 +93,8 @@ def _moved_before_promotion(log: Log) -> set[int]:
             change = raftpb.ConfChange.FromString(entry.data)
             if change.type == raftpb.ConfChangeUpdateNode:
                 moved.add(change.node_id)
-            elif change.type == raftpb.ConfChangeAddNode and change.node_id in moved:
+            may_promote = change.type == raftpb.ConfChangeAddNode and change.node_id in moved
+            if may_promote and change.node_id in _learners_after(entry.index - 1, log):
                 found.add(change.node_id)
     return found
 

@@ -20,15 +20,15 @@ from corum.raft import (
     RaftError,
     decode,
 )
-from corum.server.cluster.handover import Handover
-from corum.server.cluster.leader_queries import LeaderQueries
-from corum.server.cluster.v2_members import (
-    V2Members,
+from corum.server.cluster.changes import (
+    StoredMembers,
     apply_change,
     check_change,
     check_voter_remains,
-    learners_max_for,
 )
+from corum.server.cluster.handover import Handover
+from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.cluster.v2_members import V2Members
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Call
@@ -209,12 +209,12 @@ class Reconfiguration:
         replayed = entry.index <= self._state.consistent_index
         votes = self._state.conf_state
         try:
-            check_voter_remains(change, votes)
             if replayed:
-                learners_max = learners_max_for(change, votes, self._members)
-                self._v2_members.check_replayed(change, votes, learners_max)
+                stored = StoredMembers(self._members, self._state.consistent_index)
+                stored.check_replayed(entry.index, change, self._v2_members.members_then(), votes)
                 writes: Writes = []
             else:
+                check_voter_remains(change, votes)
                 check_change(self._members, change)
                 writes = apply_change(self._members, change)
         except errors.EtcdError as refused:

@@ -24,14 +24,9 @@ from corum.membership.members import Members
 from corum.pb import raftpb
 from corum.pb.codec.entries import request_head
 from corum.raft import ConfState, Entry, EntryType, Snapshot
+from corum.server.cluster.changes import StoredMembers, apply_change, votes_after
 from corum.server.cluster.cluster_info import published_by
-from corum.server.cluster.v2_members import (
-    apply_change,
-    check_past_change,
-    learners_max_for,
-    members_in,
-    votes_after,
-)
+from corum.server.cluster.v2_members import members_in
 from corum.server.core import operations as op
 from corum.server.core.entries import UnknownRequest, decode
 from corum.v2store.snapshot import cluster_tree
@@ -49,13 +44,13 @@ class Membership:
 
 
 def membership_at(
-    index: int, stored: Members, snapshot: Snapshot | None, entries: Sequence[Entry] = ()
+    index: int, database: StoredMembers, snapshot: Snapshot | None, entries: Sequence[Entry] = ()
 ) -> Membership:
     """Return the members after entry `index`. Raises ValueError for a damaged snapshot.
 
-    `stored` is the list of a database with that consistent index, and `entries` follow `snapshot`.
+    `entries` follow `snapshot`.
     """
-    snapshot = snapshot or Snapshot()
+    stored, snapshot = database.members, snapshot or Snapshot()
     listed = members_in(cluster_tree(snapshot.data), stored)
     votes = snapshot.conf_state
     changes = [entry for entry in entries if entry.type == EntryType.CONF_CHANGE]
@@ -68,8 +63,7 @@ def membership_at(
         with suppress(errors.EtcdError, ValueError, DecodeError, UnknownRequest):
             if entry.type == EntryType.CONF_CHANGE:
                 change = raftpb.ConfChange.FromString(entry.data)
-                listed.learners_max = learners_max_for(change, votes, stored)
-                check_past_change(listed, change, votes)
+                database.check_replayed(entry.index, change, listed, votes)
                 apply_change(listed, change)
                 votes = votes_after(change, votes)
             elif _V2_MARK in entry.data or _V3_MARK in entry.data:

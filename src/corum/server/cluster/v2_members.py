@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 
-from corum import errors, v2store
+from corum import v2store
 from corum.common.values import JsonObject
-from corum.common.versions import major_minor
-from corum.membership.members import Member, Members, Writes
+from corum.membership.members import Member, Members
 from corum.pb import raftpb
-from corum.pb.codec.raft_values import ConfState
 from corum.v2store import Request
 from corum.v2store.history import EventHistory
 from corum.v2store.tree import Node, Tree
@@ -27,19 +24,6 @@ class V2Members:
         self._store = store
         self._members = members
         self._unix_time_ns = unix_time_ns
-
-    def check_replayed(
-        self, change: raftpb.ConfChange, votes: ConfState, learners_max: int
-    ) -> None:
-        """Validate a replayed change against the v2 store's member list, as etcd does.
-
-        The backend's list is ahead of the log during a replay. It would reject changes that were
-        accepted, and Raft would then count removed members.
-        """
-        then = self.members_then()
-        then.learners_max = learners_max
-        if then.by_id:  # a snapshot without a v2 store has no member list
-            check_past_change(then, change, votes)
 
     def mirror(self, change: raftpb.ConfChange) -> None:
         """Copy the change to the v2 store.
@@ -148,85 +132,3 @@ def members_in(tree: Tree, stored: Members) -> Members:
 def _children(tree: Tree, path: str) -> dict[str, Node]:
     directory = tree.find_or_none(path, 0)
     return (directory and directory.children) or {}
-
-
-def learners_max_for(change: raftpb.ConfChange, votes: ConfState, stored: Members) -> int:
-    """Return a limit under which a replayed change ends as before, whatever --max-learners is now.
-
-    The database lists every learner that was accepted, unless it has the stale rows of Go's etcd up
-    to 3.5. That allows one learner.
-    """
-    if change.node_id in stored.by_id or change.node_id in stored.removed:
-        return sys.maxsize
-    is_stale = any(row.is_learner and row.id in votes.voters for row in stored)
-    return 1 if is_stale or major_minor(stored.version or "") < (3, 6) else 0
-
-
-def check_voter_remains(change: raftpb.ConfChange, votes: ConfState) -> None:
-    """Raft needs a voter. etcd panics at the removal of the last."""
-    if change.type == raftpb.ConfChangeRemoveNode and tuple(votes.voters) == (change.node_id,):
-        raise errors.MEMBER_NOT_ENOUGH_STARTED()
-
-
-def check_past_change(listed: Members, change: raftpb.ConfChange, votes: ConfState) -> None:
-    """Raise an error if a change was refused, given the v2 store's list and Raft's before it."""
-    check_voter_remains(change, votes)
-    if not _is_listed_early(listed, change, votes):
-        check_change(listed, change)
-
-
-def _is_listed_early(listed: Members, change: raftpb.ConfChange, votes: ConfState) -> bool:
-    """A snapshot that etcd 3.6 takes during a replay lists the members of a later entry."""
-    is_in_raft = change.node_id in (*votes.voters, *votes.learners)
-    if change.type == raftpb.ConfChangeRemoveNode:
-        return is_in_raft and change.node_id in listed.removed
-    if change.type == raftpb.ConfChangeUpdateNode or _is_promotion(change):
-        return False
-    return not is_in_raft and change.node_id in listed.by_id
-
-
-def _is_promotion(change: raftpb.ConfChange) -> bool:
-    return bool(json.loads(change.context).get("isPromote"))
-
-
-def votes_after(change: raftpb.ConfChange, votes: ConfState) -> ConfState:
-    """Return Raft's configuration after an accepted change."""
-    if change.type == raftpb.ConfChangeUpdateNode:
-        return votes
-    voters, learners = {*votes.voters} - {change.node_id}, {*votes.learners} - {change.node_id}
-    if change.type == raftpb.ConfChangeAddNode:
-        voters.add(change.node_id)
-    elif change.type == raftpb.ConfChangeAddLearnerNode:
-        learners.add(change.node_id)
-    return ConfState(tuple(sorted(voters)), tuple(sorted(learners)))
-
-
-def apply_change(members: Members, change: raftpb.ConfChange) -> Writes:
-    """Apply a change that has passed `check_change`, and return the backend writes."""
-    if change.type == raftpb.ConfChangeRemoveNode:
-        return members.remove(change.node_id)
-    if change.type == raftpb.ConfChangeUpdateNode:
-        return members.update(Member.from_json(change.context))
-    if _is_promotion(change):
-        return members.promote(change.node_id)
-    return members.add(added_by(change))
-
-
-def check_change(members: Members, change: raftpb.ConfChange) -> None:
-    """Raise an error for an invalid change (etcd: `ValidateConfigurationChange`)."""
-    kind = change.type
-    if kind == raftpb.ConfChangeRemoveNode:
-        members.get(change.node_id)
-    elif kind == raftpb.ConfChangeUpdateNode:
-        members.check_update(Member.from_json(change.context))
-    elif _is_promotion(change):
-        members.check_promote(change.node_id)
-    else:
-        members.check_add(added_by(change))
-
-
-def added_by(change: raftpb.ConfChange) -> Member:
-    """Return the member that a change adds."""
-    member = Member.from_json(change.context)
-    member.is_learner = change.type == raftpb.ConfChangeAddLearnerNode
-    return member

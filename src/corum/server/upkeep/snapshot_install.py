@@ -13,6 +13,7 @@ from collections.abc import Callable
 from corum.membership.members import write_rows
 from corum.raft import Message, RaftError, Snapshot
 from corum.server.auth.authenticator import Auth
+from corum.server.cluster.changes import StoredMembers
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.true_members import CORRECTED, membership_at
 from corum.server.core.context import NodeContext
@@ -90,7 +91,8 @@ class Installation:
         self.installing = self._commits.paused = False
         stores.reload()
         members = context.members
-        if writes := members.correct(membership_at(snapshot.index, members, snapshot).members):
+        right = membership_at(snapshot.index, StoredMembers(members, snapshot.index), snapshot)
+        if writes := members.correct(right.members):
             write_rows(context.backend, writes)
             context.ports.logger("info", CORRECTED, rows=len(writes))
         self._auth.restore(context.backend)
