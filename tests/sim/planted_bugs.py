@@ -3,7 +3,7 @@
     python -m sim.planted_bugs [--seeds 200] [PART OF A NAME ...]
 
 Seeds run in order from 1. A catch counts only if a checker reports it, and the same seed passes
-without the bug.
+without the bug. A few of `witness_bugs` name a scenario instead, which must fail.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ import sys
 import tempfile
 from functools import cache
 from pathlib import Path
+
+from . import witness_bugs
 
 SOURCE = Path(__file__).parents[2] / "src" / "corum"
 MEMBERS = 5
@@ -81,6 +83,8 @@ BUGS: dict[str, dict[str, str]] = {
     },
 }
 """By name: the texts of the source, and what replaces each. A text occurs exactly once."""
+BUGS |= witness_bugs.FOR_SEEDS
+BUGS |= {name: texts for name, (_, texts) in witness_bugs.FOR_TESTS.items()}
 
 
 def file_with(text: str, source: Path = SOURCE) -> Path:
@@ -91,9 +95,9 @@ def file_with(text: str, source: Path = SOURCE) -> Path:
     return found[0]
 
 
-def simulate(source: Path, seeds: str) -> tuple[int, str]:
+def simulate(source: Path, kind: str, seeds: str) -> tuple[int, str]:
     """Return the first seed that fails and its error, or (0, "")."""
-    command = [sys.executable, "-m", "corum.sim", f"--members={MEMBERS}", f"--seeds={seeds}"]
+    command = [sys.executable, "-m", "corum.sim", kind, f"--seeds={seeds}"]
     done = subprocess.run(
         [*command, "--story=1", "--fail-fast"],
         env=os.environ | {"PYTHONPATH": str(source.parent)},
@@ -117,9 +121,26 @@ def copy_of_source(folder: str) -> Path:
 
 
 @cache
-def passes_without_bugs(seed: int) -> bool:
+def passes_without_bugs(kind: str, seed: int) -> bool:
     with tempfile.TemporaryDirectory() as folder:
-        return not simulate(copy_of_source(folder), str(seed))[0]
+        return not simulate(copy_of_source(folder), kind, str(seed))[0]
+
+
+def fails_its_test(name: str, source: Path) -> bool:
+    test = f"{Path(__file__).parents[1]}/{witness_bugs.FOR_TESTS[name][0]}"
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-qx", "--tb=short", "-p", "no:cacheprovider", test],
+        env=os.environ | {"PYTHONPATH": str(source.parent)},
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+    )
+    failed = re.search(r"(?m)^E +(?:[\w.]*Violation: |AssertionError: |assert )(.*)", done.stdout)
+    if failed is None:
+        print(f"MISSED by its test: {name}", flush=True)
+        return False
+    print(f"caught by its test: {name}\n    {failed[1][:90]}", flush=True)
+    return True
 
 
 def is_caught(name: str, seeds: int) -> bool:
@@ -128,11 +149,14 @@ def is_caught(name: str, seeds: int) -> bool:
         for text, replacement in BUGS[name].items():
             path = file_with(text, source)
             path.write_text(path.read_text().replace(text, replacement))
-        seed, error = simulate(source, f"1-{seeds}")
+        if name in witness_bugs.FOR_TESTS:
+            return fails_its_test(name, source)
+        kind = "--witness" if name in witness_bugs.FOR_SEEDS else f"--members={MEMBERS}"
+        seed, error = simulate(source, kind, f"1-{seeds}")
     if not seed:
         print(f"MISSED in {seeds} seeds: {name}", flush=True)
         return False
-    if not passes_without_bugs(seed):
+    if not passes_without_bugs(kind, seed):
         print(f"UNDECIDED, because seed {seed} also fails without the bug: {name}", flush=True)
         return False
     print(f"caught by seed {seed}: {name}\n    {error[:90]}", flush=True)

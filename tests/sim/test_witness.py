@@ -125,6 +125,34 @@ def test_a_cut_link_leaves_the_leader_in_place_unless_its_disk_hangs() -> None:
     assert sites.takes_writes(sites.b)
 
 
+def test_a_leader_whose_machine_stood_still_serves_no_stale_read() -> None:
+    sites = Sites()
+    sites.cut_off(sites.b)
+    sites.put(b"k", b"old")
+    sites.wait(0.1)
+    agent = sites.agent(sites.a)
+    sites.a.pause(8 * NS_PER_S)
+    agent.paused_until_ns = sites.world.now_ns + 8 * NS_PER_S
+    agent.missed_ns = 8 * NS_PER_S
+    sites.until(lambda: sites.b.node.state.is_leader, "no failover")
+    sites.put(b"k", b"new", at=sites.b)
+    assert not sites.ask(sites.a, "KV/Range", rpc.RangeRequest(key=b"k")).succeeded
+
+
+def test_only_one_of_two_simultaneous_candidates_gets_the_vote() -> None:
+    sites = Sites()
+    sites.cut_off(sites.b)
+    term = sites.a.node.state.term
+    for machine in (sites.a, sites.b):
+        raft = machine.node.raft.raft
+        raft.become_follower(term, 0)
+        machine.post(raft.campaign)
+    sites.wait(1)
+    assert [each.node.state.term for each in sites.cluster.up if each.node.state.is_leader] == [
+        term + 1
+    ]
+
+
 def test_a_distant_bucket_keeps_a_lone_leader_and_a_lost_one_does_not() -> None:
     sites = Sites()
     term, sites.bucket.trip_ns = sites.a.node.state.term, 400 * NS_PER_MS

@@ -37,7 +37,8 @@ def put_large(member: Server, prefix: str, count: int) -> dict[str, bytes]:
     values = {f"{prefix}{number}": os.urandom(1_400_000) for number in range(count)}
     with corum.Client(member.endpoint, timeout_s=60) as client:
         for key, data in values.items():
-            until(lambda k=key, v=data: client.put(k, v), tolerating=(corum.EtcdError,))
+            until(member.healthy)
+            client.put(key, data)
     return values
 
 

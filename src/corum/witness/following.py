@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from corum.common.witnesses import NAME
 from corum.pb import membershippb, raft_internal
 from corum.pb.codec.raft_values import NO_MEMBER, Entry, Message, MessageType
 from corum.witness import rules
@@ -13,7 +14,6 @@ from corum.witness.activity import Activity
 from corum.witness.context import Context
 from corum.witness.journal import Record
 from corum.witness.requests import Job
-from corum.witness.settings import NAME
 from corum.witness.window import Window
 
 UNANSWERED_MAX: Final = 64

@@ -71,7 +71,7 @@ class Link:
         self._host = host
         self._limits = limits
         self._peer: Peer | None = None
-        self._member = 0
+        self._member: int = 0
         self._stopped = ""
         self._channels: dict[str, Channel] = {}
 

@@ -8,8 +8,6 @@ from typing import Final, Literal
 from corum._transport import ClientTls
 from corum.common.values import value
 
-NAME: Final = "witness"
-"""The witness's name in the member list. It has no client URL."""
 STATUS_PATH: Final = "/witness"
 
 Mode = Literal["starting", "resting", "active", "handing back", "stopped"]

@@ -44,6 +44,7 @@ MARKS: Final = (
     ("a database was taken over", "snapshots taken over at a start"),
     ("finished scheduled compaction", "compactions"),
     ("cut: new segment named", "log segments cut"),
+    ("handing the bucket's entries", "hand-backs of a witness"),
     ("alarm raised", "alarms"),
     ("etcdserver: request timed out", "requests that time out"),
 )  # fmt: skip

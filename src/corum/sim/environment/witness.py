@@ -67,6 +67,8 @@ class SimAgent:
         self.is_up = False
         self.incarnation = 0
         self.away_until_ns = self.paused_until_ns = 0
+        self.missed_ns = 0
+        """The time that its clock has not counted, as in a suspended virtual machine."""
         self.wire = PeerWire(machine.fabric, self)
         self._world = machine.world
         election_ms = machine.config.election_ns // NS_PER_MS
@@ -114,7 +116,7 @@ class SimAgent:
         self.later(int(wait_ns) + NS_PER_MS, self._tick)
 
     def _turn(self, events: list[TransportEvent]) -> None:
-        self.link.turn(int(self._world.now_ns * self.machine.pace), events)
+        self.link.turn(int((self._world.now_ns - self.missed_ns) * self.machine.pace), events)
         if self.link.agent is not None:
             self.witness.invariants.believes(self.link.agent.record)
 
