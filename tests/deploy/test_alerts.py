@@ -63,6 +63,8 @@ REPLICAS = {
     "3 corum_is_read_replica": "1x20",
 }
 REPLICAS_DOWN = {name: "1 0x19" if "up" in name else GONE for name in REPLICAS if name[0] != "0"}
+AGENT = 'corum_home_witness_state witness="2" state='
+WITNESS = vanished(2) | {f'0 {AGENT}"resting"': "1x20"}
 IN_USE = "0 etcd_mvcc_db_total_size_in_use_in_bytes"
 TROUBLES = [
     ({}, ""),
@@ -77,6 +79,10 @@ TROUBLES = [
     (vanished(1, 2), "MemberMissing QuorumAtRisk"),  # only Prometheus has lost them
     ({"0 corum_data_damaged": "1x20"}, "DataDamaged"),
     ({"0 etcd_server_has_leader": "0x20"}, "NoLeader"),
+    (WITNESS, ""),
+    (WITNESS | SCALED_DOWN, ""),  # a recovery has ended it
+    (WITNESS | {f'1 {AGENT}"failing"': "1x20"}, "QuorumAtRisk"),
+    (WITNESS | vanished(1) | {"1 up": "1 0x19"}, "MemberDown QuorumAtRisk"),
     (REPLICAS, ""),
     (REPLICAS | REPLICAS_DOWN, "MemberDown"),
     (REPLICAS | vanished(2) | {"2 up": "1 0x19"}, "MemberDown QuorumAtRisk"),

@@ -167,6 +167,13 @@ class Stopped:
         """Return the entries that continue the database, committed or not."""
         return self._entries[self.applied - self._first :] if self.applied >= self._first else []
 
+    def continue_log(self, previous_term: int, entries: Sequence[Entry]) -> None:
+        """Append another voter's entries in memory, as a follower would. Raises ValueError."""
+        own, kept = self._entries, max(entries[0].index - 1 - self._first, 0)
+        if kept > len(own) or (kept and own[kept - 1].term != previous_term):
+            raise ValueError(f"its log does not lead up to entry {entries[0].index}")
+        self._entries = [*own[:kept], *(entry for entry in entries if entry.index > self._first)]
+
     def v2_store(self) -> Store | None:
         """Return the v2 store after all entries of the log. Raises ValueError."""
         if self.log is None:

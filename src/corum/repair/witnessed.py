@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from corum.apps.backup.errors import BackupError
+from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.common import progress
 from corum.common.retry import Blocked
 from corum.common.witnesses import NAME
@@ -24,7 +24,7 @@ from corum.repair.sources import Content, Source, read_files
 from corum.repair.survey import Survey
 from corum.server.core.ports import NodeConfig
 from corum.wal import DataDir
-from corum.witness import admin
+from corum.witness import admin, rules
 from corum.witness.settings import Location
 
 
@@ -32,15 +32,16 @@ class Journal(Outside):
     def __init__(self, location: Location) -> None:
         self._location = location
         self._summary: admin.Summary | None = None
-        self._error = ""
+        self._error: BackupError | None = None
+        self._was_unavailable = False
         self._reviewed: admin.Summary | None = None
         """The journal as it was when the operator was asked."""
 
     def sources(self, seen: Survey, data: DataDir, config: NodeConfig) -> Sequence[Source]:
         try:
-            self._summary, self._error = admin.read_journal(self._location), ""
+            self._summary, self._error = admin.read_journal(self._location), None
         except BackupError as error:
-            self._summary, self._error = None, str(error)
+            self._summary, self._error = None, error
         local = seen.local
         if seen.live or not self._continues(local):
             return []
@@ -54,7 +55,7 @@ class Journal(Outside):
                     "Reading the witness's journal", entry.index - log.base, log.last - log.base
                 )
         except BackupError as error:
-            self._summary, self._error = None, str(error)
+            self._summary, self._error = None, error
             return []
         term, index = log.rank
         whole = replace(local, name=f"{local.name}+{NAME}", state="stopped", time_ns=0)
@@ -67,7 +68,7 @@ class Journal(Outside):
         files = Stopped(data)
         end = files.copy()
         if entries := list(admin.entries_after(self._location, end.term, end.index)):
-            files.continue_log(summary.log.term_at(entries[0].index - 1), entries)
+            files.continue_log(summary.log.term_at(entries[0].index - 1) or 0, entries)
         return read_files(files, config, scratch)
 
     def _is_ahead_of(self, copy: Copy) -> bool:
@@ -80,12 +81,12 @@ class Journal(Outside):
         summary = self._summary
         if summary is None or not summary.is_trusted or copy.fault:
             return False
-        base = summary.log.base
-        has_base = copy.index >= base and copy.term >= summary.log.term_at(base)
+        has_base = rules.shared_index(summary.log, (copy.term, copy.index)) is not None
         return has_base and self._is_ahead_of(copy)
 
     def review(self, seen: Survey, plan: Plan, *, is_named: bool) -> Plan:
         self._reviewed = summary = self._summary
+        self._was_unavailable = isinstance(self._error, StoreUnavailable)
         losses, warnings = list(plan.losses), list(plan.warnings)
         if all(copy.cluster != self._location.cluster for copy in seen.copies):
             return plan  # an earlier recovery has ended this witness
@@ -113,6 +114,8 @@ class Journal(Outside):
         reason = "`corum recover` has replaced its cluster"
         if self._reviewed is None:  # the operator has agreed to do without it
             with suppress(BackupError):
+                if self._was_unavailable and admin.read_journal(self._location):
+                    raise Blocked("the witness's bucket is back. Nothing was lost: run this again")
                 admin.close_journal(self._location, reason)
             return
         # Look before closing too, so that a cluster that has come back keeps its witness.

@@ -18,7 +18,7 @@ import corum
 from corum.api.http.gateway import PATHS
 from corum.client.requests import put
 from corum.pb.varints import sized
-from support import homes, kubernetes, production, servers
+from support import buckets, homes, kubernetes, production, servers
 from support.production import PASSWORD, Production
 from support.tools import need
 from support.waiting import WAIT_S, until
@@ -381,3 +381,27 @@ def test_the_objects_of_a_real_api_server_are_shown(
             assert api.call(f"/api/v1/namespaces/prod/secrets{name}", secret, verb)[0] < 300
         with console("--read-only", "--endpoints", api.store) as link:
             check_secret(page, link)
+
+
+@pytest.mark.long
+def test_a_witness_counts_as_a_voter_while_it_has_its_journal(
+    page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with buckets.serving(tmp_path / "s3") as bucket, homes.Machines(tmp_path) as machines:
+        for name, text in bucket.environment.items():
+            monkeypatch.setenv(name, text)
+        machines.found("m1", "--backup", buckets.STORE)
+        machines.add("m2", "--tiebreaker")
+        machines.settle("m2")
+        homes.ok("witness", "add", *machines.at("m1"))
+        with console(*machines.at("m1")) as link:
+            page.open(link)
+            page.sees("All members are running. The cluster tolerates 1 failure.")
+            page.sees("tiebreaker")
+            page.click("Members")
+            page.sees("witness")
+            page.click("Overview")
+            machines.kill("m2")
+            page.sees("m2 is unreachable. One more failure stops writes.")
+            bucket.before = lambda *_: 403
+            page.sees("witness, cannot vote")

@@ -45,7 +45,8 @@ class Duty:
 
 
 def location_of(witness: Witness, secrets: Secrets) -> Location:
-    return Location(witness.store, secrets.backup_key.encode(), witness.cluster, witness.member)
+    store = witness.store if secrets.backup_key else ""  # never without key and credentials
+    return Location(store, secrets.backup_key.encode(), witness.cluster, witness.member)
 
 
 def duty_of(home: Home, roster: Roster) -> Duty | None:
