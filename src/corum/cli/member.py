@@ -124,6 +124,7 @@ def _become_etcd(
     from corum.backend import BackendError
     from corum.cli import etcd
     from corum.daemon import faults, service_manager, tls
+    from corum.daemon.default_host import advertise_listed_urls
     from corum.membership.bootstrap import BootstrapError
     from corum.repair.flags import Flags
     from corum.repair.waiting import prepare
@@ -140,6 +141,7 @@ def _become_etcd(
         return etcd.main(flags)
     try:
         with service_manager.start_reported():
+            advertise_listed_urls(config)
             given_flags = Flags(config, given, restore, repair_only=repair_only)
             promotes = prepare(given_flags, connection, network)
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:

@@ -115,6 +115,7 @@ def _by_hand(
     flags: tuple[str, ...], login: Options, given: Given, terminal: _Terminal
 ) -> Copy | None:
     from corum import config as configuration
+    from corum.daemon.default_host import advertise_listed_urls
     from corum.repair import recovery, sources
     from corum.repair.machine import Machine
     from corum.repair.network import Network
@@ -128,6 +129,7 @@ def _by_hand(
             "give this machine's --home, or its member's settings: ETCD_* variables, or etcd's "
             "flags after --. On a new machine, give --address, --store and --key-file"
         )
+    advertise_listed_urls(config)
     network = Network(config, login, given.endpoints)
     with (
         sources.named(given.wanted, given.key_file) as files,

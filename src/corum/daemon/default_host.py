@@ -36,6 +36,12 @@ def advertise_default_host(config: Config, logger: Logger, *, is_new: bool) -> N
             config.initial_cluster = f"{config.name}={url}"
 
 
+def advertise_listed_urls(config: Config) -> None:
+    """Without a peer URL of its own, let a member be rebuilt at the one in --initial-cluster."""
+    if "initial-advertise-peer-urls" not in config.given and _needs_peer_url(config):
+        config.initial_advertise_peer_urls = tuple(config.members.get(config.name, (PEER_URL,)))
+
+
 def _needs_peer_url(config: Config) -> bool:
     if tuple(config.initial_advertise_peer_urls) != (PEER_URL,):
         return False

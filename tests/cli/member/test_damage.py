@@ -153,6 +153,23 @@ def test_a_member_that_reads_damage_rejoins_without_a_service_manager(three: Pro
     assert repairs(member, "rejoin") == 1
 
 
+@pytest.mark.long
+def test_a_member_without_an_advertised_peer_url_rejoins_at_its_listed_one(
+    three: Production, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member = three.follower()
+    restart_with_login(three, member)
+    words = [word for word in member.argv() if not word.startswith("--initial-advertise-peer")]
+    monkeypatch.setattr(member, "argv", lambda: words)
+    os.truncate(DataDir(member.data_dir).backend, 5_000)
+    joins = member.log().count("joining as a learner")
+    member.spawn()
+    until(lambda: member.log().count("joining as a learner") > joins, complaint=member.tail)
+    with three.client(next(one for one in three.members.values() if one is not member)) as root:
+        assert member.peer_url in [url for one in root.members() for url in one.peer_urls]
+    wait_until_voting(member)
+
+
 def test_a_damaged_member_gives_its_vote_until_it_can_rejoin(three: Production) -> None:
     member, before = three.follower(), member_ids(three)
     absent = next(one for one in three.members.values() if one is not member)
