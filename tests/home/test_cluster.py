@@ -204,6 +204,7 @@ def test_authorities_are_rotated_while_a_program_writes(machines: Machines, tmp_
         chain, key = intermediate(tmp_path, "own")
         paused = run(*rotate, "clients", "--ca", chain, "--ca-key", key)
         assert (paused.exit_code, "corum access add app" in paused.output) == (3, True)
+        assert "knows no revocations" in paused.output
         ok("access", "add", "app", "--output", (new := tmp_path / "new"), *machines.at("m1"))
         app = new
         assert "is replaced" in ok("authority", "rotate", "clients", *machines.at("m3"))

@@ -51,6 +51,11 @@ class Rotation:
             self._retry(partial(self._require_all, before))
             new = supplied or Authority.create(self._side, time.time())
             self._retry(partial(manager.change, partial(self._begin, new)))
+            if supplied and self._side == "clients":
+                self._report(
+                    "The cluster knows no revocations of this CA, even if it has used it before. "
+                    f"If there are any, name their list as {revocations.VARIABLE} in each etcd.env."
+                )
         elif supplied and supplied.chain != before.trust[self._side].newest:
             raise Refused("a rotation to another authority is under way: finish it without --ca")
         while step := (roster := self._retry(manager.roster)).trust[self._side].step:
