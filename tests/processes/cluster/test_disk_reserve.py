@@ -16,6 +16,7 @@ from corum.common.values import MIB, NS_PER_S
 from corum.pb import rpc
 from corum.server.upkeep.disk_poll import INTERVAL_NS, SILENCE_NS
 from support.build import get, put
+from support.homes import run
 from support.rpc import Client, Refused, method_of
 from support.servers import Program, Server, go_newest
 from support.waiting import until
@@ -151,6 +152,19 @@ def test_doctor_names_the_disk_before_and_after_the_alarm(
         until(lambda: "disk that will fill before its quota" in doctor())
         assert fill(members, small_keys) == [NO_SPACE]
         assert "The disks are nearly full" in doctor()
+
+
+@LONG
+def test_doctor_erases_no_history_for_a_full_log(our_program: Program, tmp_path: Path) -> None:
+    with on_small_disks(tmp_path, [(our_program, 120)], with_log=True) as (members, _):
+        overwrite = put("k", bytes(500_000))
+        assert all(serves(members[0], overwrite) for _ in range(90))
+        assert not make_room(members)
+        assert fill(members, lambda _: overwrite) == [NO_SPACE]
+        until(lambda: has_alarm(members[0]))
+        advice = run("doctor", f"--endpoints={members[0].endpoint}").stdout
+        assert "compaction" not in advice
+        assert "--max-wals" in advice
 
 
 @LONG

@@ -41,6 +41,7 @@ SPARE: Final = "corum_disk_spare_bytes"
 SPARE_BYTES_MIN: Final = 16 * MIB
 """With less, NOSPACE may not end."""
 CAPACITY_WARNING: Final = 0.5
+LOG_NEEDS: Final = "# The log alone grows to six files of 64 MB (--max-wals, plus one)."
 
 
 def quota(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
@@ -82,7 +83,8 @@ def small_disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             f"{fact}: it has {spare} to spare, and holds about {human_bytes(capacity)} of data",
             "The index, the log and a reserve for deletions also need space. "
             "When a majority has none to spare, the cluster refuses writes.",
-            ("# Free or add space on that disk. If the data stays small, lower the quota.",),
+            ("# Free or add space on that disk. If the data stays small, lower the quota.",
+             LOG_NEEDS),
         )  # fmt: skip
 
 
@@ -94,10 +96,12 @@ def _is_limited_by_disk(answer: Answer) -> bool:
 def _make_disk_space(cluster: Cluster, shell: Shell) -> tuple[str, ...]:
     """A defragmentation is no remedy: it needs space for a copy."""
     enlarge = "# The disks are nearly full. Free space on them, or enlarge them."
+    if all(status.db_size_in_use < FREE_PART * status.db_size for _, status in cluster.statuses):
+        return (enlarge, LOG_NEEDS)  # erasing data would only add to the free pages
     if cluster.live is not None and cluster.live.compact_to:
         history = _compact(cluster, shell, cluster.live.compact_to)
-        return (enlarge, "# Or do this, in a folder on another disk:", *history)
-    return (enlarge, "# Or delete keys that are not needed, and run this command again.")
+        return (enlarge, LOG_NEEDS, "# Or do this, in a folder on another disk:", *history)
+    return (enlarge, LOG_NEEDS, "# Or delete keys that are not needed, and run this command again.")
 
 
 def _are_disks_short(cluster: Cluster) -> bool:
