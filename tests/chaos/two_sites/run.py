@@ -23,6 +23,7 @@ from support.waiting import WAIT_S, beside
 
 LARGE_BYTES = (20_000, 20_000, 200_000, 1_400_000)
 LARGE_PERIOD_S = 2
+HAND_BACK = "handing the bucket's entries to this member"
 
 
 def draw_setup(seed: int) -> Setup:
@@ -83,6 +84,7 @@ def run_seed(seed: int, setup: Setup, steps: Iterable[str], folder: Path) -> Out
                     clients.check()
             checks.leases_expire(cluster)
             sites.run("m1", "corum backup verify")
+            checked["hand-backs"] = sum(member.log().count(HAND_BACK) for member in cluster.members)
         checked |= judge.call("verdict", report=str(folder / "linearizability.html"))["counts"]
         findings = list(dict.fromkeys(findings + judge.findings))
     cluster.note("\n".join(findings) or "no findings")
