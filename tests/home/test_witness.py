@@ -213,8 +213,7 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
     bucket.before = lambda *_: 0
     if is_running:
         two.start("m2")
-        doctor_says(two, "corum recover", at="m2")
-        until(lambda: "m2+witness" in run("recover", "--dry-run", *two.at("m2")).output, every_s=2)
+        doctor_says(two, "m2: corum recover", at="m2")
     key = "--key-file", two.home("m1").file("backup.key")
     ok("init", *two.place("drill"), *two.at("drill"), "--from", buckets.STORE, *key)
     assert contents.own_roster(two.home("drill")).witness is None

@@ -103,6 +103,9 @@ class Journal(Outside):
                         "run `corum recover` on that machine"
                     )
             losses.append("any newer write in the witness's journal, which only continues a member")
+        elif plan.source.name == f"{seen.local.name}+{NAME}":
+            # The other machine has applied these writes, and must not take them for lost.
+            plan = replace(plan, lineage=replace(plan.lineage, revision=plan.source.reach))
         if summary and not summary.closed:
             warnings.append(
                 "This ends the witness. Until then, one machine with its data has a quorum with "

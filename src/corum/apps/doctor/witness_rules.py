@@ -6,12 +6,22 @@ from collections.abc import Iterator
 
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding, Shell
+from corum.common.plain_text import printable
 
 
 def agents(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report the voters that could not go on with the witness alone."""
+    if not cluster.witness:
+        return
+    if cluster.journal_problem:
+        yield Finding(
+            "warning", "witness", "",
+            f"the witness cannot vote: {printable(cluster.journal_problem)}",
+            "Neither machine serves without the other.",
+            ("# Stop no machine until that is solved.",),
+        )  # fmt: skip
     for answer, status in cluster.statuses:
-        if not status.is_learner and (problem := cluster.witness_problem(answer)):
+        if not status.is_learner and (problem := answer.agent_problem(cluster.witness)):
             name = cluster.name_of(answer)
             yield Finding(
                 "warning", "witness", name, f"cannot use the witness: {problem}",
