@@ -147,8 +147,10 @@ def test_only_one_of_two_simultaneous_candidates_gets_the_vote() -> None:
         raft = machine.node.raft.raft
         raft.become_follower(term, 0)
         machine.post(raft.campaign)
+    sites.wait(0.03)
+    for machine in (sites.a, sites.b):
         # Otherwise the winner's first entry would be the reason to refuse the other.
-        machine.log_hangs_until_ns = sites.world.now_ns + NS_PER_S // 2
+        machine.pause(NS_PER_S // 2)
     sites.wait(1)
     assert [each.node.state.term for each in sites.cluster.up if each.node.state.is_leader] == [
         term + 1

@@ -71,7 +71,7 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
     ),
     "witness: a foreign stamp is accepted": (
         f"{_SCENARIOS}a_resting_agent_finds_the_record_of_a_fresh_clone_within_a_minute",
-        {"yield from self.close(CLONED.format(self._member))": "pass"},
+        {"yield from self.close(CLONED.format(self._member))": "yield from ()"},
     ),
     "witness: a journal that has lost records is used": (
         f"{_SCENARIOS}a_journal_that_loses_records_is_closed_for_both_machines",
