@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from random import Random, SystemRandom
 from threading import Event, Thread
 from typing import Final, NoReturn
 
 from corum import _transport
-from corum.apps.backup.errors import BackupError
+from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.common.files import write_file
 from corum.common.hardware import hardware_id
 from corum.common.values import KIB, NS_PER_MS
@@ -18,7 +19,7 @@ from corum.telemetry import logs
 from corum.witness.bucket import Bucket, open_bucket
 from corum.witness.link import SNAPSHOT_PATH, Link
 from corum.witness.packs import Limits
-from corum.witness.requests import BucketRequest, Create, Done, Names, SaveNote
+from corum.witness.requests import BucketRequest, Create, Done, Names, Read, SaveNote
 from corum.witness.rules import size_of
 from corum.witness.settings import Settings
 
@@ -114,10 +115,18 @@ class _Machine:
                 return write_file(settings.note, [request.data])
             except OSError as error:
                 raise BackupError(f"cannot write {settings.note}: {error.strerror}") from None
-        timeout_s = SMALL_TIMEOUTS * settings.election_ms / 1_000 if _is_small(request) else None
+        quick = self._bucket(SMALL_TIMEOUTS * settings.election_ms / 1_000)
+        if _is_small(request):
+            return quick.perform(request)
+        if isinstance(request, Read):  # its size is unknown, and a failover may wait for it
+            with suppress(StoreUnavailable):
+                return quick.perform(request)
+        return self._bucket(None).perform(request)
+
+    def _bucket(self, timeout_s: float | None) -> Bucket:
         if timeout_s not in self._buckets:
-            self._buckets[timeout_s] = open_bucket(settings.location, timeout_s)
-        return self._buckets[timeout_s].perform(request)
+            self._buckets[timeout_s] = open_bucket(self._settings.location, timeout_s)
+        return self._buckets[timeout_s]
 
 
 def _is_small(request: BucketRequest) -> bool:
