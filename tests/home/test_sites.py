@@ -58,7 +58,7 @@ def test_a_taken_port_a_replica_a_killed_agent_and_a_near_bucket(sites: TwoSites
     assert sites.etcdctl("m1", "endpoint health --cluster").count("is healthy") == 3
     with sites.far("m2", 0.02):
         said = sites.run("m1", "corum doctor", ANY)
-    assert "may be at the site of m1" in said
+    assert "may be at the site of m1" in said, said
     assert "The cluster tolerates 1 failure." in said
 
     sites.machine("m1").signal(signal.SIGKILL, sites.agent_pids("m1"))

@@ -20,7 +20,9 @@ TRIAL_PORTS: Final = range(20_000, 32_000)
 SAME_SITE_S: Final = 0.001
 OTHER_SITE_S: Final = 0.004
 DIAL_S: Final = 1.0
-DIALS: Final = 3
+DIALS: Final = 5
+REST_S: Final = 0.02
+"""On a busy machine, a process that has just slept is seldom interrupted while it measures."""
 
 
 def is_trial(places: Sequence[Place]) -> bool:
@@ -104,6 +106,7 @@ def _round_trip_s(host: str, port: int) -> float:
     best_s = math.inf
     with suppress(OSError):
         for address in sorted(_addresses(host))[:1] * DIALS:
+            time.sleep(REST_S)
             start_s = time.monotonic()
             with socket.create_connection((address, port), DIAL_S):
                 best_s = min(best_s, time.monotonic() - start_s)
