@@ -209,6 +209,18 @@ def test_a_long_outage_leaves_few_objects_and_all_its_writes_reach_the_other_mac
     assert not [name for name in sites.objects if "packs" in name]
 
 
+def test_a_lease_is_not_reported_as_gone_while_the_witness_leads() -> None:
+    sites = Sites()
+    sites.grant(7, 600)
+    sites.cut_off(sites.b)
+    for _ in range(20):
+        sites.put(b"k", b"v")
+    sites.power_off(sites.a)
+    sites.until(lambda: sites.b.node.state.leader == sites.id, "no hand-back")
+    answer = sites.ask(sites.b, "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=7))
+    assert answer.response.grantedTTL == 600
+
+
 def test_entries_that_the_bucket_has_lost_are_reported_and_not_skipped() -> None:
     sites = Sites(SMALL)
     sites.power_off(sites.b)

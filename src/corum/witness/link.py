@@ -22,7 +22,9 @@ from corum.peer.links import Call, Channel, Collected, Peer
 from corum.peer.rules import Headers, Identity
 from corum.peer.stream import APP, MESSAGE, TIMEOUTS, Wire
 from corum.server.core.peering import Appends
+from corum.server.core.space import UNLIMITED
 from corum.server.upkeep.damage import HEALTH_PATH
+from corum.server.upkeep.disk_poll import SPARE_PATH
 from corum.server.writes.skipped_entries import POSITION_PATH
 from corum.witness.activity import Clock
 from corum.witness.agent import Agent
@@ -122,9 +124,10 @@ class Link:
         elif (found := self._report(path)) is not None:
             self._answer(call, 200, json.dumps(found))
         else:
+            # Not 404, which from a leader means that a lease or a member does not exist.
             # This includes /members: a member that has lost its log checks that list before it
             # takes a vote (`peer.first_contact`), and must not be shown its own.
-            self._answer(call, 404, "the witness has no database")
+            self._answer(call, 503, "the witness has no database")
 
     def _report(self, path: str) -> object:
         if path == STATUS_PATH:
@@ -136,6 +139,8 @@ class Link:
             return {"etcdserver": self.identity.server_version, "corum": CORUM_VERSION}
         if path == POSITION_PATH:  # it takes no side about a skipped entry
             return {"applied": 0, "skipped": ()}
+        if path == SPARE_PATH:
+            return UNLIMITED
         if path == HEALTH_PATH:  # it offers a vote, but no data to repair from
             return "damaged" if self.status().is_ready else "absent"
         return None

@@ -32,6 +32,7 @@ class Voting:
         self._watched = 0
         """The number of another holder's record, while the request waits for its silence."""
         self._connections = 0
+        self._has_refused = False
 
     def receive(self, message: Message) -> None:
         if self.hand_back is not None:
@@ -55,7 +56,7 @@ class Voting:
 
     def tick(self) -> None:
         if self._clock.since(self._asked_ns) > REQUEST_TIMEOUTS * self._clock.election_ns:
-            self._request, self.problem = None, ""
+            self._request, self.problem, self._has_refused = None, "", False
         if self.hand_back is not None:
             self.hand_back.tick()
             self._end_hand_back()
@@ -74,32 +75,33 @@ class Voting:
         context, clock = self._context, self._clock
         is_vote, rank = request.type == MessageType.VOTE, (request.log_term, request.index)
         record = yield from (context.guess() if is_vote else context.look())
+        if self._request != request:  # a repeated pre-vote is the same request
+            return
         state = record.state
         is_held = state.holder not in (NO_MEMBER, context.member)
         if is_vote and (voted := rules.vote(state, context.member, request.term, rank)):
             yield from context.write(voted)
             context.send(Message(MessageType.VOTE_RESP, term=request.term))
+        elif self._watched not in (0, record.number):
+            pass  # the holder lives, and the member may be following it by now
         elif is_held and clock.since(context.changed_ns) < clock.holder_ns:
             # The link between the machines may be cut, while the holder serves its clients.
-            if self._request is request and self._watched in (0, record.number):
-                self._watched, self._due_ns = record.number, context.changed_ns + clock.holder_ns
-                return
+            self._watched, self._due_ns = record.number, context.changed_ns + clock.holder_ns
+            return
         elif rules.is_behind(state, rank):
             yield from self._campaign(request, state)
         else:
             kind = MessageType.VOTE_RESP if is_vote else MessageType.PRE_VOTE_RESP
             is_refused = is_vote or request.term <= state.term
             context.send(Message(kind, term=max(request.term, state.term), reject=is_refused))
-        if self._request is request:
+        if self._request == request:
             self._request = None
 
     def _campaign(self, request: Message, state: State) -> Job[None]:
         context, connections = self._context, self._connections
-        if self._request is not request:
-            return
         shared = rules.shared_index(state.log, (request.log_term, request.index))
         if shared is None:
-            self.problem = TOO_FAR_BEHIND
+            self._refuse(TOO_FAR_BEHIND)
             return
         # In this order, so that the list includes every change up to that position.
         position = Position.decode((yield Ask(POSITION_PATH)) or b"")
@@ -107,12 +109,12 @@ class Voting:
             return
         pair = {context.witness, context.member}
         if not rules.may_lead(state.log, shared, pair, context.voters, position.applied):
-            self.problem = OTHER_MEMBERS
+            self._refuse(OTHER_MEMBERS)
             return
         try:  # a term that can deliver nothing would only disturb a recovery
             entries = yield from read_from(state.log, shared + 1)
         except EntryMissing as error:
-            self.problem = str(error)
+            self._refuse(str(error))
             return
         state = State(max(request.term, state.term) + 1, context.witness, state.log, context.member)
         yield from context.write(state)
@@ -121,4 +123,10 @@ class Voting:
             context.logger("info", text, entries=state.log.last - shared, term=state.term)
             message_bytes = context.limits.record_bytes
             self.hand_back = HandBack(state, entries, self._clock, message_bytes, context.send)
-            self._request, self.problem = None, ""
+            self._request, self.problem, self._has_refused = None, "", False
+
+    def _refuse(self, reason: str) -> None:
+        """Report only a repeated refusal: the member may just have found its leader."""
+        if self._has_refused:
+            self.problem = reason
+        self._has_refused = True
