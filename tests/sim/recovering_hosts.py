@@ -45,6 +45,7 @@ from corum.repair.admin import View
 from corum.repair.beacon import Waiting
 from corum.repair.choice import Plan
 from corum.repair.flags import Flags
+from corum.repair.machine import Outside
 from corum.repair.rebuild import Built
 from corum.repair.start import Start
 from corum.repair.survey import Survey
@@ -193,6 +194,8 @@ class Host(Home):
     """One machine, in all the roles that the commands give to files and to the network."""
 
     given = ()
+
+    outside = Outside()
 
     def __init__(self, site: Site, name: str, names: Sequence[str]) -> None:
         super().__init__(Path("/var/lib/etcd"))
