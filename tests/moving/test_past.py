@@ -118,6 +118,9 @@ class Move:
         old.lead(leader)
         new = old.add(program, leader, is_learner=True)
         assert "restored snapshot" in new.log() or "applied snapshot" in new.log()
+        if program.name == "go-early-3.5":  # refuses all tokens until a restart (etcd#13134)
+            new.stop()
+            old.start(new)
         of_go = leader if program == servers.ours() else new
         grown = answers_of(of_go, old.compacted, self._revision)
         assert [one for one in grown["members"] if one["name"] != new.name] == before["members"]
