@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from chaos.faults import HANG_MS
 from chaos.judge import Judge
 from chaos.setups import TESTED, Setup
 from compat.neighbours.conftest import FOLDER, Foreign, install
+from support.routed_machines import Machine
 from support.servers import Program, Server, free_port
 from support.tools import need
 from support.waiting import until
@@ -43,15 +44,15 @@ VERSIONS = {"4.1.5": (), "3.0.2": ("urllib3<2", "setuptools<80")}
 CONFIG = """\
 scope: {scope}
 name: {name}
-restapi: {{listen: '127.0.0.1:{rest}', connect_address: '127.0.0.1:{rest}'}}
+restapi: {{listen: '{host}:{rest}', connect_address: '{host}:{rest}'}}
 {api}: {etcd}
 bootstrap:
   dcs: {{ttl: {ttl}, loop_wait: 2, retry_timeout: 10, maximum_lag_on_failover: 1048576}}
   initdb: [{{encoding: UTF8}}, {{auth-local: trust}}, {{auth-host: trust}}]
-  pg_hba: [host all all 127.0.0.1/32 trust, host replication all 127.0.0.1/32 trust]
+  pg_hba: [host all all {host}/24 trust, host replication all {host}/24 trust]
 postgresql:
-  listen: 127.0.0.1:{port}
-  connect_address: 127.0.0.1:{port}
+  listen: {host}:{port}
+  connect_address: {host}:{port}
   data_dir: {folder}/data
   bin_dir: {bin}
   pgpass: {folder}/pgpass
@@ -80,8 +81,17 @@ def unprivileged() -> str | None:
 class Node:
     """One Patroni with its PostgreSQL."""
 
-    def __init__(self, foreign: Foreign, etcd: dict[str, str], api: str, name: str, base: Path):
-        self.name, self.foreign = name, foreign
+    def __init__(
+        self,
+        foreign: Foreign,
+        etcd: dict[str, str],
+        api: str,
+        name: str,
+        base: Path,
+        machine: Machine | None = None,
+    ):
+        self.name, self.foreign, self.machine = name, foreign, machine
+        self.host = machine.address if machine else "127.0.0.1"
         self.rest, self.port = free_port(), free_port()
         self.folder = base / name
         self.folder.mkdir(mode=0o700)
@@ -89,7 +99,7 @@ class Node:
         self.config.write_text(
             CONFIG.format(
                 scope=SCOPE, name=name, rest=self.rest, port=self.port, etcd=json.dumps(etcd),
-                folder=self.folder, bin=postgres_folder(), api=api, ttl=TTL_S,
+                folder=self.folder, bin=postgres_folder(), api=api, ttl=TTL_S, host=self.host,
             )
         )  # fmt: skip
         self.process: subprocess.Popen[bytes] | None = None
@@ -99,30 +109,43 @@ class Node:
                 shutil.chown(path, user)
 
     def start(self) -> None:
-        log = (self.folder / "log").open("ab")
-        with log:
+        wrapper, user = (), unprivileged()
+        if self.machine:  # only root can enter it
+            wrapper = (
+                *self.machine.wrapper,
+                "setpriv",
+                f"--reuid={user}",
+                "env",
+                "-C",
+                self.folder,
+            )
+            user = None
+        with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen(
-                [str(self.foreign.python), "-m", "patroni", str(self.config)],
+                [*wrapper, str(self.foreign.python), "-m", "patroni", str(self.config)],
                 env=self.foreign.environment(LC_ALL="C"), cwd=self.folder, stdout=log, stderr=log,
-                user=unprivileged(), start_new_session=True,
+                user=user, start_new_session=True,
             )  # fmt: skip
 
     def crash(self) -> None:
-        """Patroni and PostgreSQL die at once; nothing if they do not run."""
+        """Patroni and PostgreSQL die at once, with their machine; nothing if they do not run."""
         if self.process is None:
             return
-        pid_file = self.folder / "data" / "postmaster.pid"
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.process.pid, signal.SIGKILL)
-        with contextlib.suppress(OSError, ValueError):
-            os.kill(int(pid_file.read_text().split()[0]), signal.SIGKILL)
+        if self.machine:
+            self.machine.power_off()
+        else:
+            pid_file = self.folder / "data" / "postmaster.pid"
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+            with contextlib.suppress(OSError, ValueError):
+                os.kill(int(pid_file.read_text().split()[0]), signal.SIGKILL)
         self.process.wait(20)
         self.process = None
 
     def sql(self, statement: str) -> str:
         code = (
             "import psycopg2, sys\n"
-            f"c = psycopg2.connect(host='127.0.0.1', port={self.port}, user='postgres',"
+            f"c = psycopg2.connect(host='{self.host}', port={self.port}, user='postgres',"
             " password='a', dbname='postgres', connect_timeout=5)\n"
             "c.autocommit = True\ncursor = c.cursor()\ncursor.execute(sys.argv[1])\n"
             "print(cursor.fetchall() if cursor.description else 'ok')\n"
@@ -160,10 +183,15 @@ def base() -> Iterator[Path]:
 
 @contextlib.contextmanager
 def replicating(
-    foreign: Foreign, etcd: dict[str, str], api: str, base: Path
+    foreign: Foreign,
+    etcd: dict[str, str],
+    api: str,
+    base: Path,
+    machines: Sequence[Machine | None] = (None, None),
 ) -> Iterator[list[Node]]:
     """Start a primary, and a standby that has received its row."""
-    one, two = nodes = [Node(foreign, etcd, api, name, base) for name in ("one", "two")]
+    places = zip(("one", "two"), machines, strict=True)
+    one, two = nodes = [Node(foreign, etcd, api, name, base, machine) for name, machine in places]
     try:
         one.start()
         wait_for("SQL", lambda: one.sql("create table if not exists t (n int)") == "ok", nodes)
