@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import shutil
 import time
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from corum.apps.backup.errors import BackupError, Damaged, WrongKey
+from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, WrongKey
 from corum.pb.codec.raft_values import Entry
-from corum.witness import admin, journal, rules
+from corum.witness import admin, journal, packs, rules
 from corum.witness.bucket import open_bucket
 from corum.witness.settings import Location
 from support.buckets import STORE, Bucket
@@ -111,3 +112,28 @@ def test_a_deleted_journal_stays_closed(location: Location) -> None:
         admin.read_journal(location)
     with pytest.raises(BackupError, match="already holds"):
         admin.create_journal(location)
+
+
+@pytest.mark.slow
+def test_a_server_that_answers_races_with_conflicts_is_accepted(bucket: Bucket) -> None:
+    statuses = iter([409] * admin.RACERS)
+    bucket.before = lambda verb, _: next(statuses, 0) if verb == "PUT" else 0
+    admin.check_store(STORE)
+
+
+@pytest.mark.slow
+def test_a_conflict_does_not_pass_for_a_stored_pack_or_a_closed_journal(bucket: Bucket) -> None:
+    location = Location(STORE, bytes(32), cluster=1, witness=2)
+    admin.create_journal(location)
+    log = rules.accept(rules.Log(), rules.Offer(4, 13, 10, 2, ENTRIES), 2, 1_000).log
+    record, opened = journal.Record(2, rules.State(4, log=log), {}), open_bucket(location)
+    opened.perform(journal.create_record(record, ENTRIES))
+    upkeep = packs.Upkeep(packs.Limits(merged_records=1))
+    upkeep.written(record, record, ENTRIES)
+
+    bucket.before = lambda verb, _: 409 if verb == "PUT" else 0
+    with suppress(StoreUnavailable):
+        opened.run(upkeep.run())
+    assert list(opened.run(packs.read_from(upkeep.with_pack(log), 11))) == ENTRIES
+    with pytest.raises(StoreUnavailable, match="409"):
+        admin.close_journal(location, "recovered")

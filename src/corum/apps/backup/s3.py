@@ -6,6 +6,7 @@ import html
 import io
 import os
 import re
+import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 _PART_BYTES: Final = 5 * MIB  # S3's minimum; its 10,000 parts then hold 48 GiB
 _SMALL_CHUNKS_MAX: Final = 4
 _RETRIES_MAX: Final = 3
+_CONFLICT: Final = "409 Conflict"  # the library reports this status as "already exists"
+_CREATION_PAUSES_S: Final = (0.0, 0.1, 0.3, 0.6)
 
 
 class S3:
@@ -103,12 +106,21 @@ class S3:
         return self.modified_ns(name) is not None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
-        path, data = self._prefix + name, b"".join(chunks)
+        data = b"".join(chunks)
+        for pause_s in _CREATION_PAUSES_S:
+            time.sleep(pause_s)
+            if (is_new := self._try_to_create(name, data)) is not None:
+                return is_new
+        raise StoreUnavailable(f"{self._url}: cannot create {name}: {_CONFLICT}")
+
+    def _try_to_create(self, name: str, data: bytes) -> bool | None:
+        """Return None after a conflict with another request, which may yet fail."""
+        path = self._prefix + name
         with self._translated():
             try:
                 self._upload(lambda to: to.put(path, data, mode="create", use_multipart=False))
-            except AlreadyExistsError:
-                return False
+            except AlreadyExistsError as error:
+                return None if _CONFLICT in str(error) and not self.exists(name) else False
             except BaseError as error:
                 if "NotImplemented" in str(error):
                     raise BackupError(
