@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 
 from corum.common.values import NS_PER_MS, NS_PER_S
@@ -14,6 +17,7 @@ from corum.sim.witness_simulation import WitnessSimulation
 from corum.witness import journal
 from corum.witness.packs import Limits
 from corum.witness.settings import Status
+from corum.witness.stamps import Note, Stamps
 
 from .cluster_scenes import ClusterScene
 
@@ -309,6 +313,25 @@ def test_an_old_copy_of_a_machine_closes_the_journal_before_it_can_vote() -> Non
     assert sites.takes_writes(sites.b), "two machines need no witness"
 
 
+def test_an_old_copy_of_an_absent_machine_does_not_stop_the_one_that_serves() -> None:
+    sites = Sites()
+    copied = sites.agent(sites.b).note
+    for _ in range(2):  # each start uses up stamps
+        sites.restart_agent(sites.b, sites.agent(sites.b).note)
+    sites.cut_off(sites.b)
+    sites.put(b"k", b"v")
+    sites.restart_agent(sites.b, copied)
+    assert "rolled back" in sites.status(sites.b).problem
+    assert sites.takes_writes(sites.a)
+    sites.power_off(sites.a)
+    assert not sites.takes_writes(sites.b)
+    sites.witness.invariants.is_tampered = True
+    sites.heal()
+    sites.a.come_back()
+    sites.until(lambda: sites.status(sites.b).state == "stopped", "the journal stays open")
+    assert sites.get(b"k") == b"v"
+
+
 def test_a_resting_agent_finds_the_record_of_a_fresh_clone_within_a_minute() -> None:
     sites = Sites()
     sites.witness.invariants.is_tampered = True
@@ -333,6 +356,22 @@ def test_an_agent_without_its_note_stops(note: bytes | None) -> None:
     remove = rpc.MemberRemoveRequest(ID=sites.b.node.members.local)
     assert not sites.ask(sites.a, "Cluster/MemberRemove", remove).succeeded
     sites.change("Remove", rpc.MemberRemoveRequest(ID=sites.id))
+
+
+def test_listings_that_miss_records_created_meanwhile_do_not_close_the_journal() -> None:
+    sites = Sites()
+    sites.cut_off(sites.b)
+    sites.put(b"k", b"v")
+    note = msgspec.json.decode(sites.agent(sites.b).note, type=Note)
+    job = journal.Journal(Stamps(note, Random(1)), journal.KEPT).look()
+    request = next(job)
+    with suppress(journal.Overtaken):
+        for _ in range(2):  # a server may read the shards of its index at different times
+            names = sites.bucket.direct.perform(request)
+            sites.wait(1)
+            request = job.send([*names, sites.bucket.direct.perform(request)[-1]])
+        sites.bucket.direct.perform(request)
+    assert sites.takes_writes(sites.a)
 
 
 def test_a_missing_journal_is_not_created_again() -> None:

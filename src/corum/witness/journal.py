@@ -16,7 +16,7 @@ from typing import Final, NoReturn, TypeVar
 import msgspec
 
 from corum.apps.backup.errors import BackupError, Damaged
-from corum.pb.codec.raft_values import Entry
+from corum.pb.codec.raft_values import NO_MEMBER, Entry
 from corum.witness.requests import Content, Create, Job, Names, Read
 from corum.witness.rules import State
 from corum.witness.stamps import NO_STAMP, Stamps
@@ -141,23 +141,29 @@ class Journal:
 
     def _adopt(self, record: Record) -> Job[None]:
         if not self._stamps.recognise(record.stamps.get(self._member, NO_STAMP)):
+            if record.state.holder not in (NO_MEMBER, self._member):
+                # No copy of this machine serves, and closing would stop the machine that does.
+                raise BackupError(f"{CLONED.format(self._member)}; once both serve, {REMEDY}")
             yield from self.close(CLONED.format(self._member))
         self.record, self.seen = record, record.number
 
     def _newest(self) -> Job[int]:
         if self._fault:
             yield from self.close(self._fault)
+        earlier: list[int] = []
         numbers: list[int] = []
         # Closing is final, so a second and complete listing has to confirm a loss.
         for after in (record_name(max(self.seen - 2, 0)), ""):
             names: list[str] = yield Names(RECORDS, after)
             if CLOSED in names:
                 raise JournalClosed((yield from self._reason_of_closing()))
-            numbers = numbers_in(names)
+            earlier, numbers = numbers, numbers_in(names)
             if numbers and numbers[-1] >= self.seen and is_continuous(numbers):
                 return numbers[-1]
         if not numbers:
             raise JournalMissing
+        if numbers[-1] > max([self.seen, *earlier]):
+            raise Overtaken  # a listing may miss records that are created while it runs
         return (yield from self.close(REWOUND))
 
     def _reason_of_closing(self) -> Job[str]:

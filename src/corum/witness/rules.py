@@ -215,7 +215,9 @@ def may_lead(log: Log, shared: int, pair: set[int], voters: Collection[int], app
     do. Any change that the member lacks could be a second one.
 
     The exception is an uncommitted change that is known to be the only one. A leader that loses
-    power can leave it in the bucket alone, and there may be no other machine to wait for.
+    power can leave it in the bucket alone, and there may be no other machine to wait for. With
+    `applied` at or after the base, `changes` has every change that `voters` lack. So the witness is
+    then an ordinary candidate with one pending change.
     """
     if len(voters) > VOTERS_MAX or not pair.issubset(voters):
         return False
