@@ -13,7 +13,8 @@ import pytest
 
 from corum.client.errors import ClientError
 from corum.home.layout import Home
-from support.minio import HANG_UP, Request
+from corum.witness.journal import CLOSED
+from support.minio import HANG_UP, Request, no_fault
 from support.tools import need
 from support.two_sites import BUCKET, PAIR, TwoSites, other, two_sites
 from support.waiting import until
@@ -163,6 +164,23 @@ def test_lost_answers_of_the_bucket_lose_no_write(sites: TwoSites, ledger: Ledge
     sites.destroy("m1")
     sites.start("m2")
     ledger.check("m2")
+
+
+@pytest.mark.long
+def test_a_recovery_without_the_bucket_fences_the_other_machine_once_the_bucket_is_back(
+    sites: TwoSites, ledger: Ledger
+) -> None:
+    sites.bucket.before = lambda _: 403
+    sites.power_off(*PAIR)
+    sites.run("m1", "corum recover --yes", statuses=(0, 3))
+    sites.start("m1")
+    ledger.write("m1")
+    sites.bucket.before = no_fault
+    until(lambda: any(name.endswith(CLOSED) for name in sites.objects()), every_s=2)
+    sites.cut(*PAIR)
+    sites.start("m2")
+    until(lambda: "has replaced its cluster" in sites.log("m2"), complaint=sites.logs, every_s=0.5)
+    assert_serves_nothing(sites, "m2")
 
 
 @pytest.mark.long

@@ -16,6 +16,8 @@ from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.stores import Store, open_store
 from corum.common.values import KIB, value
 from corum.daemon.blocking_http import ask_all
+from corum.membership.copies import Copy
+from corum.membership.lineage import STANDING_PATH
 from corum.pb.codec.raft_values import Entry
 from corum.witness import journal, packs, rules
 from corum.witness.bucket import open_bucket
@@ -27,6 +29,7 @@ RACES: Final = 20
 RACERS: Final = 8
 RACE_BYTES: Final = 16 * KIB
 STATUS_TIMEOUT_MS: Final = 3_000
+RECOVERED: Final = "`corum recover` has replaced its cluster"
 
 
 @value
@@ -104,6 +107,22 @@ def close_journal(location: Location, reason: str) -> Summary:
     bucket = open_bucket(location)
     bucket.perform(journal.create_closing(Closing(reason, is_trusted=True)))
     return bucket.run(_summary())
+
+
+def close_if_replaced(settings: Settings) -> bool:
+    """Close the journal if this machine's member belongs to a recovery of its cluster.
+
+    Returns False if the member does not run yet.
+    """
+    location, tls, address = settings.location, settings.client_tls(), settings.local_address
+    for _, answer in ask_all([settings.member_url], STANDING_PATH, STATUS_TIMEOUT_MS, tls, address):
+        own = Copy.decode(answer.body)
+        if own is not None and own.state == "running":
+            if own.cluster != location.cluster and location.cluster in own.lineage.replaced:
+                closing = Closing(RECOVERED, is_trusted=True)
+                open_bucket(location).perform(journal.create_closing(closing))
+            return True
+    return False
 
 
 def _summary() -> Job[Summary]:

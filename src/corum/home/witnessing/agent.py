@@ -19,6 +19,7 @@ from threading import Event, Thread
 from typing import Final
 
 from corum import config
+from corum.apps.backup.errors import BackupError
 from corum.common.files import locked, make_directories
 from corum.common.values import value
 from corum.daemon.settings import settings_of
@@ -35,6 +36,7 @@ URL_FILE: Final = f"{FOLDER}/url"
 PORT_TAKEN: Final = os.EX_UNAVAILABLE
 LOOK_S: Final = 1.0
 STOP_S: Final = 2.0
+CLOSE_S: Final = 3.0
 
 
 @value
@@ -109,6 +111,14 @@ def _stop_when_due(home: Home, duty: Duty, stop: Event) -> None:
     os._exit(0)
 
 
+def _close_after_recovery(settings: Settings, stop: Event) -> None:
+    """Close a journal that a recovery could not reach: it gives the other machine a quorum."""
+    while not stop.wait(CLOSE_S):
+        with suppress(BackupError, OSError):
+            if admin.close_if_replaced(settings):
+                return
+
+
 def _serve(home: Home) -> int:
     roster, stop = contents.own_roster(home), Event()
     if (duty := duty_of(home, roster)) is None:
@@ -116,6 +126,8 @@ def _serve(home: Home) -> int:
     settings, urls = settings_for(home, roster, duty), duty.witness.urls
     os.environ.update(duty.variables)
     Thread(target=_stop_when_due, args=(home, duty, stop), daemon=True).start()
+    if duty.location.key:
+        Thread(target=_close_after_recovery, args=(settings, stop), daemon=True).start()
     for url in urls:
         if len(urls) > 1:
             home.write(URL_FILE, url.encode())
