@@ -1,4 +1,7 @@
-"""The build backend for pip: maturin's, which first compiles the busiest modules."""
+"""The build backend for pip: maturin's, which first compiles the busiest modules.
+
+With `--config-settings build=quick` it compiles none, and does not optimise the extension.
+"""
 
 from __future__ import annotations
 
@@ -34,9 +37,17 @@ os.environ["MATURIN_NO_MISSING_BUILD_BACKEND_WARNING"] = "1"
 record_commit()
 
 
+def _is_quick(config_settings: dict[str, Any] | None) -> bool:
+    build = (config_settings or {}).get("build")
+    if build not in (None, "quick"):
+        sys.exit(f"build={build} is unknown. Pass build=quick, or nothing for an optimised build.")
+    return build == "quick"
+
+
 def get_requires_for_build_wheel(config_settings: dict[str, Any] | None = None) -> list[str]:
     """Add mypyc, and corum's dependencies, whose types it reads."""
-    return [*maturin.get_requires_for_build_wheel(config_settings), *requirements(["native"])]
+    needed = maturin.get_requires_for_build_wheel(config_settings)
+    return needed if _is_quick(config_settings) else [*needed, *requirements(["native"])]
 
 
 def build_wheel(
@@ -44,6 +55,9 @@ def build_wheel(
     config_settings: dict[str, Any] | None = None,
     metadata_directory: str | None = None,
 ) -> str:
+    if _is_quick(config_settings):
+        words = ["--profile=quick", *maturin.get_maturin_pep517_args(config_settings)]
+        return maturin.build_wheel(wheel_directory, {"build-args": words}, metadata_directory)
     script = Path(__file__).with_name("compile_modules.py")
     subprocess.run([sys.executable, script, "--optional"], check=False)
     return maturin.build_wheel(wheel_directory, config_settings, metadata_directory)

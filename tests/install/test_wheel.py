@@ -1,5 +1,6 @@
 """Installed outside the checkout, corum works as it does inside."""
 
+import json
 import os
 import re
 import shutil
@@ -14,7 +15,7 @@ import pytest
 import corum
 from corum import native
 from corum.common.versions import CORUM_VERSION
-from support import installations
+from support import installations, servers
 from support.servers import REPOSITORY
 
 
@@ -36,6 +37,16 @@ def run_the_main_job(commands: Path, folder: Path) -> None:
     command = [sys.executable, "-m", "pytest", "--require-tools", f"--basetemp={folder}", tests]
     installed = {"CORUM_TEST_SERVER": str(commands / "etcd")}
     subprocess.run(command, cwd=folder.parent, env=os.environ | installed, check=True)
+
+
+def description_of_build(commands: Path, folder: Path) -> str:
+    """The output of `corum version`, and of doctor for a member of that installation."""
+    program = servers.Program("installed", (str(commands / "etcd"),))
+    with servers.running(program, folder / "examined") as member:
+        doctor = [commands / "corum", "doctor", "--json", f"--endpoints={member.endpoint}"]
+        report = subprocess.run(doctor, stdout=subprocess.PIPE, check=False).stdout
+    (details,) = json.loads(report)["details"].values()
+    return installations.output((commands / "corum", "version"), folder) + details
 
 
 @pytest.fixture
@@ -63,6 +74,7 @@ def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
     version = installations.output((commands / "etcd", "--version"), tmp_path)
     assert ("-compiled" in version) == native.is_used()
     assert f"corum-{corum.__version__}\n" in version
+    assert "quick" not in description_of_build(commands, tmp_path)
 
 
 @pytest.mark.long
@@ -74,9 +86,8 @@ def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
     if source == "git":
         wanted = f"git+file://{REPOSITORY}"
     else:
-        maturin(
-            *{"wheel": ("build", "--release"), "sdist": ("sdist",)}[source], f"--out={tmp_path}"
-        )
+        words = ("build", "--release") if source == "wheel" else ("sdist",)
+        maturin(*words, f"--out={tmp_path}")
         wanted = str(next(tmp_path.glob("corum-*")))
     commands = empty_environment(tmp_path / "environment", with_pip=True)
     subprocess.run(
@@ -88,6 +99,37 @@ def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
     assert "-compiled" in version
     commit = installations.output(("git", "rev-parse", "HEAD"), REPOSITORY)[:8]
     assert f"+{commit}" in version
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3_000)
+@pytest.mark.usefixtures("cargo")
+@pytest.mark.parametrize("installer", ["pip", "uv"])
+def test_a_quick_install_works_and_is_named(installer: str, tmp_path: Path) -> None:
+    pytest.importorskip(installer, reason="`make dist` installs it")
+    commands = empty_environment(tmp_path / "environment", with_pip=installer == "pip")
+    install = {
+        "pip": [commands / "pip", "install"],
+        "uv": [sys.executable, "-m", "uv", "pip", "install", f"--python={commands / 'python'}"],
+    }[installer]
+    wanted = ["--config-settings", "build=quick", f"git+file://{REPOSITORY}", "pytest"]
+    environment = os.environ | {"UV_CACHE_DIR": str(tmp_path / "cache")}
+    subprocess.run([*install, *wanted], cwd=tmp_path, env=environment, check=True)
+    installations.check(commands, tmp_path / "work")
+    description = description_of_build(commands, tmp_path)
+    assert re.search(r"^build +quick .*, interpreted$", description, re.MULTILINE)
+    assert "; quick build" in description
+
+
+@pytest.mark.process
+def test_a_misspelt_build_is_refused_before_anything_is_compiled(tmp_path: Path) -> None:
+    backend = shutil.copytree(REPOSITORY / "tools", tmp_path / "tools")
+    shutil.copy(REPOSITORY / "pyproject.toml", tmp_path)
+    ask = "import build_backend as b; print(b.get_requires_for_build_wheel({'build': 'quik'}))"
+    options = {"cwd": tmp_path, "env": os.environ | {"PYTHONPATH": str(backend)}, "text": True}
+    done = subprocess.run([sys.executable, "-c", ask], capture_output=True, check=False, **options)
+    assert done.returncode == 1
+    assert "build=quik is unknown. Pass build=quick" in done.stderr
 
 
 @pytest.mark.long

@@ -297,6 +297,15 @@ def test_builds_scrubs_and_repairs_are_shown() -> None:
     )
 
 
+def test_a_quick_build_is_named_but_is_no_problem() -> None:
+    runtime = 'etcd_server_go_version{{server_go_version="cpython3.11.2-{}"}} 1\n'.format
+    answers = answer(1, runtime("interpreted")), answer(2), answer(3, runtime("quick-interpreted"))
+    shown = dict(details(Cluster((member(1), member(3)), answers)))
+    assert "quick build" in shown["m3"]
+    assert "quick" not in shown["m1"]
+    assert findings(*answers) == []
+
+
 def test_a_cluster_without_spare_voters_gets_a_repair_warning() -> None:
     found = only(answer(1), answer(2))
     assert (found.severity, found.topic) == ("warning", "quorum")
