@@ -173,9 +173,11 @@ soak: dev ## the property tests with new examples; ROUNDS=10
 
 ##@ Measure (needs Go)
 
-bench: dev native .build/.go ## corum beside Go's etcd; BENCH="--quick"
-	@$(if $(BENCH),,$(BIN)/python benchmarks/run.py --minutes)
-	@$(BIN)/python benchmarks/run.py $(or $(BENCH),--add)
+bench: dev .build/.go ## corum's package beside Go's etcd; BENCH="--quick" WHEEL=FILE
+	@$(PREPARE) build $(if $(WHEEL),,--group=release)
+	@$(BIN)/python benchmarks/package.py $(WHEEL)
+	@$(if $(BENCH),,.build/package/bin/python benchmarks/run.py --minutes)
+	@.build/package/bin/python benchmarks/run.py $(or $(BENCH),--add)
 
 bench-fleets: dev native .build/.go ## the same with fleets of clients
 	@$(BIN)/python benchmarks/fleets.py $(BENCH)
