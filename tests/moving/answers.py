@@ -9,7 +9,7 @@ from typing import Any
 
 import corum
 from support.moving import encoded
-from support.servers import Server
+from support.servers import Server, ours
 from support.waiting import WAIT_S, until
 
 PASSWORD = "word"
@@ -118,6 +118,9 @@ def answers_of(server: Server, compacted: int, revision: int) -> Json:
             "kv/range", ("compacted",), **below(PREFIX), revision=then
         )
     found["events"] = api.events(compacted + 1, revision)
+    if server.program != ours() and not any("prev_kv" in event for event in found["events"]):
+        # Go's etcd notes `prev_kv` after the watcher has started, and can send the history first.
+        found["events"] = api.events(compacted + 1, revision)
     found["hash"] = api.hash(revision)
     for lease in api.read("lease/leases").get("leases", ()):
         life = api.read("lease/timetolive", ID=lease["ID"], keys=True)
