@@ -14,6 +14,14 @@ FOR_SEEDS: dict[str, dict[str, str]] = {
     "witness: entries are acknowledged from memory": {
         "return max(self.commit - 1, self._settled)": "return self.last",
     },
+    "witness: a heartbeat settles entries that are not stored": {
+        "window.settle(message.commit)": "window.settle(window.last)",
+    },
+    "witness: an answer without a listing confirms reads": {
+        "HEARTBEAT_RESP, term=self.term))": (
+            "HEARTBEAT_RESP, term=self.term, context=self._read_context))"
+        ),
+    },
     "witness: only the position of entries is stored": {
         "log=accepted.log), accepted.entries)": "log=accepted.log))",
     },
@@ -56,6 +64,22 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
     "witness: changes of members are handed back": (
         f"{_SCENARIOS}a_machine_that_has_missed_its_replacement_cannot_lead",
         {"if all(index <= shared for index in log.changes):": "if True:"},
+    ),
+    "witness: a change among the dropped entries is overlooked": (
+        "witness/test_rules.py",
+        {"return applied >= log.base and len(": "return len("},
+    ),
+    "witness: a change that the member has not applied is overlooked": (
+        "witness/test_rules.py",
+        {"in log.changes if index > applied]": "in log.changes if index > shared]"},
+    ),
+    "witness: uncommitted entries are packed": (
+        "witness/test_rules.py",
+        {"if part.last > log.commit or size_bytes": "if size_bytes"},
+    ),
+    "witness: entries are read from a second record of a number": (
+        "witness/test_rules.py",
+        {" and entries[-1].term == log.term_at(entries[-1].index):": ":"},
     ),
     "witness: it campaigns among four voters": (
         f"{_SCENARIOS}the_witness_and_one_of_three_machines_are_no_majority",
