@@ -18,7 +18,7 @@ jobs:
           - .ci/run
           - make release-check STEPS="upgrades programs versions simulator planted-bugs chart interpreted"
           - make release-check STEPS="processes compat manual api long"
-          - make release-check STEPS="chaos comparison"
+          - make release-check STEPS="chaos two-sites comparison"
           - make release-check STEPS="packages installs"
     runs-on: ubuntu-24.04
     container:
