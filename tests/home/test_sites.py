@@ -3,15 +3,16 @@
 import signal
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from corum.home.layout import Refused
+from corum.home.layout import HARDWARE, Refused
 from corum.home.roster import Place
 from corum.home.witnessing import placement
-from support.routed_machines import SERVICES
+from support.routed_machines import DROPPED, SERVICES, ip
 from support.two_sites import S3_PORT, TwoSites, two_sites
 from support.waiting import WAIT_S, until
 
@@ -69,6 +70,19 @@ def test_a_taken_port_a_replica_a_killed_agent_and_a_near_bucket(sites: TwoSites
         "m1", "XDG_STATE_HOME=$PWD corum member replace m2 https://10.0.0.4:2380 --timeout=0", (1,)
     )
     assert "corum invite --address 10.0.0.4" in said
+
+
+def test_a_moved_voter_saves_behind_the_firewall_of_the_manual(sites: TwoSites) -> None:
+    sites.set_up()  # with the witness, m1 goes on saving without m2
+    until(lambda: sites.home("m2").has(HARDWARE))
+    sites.power_off("m2")
+    ip(f"rule add priority {DROPPED} iif m2 ipproto tcp dport 2381-2382 table {DROPPED}")
+    sites.machine("m2").hardware = uuid.uuid4()
+    starts = sites.log("m2").count("saving changes")
+    sites.start("m2")
+    logs(sites, "m2", "saving changes", starts + 1)
+    assert "stop this clone" not in sites.log("m2")
+    assert "m2 cannot use the witness" in sites.run("m1", "corum doctor --can-stop", ANY)
 
 
 def test_a_clone_never_takes_the_store_but_a_moved_machine_does(sites: TwoSites) -> None:

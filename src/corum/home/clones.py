@@ -6,25 +6,29 @@ outside its own cluster write to the store. It then never takes over, also if th
 
 from __future__ import annotations
 
+import secrets
 import time
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 
+from corum import Client
 from corum.apps.backup.frames import read_key
-from corum.apps.backup.log import Log
+from corum.apps.backup.log import Log, log_name
 from corum.apps.backup.stores import open_store
-from corum.client.sockets import connect_error
+from corum.client.errors import ClientError
 from corum.common.files import write_file
 from corum.common.hardware import hardware_id, is_same_hardware
 from corum.common.values import value
 from corum.home import contents, layout
 from corum.home.layout import Home, Refused
-from corum.home.roster import BACKUP_METRICS, Roster
+from corum.home.manager import connection
+from corum.home.roster import PREFIX, Roster
 
 WATCH_S: Final = 20
 """Within this time an idle agent writes a file, or a standby agent takes over."""
+MARK_KEY: Final = f"{PREFIX}moved"
 
 
 @value
@@ -42,12 +46,10 @@ def require_original(home: Home) -> None:
         record = msgspec.json.decode(home.read(layout.HARDWARE) or b"", type=_Record)
     if not is_same_hardware(record.hardware, present):
         roster = contents.own_roster(home)
-        writer = _writer(
-            Log(open_store(roster.store, create=True), read_key(home.path / layout.BACKUP_KEY))
-        )
+        log = Log(open_store(roster.store, create=True), read_key(home.path / layout.BACKUP_KEY))
         is_clone = record.foreign_store == roster.store
-        if writer:
-            is_clone = not _is_own_cluster(home, roster, writer)
+        if _grows(log):
+            is_clone = _saves_another_cluster(log, home, roster)
         if is_clone:
             _save(home, _Record(record.hardware, roster.store))
             raise Refused(
@@ -64,20 +66,43 @@ def _save(home: Home, record: _Record) -> None:
             write_file(home.path / layout.HARDWARE, [content])
 
 
-def _writer(log: Log) -> tuple[str, ...]:
-    """Return the addresses of the member whose agent writes to the store, if one does."""
+def _grows(log: Log) -> bool:
     end = log.end()
     for _ in range(WATCH_S if end else 0):
         time.sleep(1)
-        if (newest := log.newest()) and newest.sequence > end:
-            return newest.endpoints
-    return ()
-
-
-def _is_own_cluster(home: Home, roster: Roster, writer: tuple[str, ...]) -> bool:
-    """Where a whole cluster was cloned, no agent has started, so none answers."""
-    own = contents.own_machine(home, roster)
-    for place in (machine.place for machine in roster.machines if machine is not own):
-        if f"{place.host}:{place.port}" in writer:
-            return not connect_error(place.url("http", BACKUP_METRICS))
+        if log.end() > end:
+            return True
     return False
+
+
+def _saves_another_cluster(log: Log, home: Home, roster: Roster) -> bool:
+    """Whether the store goes on without a write of this cluster. Raises Refused if it stops.
+
+    Ids and addresses prove nothing, because a clone has the same.
+    """
+    read = log.end()
+    mark, due_s = _write_mark(home, roster), time.monotonic() + WATCH_S
+    while True:
+        is_due = time.monotonic() > due_s
+        if log.end() == read and not _grows(log):
+            raise Refused("the store's other agent has stopped, so the check for a clone restarts")
+        first, read = read + 1, log.end()
+        for sequence in range(first, read + 1):
+            if any(mark in block for block in log.read(log_name(sequence))):
+                return False
+        if is_due:
+            return True
+
+
+def _write_mark(home: Home, roster: Roster) -> bytes:
+    """Ask only this machine's member: at the other addresses, a clone may reach the original."""
+    own, mark = contents.own_machine(home, roster).place, secrets.token_hex(16).encode()
+    login = connection(home, roster).replace(endpoints=[own.client_url])
+    try:
+        with Client.from_options(login) as client:
+            client.put(MARK_KEY, mark)
+    except ClientError as error:
+        raise Refused(
+            f"this home is on other hardware, and the check for a clone cannot write: {error}"
+        ) from None
+    return mark
