@@ -9,10 +9,11 @@ import struct
 import sys
 import time
 from collections import deque
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -167,22 +168,23 @@ class Stopped:
         """Return the entries that continue the database, committed or not."""
         return self._entries[self.applied - self._first :] if self.applied >= self._first else []
 
-    def continue_log(self, previous_term: int, entries: Sequence[Entry]) -> None:
-        """Append another voter's entries in memory, as a follower would. Raises ValueError."""
-        own, kept = self._entries, max(entries[0].index - 1 - self._first, 0)
-        if kept > len(own) or (kept and own[kept - 1].term != previous_term):
-            raise ValueError(f"its log does not lead up to entry {entries[0].index}")
-        self._entries = [*own[:kept], *(entry for entry in entries if entry.index > self._first)]
+    def cut_log(self, term: int, index: int) -> None:
+        """Forget the entries after this one, where another voter's follow. Raises ValueError."""
+        own, kept = self._entries, max(index - self._first, 0)
+        if kept > len(own) or (kept and own[kept - 1].term != term):
+            raise ValueError(f"its log does not lead up to entry {index + 1}")
+        self._entries = own[:kept]
 
-    def v2_store(self) -> Store | None:
-        """Return the v2 store after all entries of the log. Raises ValueError."""
+    def v2_store(self, later: Iterable[Entry] = ()) -> Store | None:
+        """Return the v2 store after all entries of the log, and `later` ones. Raises ValueError."""
         if self.log is None:
             return None
         stored = no_stored_members(learners_max=sys.maxsize)
         if self.database:
             with suppress(*UNREADABLE, OSError), open_saved(self.database) as saved:
                 stored = stored_members(saved)
-        return v2_store_after(self.log.snapshot, self._entries, stored)
+        entries = chain(self._entries, (entry for entry in later if entry.index > self._first))
+        return v2_store_after(self.log.snapshot, entries, stored)
 
     def copy(self, name: str = "") -> Copy:
         """Describe the data. Damage becomes its `fault`."""
@@ -457,7 +459,7 @@ def v2_store_of(snapshot: Snapshot | None) -> Store:
 
 
 def v2_store_after(
-    snapshot: Snapshot | None, entries: Sequence[Entry], stored: StoredMembers
+    snapshot: Snapshot | None, entries: Iterable[Entry], stored: StoredMembers
 ) -> Store:
     """Replay entries into a snapshot's v2 store. Raises ValueError.
 

@@ -252,7 +252,8 @@ class Change:
         from corum.witness.settings import Location
 
         store, key = backups.store if backups else witness.store, self._secrets().backup_key
-        return Journal(Location(store, key.encode(), witness.cluster, witness.member))
+        location = Location(store, key.encode(), witness.cluster, witness.member)
+        return Journal(location, is_copy=bool(self.store))
 
     def _take_if_newer(self, document: bytes | None) -> None:
         """The rebuilt roster outranks all others, so an outdated one would undo removals."""

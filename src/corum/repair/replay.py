@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common import progress
+from corum.common.values import MIB
 from corum.daemon import boot
 from corum.daemon.host import Stored
 from corum.daemon.initial_members import first_list
@@ -24,6 +25,7 @@ from corum.server.writes.skipped_entries import name_of
 from corum.telemetry.logger import no_log
 
 _COMMIT_ROWS: Final = 10_000
+_COMMIT_BYTES: Final = 4 * MIB
 
 
 class Replayer:
@@ -51,6 +53,24 @@ class Replayer:
             if done == len(entries) or self._backend.pending_operations > _COMMIT_ROWS:
                 commit(self._backend, *self._position)
                 progress.report("Applying the log", done, len(entries))
+
+    def apply_stream(self, entries: Iterable[Entry]) -> None:
+        """Like `apply`, for a log whose history may fit neither into memory nor on the disk."""
+        size_bytes = 0
+        for entry in entries:
+            if self._is_wanted(entry):
+                self.apply_request(entry)
+            size_bytes += len(entry.data)
+            if size_bytes > _COMMIT_BYTES or self._backend.pending_operations > _COMMIT_ROWS:
+                self._commit_and_compact()
+                size_bytes = 0
+        self._commit_and_compact()
+
+    def _commit_and_compact(self) -> None:
+        commit(self._backend, *self._position)
+        while compaction := self.store.compaction:
+            compaction.step()
+            commit(self._backend, *self._position)
 
     def _is_wanted(self, entry: Entry) -> bool:
         if entry.type != EntryType.NORMAL or not entry.data or self._committed.skipped.skips(entry):

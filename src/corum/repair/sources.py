@@ -5,7 +5,7 @@ Each is a `Source`, and is only read.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import field, replace
 from functools import partial
@@ -35,6 +35,7 @@ from corum.membership.copies import Copy
 from corum.membership.lineage import Lineage
 from corum.mvcc.rebuild import indexing, needs_index, rebuild_index
 from corum.pb import kv
+from corum.pb.codec.raft_values import Entry
 from corum.repair.network import STATUS_S, Network
 from corum.repair.replay import Replayer
 from corum.repair.salvage import salvage
@@ -193,14 +194,21 @@ def read_directory(data: DataDir, config: NodeConfig, scratch: Path) -> Content:
     return read_files(Stopped(data), config, scratch)
 
 
-def read_files(found: Stopped, config: NodeConfig, scratch: Path) -> Content:
+def read_files(
+    found: Stopped,
+    config: NodeConfig,
+    scratch: Path,
+    later: Callable[[], Iterator[Entry]] | None = None,
+) -> Content:
+    """`later` reads the entries that continue the log."""
     data = found.data
-    database, entries, v2 = found.database, found.unapplied(), found.v2_store()
+    database, entries = found.database, found.unapplied()
+    v2 = found.v2_store(later() if later else ())
     if database and found.row_damage:
         if database != data.backend and not is_lmdb(database):  # Go's has no checksums
             raise ValueError(found.row_damage)
         return Content(scratch, v2, _salvage(data, scratch))
-    if database and not count_writes(entries):
+    if database and not later and not count_writes(entries):
         return Content(database, v2)
     if database and is_lmdb(database):
         with LmdbFile(database) as file:
@@ -214,6 +222,8 @@ def read_files(found: Stopped, config: NodeConfig, scratch: Path) -> Content:
             rebuild_index(backend)
         with closing(Replayer(backend, config)) as replayer:
             replayer.apply(entries)
+            if later:
+                replayer.apply_stream(entry for entry in later() if entry.index > found.applied)
     return Content(scratch, v2)
 
 

@@ -6,7 +6,7 @@ survey. It is closed before the commit, so the other machine has no quorum if it
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -18,6 +18,7 @@ from corum.common.retry import Blocked
 from corum.common.witnesses import NAME
 from corum.datadir.stopped import Stopped, count_writes
 from corum.membership.copies import Copy
+from corum.pb.codec.raft_values import Entry
 from corum.repair.choice import Plan
 from corum.repair.machine import Outside
 from corum.repair.sources import Content, Source, read_files
@@ -29,8 +30,12 @@ from corum.witness.settings import Location
 
 
 class Journal(Outside):
-    def __init__(self, location: Location) -> None:
+    def __init__(self, location: Location, *, is_copy: bool = False) -> None:
+        """`is_copy` says that the agents use another store or S3 endpoint."""
         self._location = location
+        self._is_copy = is_copy
+        self._writes: dict[tuple[rules.Rank, rules.Rank], int] = {}
+        """The number of writes between two entries. Each survey needs it."""
         self._summary: admin.Summary | None = None
         self._error: BackupError | None = None
         self._was_unavailable = False
@@ -46,30 +51,37 @@ class Journal(Outside):
         if seen.live or not self._continues(local):
             return []
         assert self._summary
-        log, writes = self._summary.log, local.unapplied
+        log = self._summary.log
         try:
-            for entry in admin.entries_after(self._location, local.term, local.index):
-                if (entry.term, entry.index) > (local.term, local.index):
-                    writes += count_writes([entry])
-                progress.report(
-                    "Reading the witness's journal", entry.index - log.base, log.last - log.base
-                )
+            writes = local.unapplied + self._writes_after(log, (local.term, local.index))
         except BackupError as error:
             self._summary, self._error = None, error
             return []
         term, index = log.rank
         whole = replace(local, name=f"{local.name}+{NAME}", state="stopped", time_ns=0)
         whole = replace(whole, unapplied=writes, term=term, index=index)
-        return [Source(whole, partial(self._read, self._summary, data, config))]
+        return [Source(whole, partial(self._read, log, data, config))]
 
-    def _read(
-        self, summary: admin.Summary, data: DataDir, config: NodeConfig, scratch: Path
-    ) -> Content:
+    def _writes_after(self, log: rules.Log, end: rules.Rank) -> int:
+        if (end, log.rank) not in self._writes:
+            newer = (one for one in self._entries(log, end) if (one.term, one.index) > end)
+            self._writes[end, log.rank] = sum(count_writes([entry]) for entry in newer)
+        return self._writes[end, log.rank]
+
+    def _entries(self, log: rules.Log, end: rules.Rank) -> Iterator[Entry]:
+        """After a long outage, they do not fit into memory."""
+        for entry in admin.entries_after(self._location, *end):
+            done = entry.index - log.base
+            progress.report("Reading the witness's journal", done, log.last - log.base)
+            yield entry
+
+    def _read(self, log: rules.Log, data: DataDir, config: NodeConfig, scratch: Path) -> Content:
         files = Stopped(data)
-        end = files.copy()
-        if entries := list(admin.entries_after(self._location, end.term, end.index)):
-            files.continue_log(summary.log.term_at(entries[0].index - 1) or 0, entries)
-        return read_files(files, config, scratch)
+        own = files.copy()
+        later = partial(self._entries, log, (own.term, own.index))
+        if first := next(later(), None):
+            files.cut_log(log.term_at(first.index - 1) or 0, first.index - 1)
+        return read_files(files, config, scratch, later)
 
     def _is_ahead_of(self, copy: Copy) -> bool:
         if self._summary is None or copy.cluster != self._location.cluster:
@@ -102,11 +114,19 @@ class Journal(Outside):
                         f"the witness has newer writes, which continue the log of {other.name}: "
                         "run `corum recover` on that machine"
                     )
-            losses.append("any newer write in the witness's journal, which only continues a member")
+            losses.append(
+                f"the writes in the witness's journal that {plan.source.name} lacks: only a "
+                "member's data directory can take them up"
+            )
         elif plan.source.name == f"{seen.local.name}+{NAME}":
             # The other machine has applied these writes, and must not take them for lost.
             plan = replace(plan, lineage=replace(plan.lineage, revision=plan.source.reach))
-        if summary and not summary.closed:
+        if self._is_copy:
+            warnings.append(
+                "The witness uses another store. If this one is a copy, it may lack writes, and a "
+                "machine can still serve with the original: make sure that the others are off."
+            )
+        elif summary and not summary.closed:
             warnings.append(
                 "This ends the witness. Until then, one machine with its data has a quorum with "
                 "the bucket: if you can start one, do that instead."
