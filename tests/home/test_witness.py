@@ -218,8 +218,14 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
     ok("init", *two.place("drill"), *two.at("drill"), "--from", buckets.STORE, *key)
     assert contents.own_roster(two.home("drill")).witness is None
 
-    assert "with the data of m2+witness" in ok("recover", "--yes", *two.at("m2"))
+    copy = shutil.copytree(bucket.folder, two.folder / "copy")
+    said = ok("recover", "--dry-run", "--store", copy, *key, *two.at("m2"))
+    assert "can still serve with the original" in said
+    done = run("recover", "--yes", *two.at("m2"))
+    assert done.exit_code == 0, done.output
+    assert "with the data of m2+witness" in done.output
     if not is_running:
+        assert "cannot use the witness" not in done.output
         two.start("m1")
         doctor_says(two, "has replaced its cluster")
         with two.client("m1") as client, pytest.raises(ClientError):
@@ -229,6 +235,9 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
     two.settle("m2")
     with two.client("m2") as client:
         assert len(list(client.range("/only/", prefix=True))) == 20
+    two.invite("m3", by="m2")  # as `recover` advises
+    assert "corum member remove" in refused("witness", "add", *two.at("m2"))
+    ok("member", "remove", "m3", *two.at("m2"))
     two.start("m1")
     two.settle("m1")
     assert changes(two, "add", at="m2")

@@ -7,7 +7,6 @@ from secrets import token_hex
 from typing import Final
 
 from corum.client.results import Member
-from corum.common import witnesses
 from corum.home import certificates, contents, keys
 from corum.home.layout import Refused
 from corum.home.roster import INVITED_USER, PORTS, Invited, Place, Roster, Secrets, opened
@@ -31,15 +30,6 @@ def invite(roster: Roster, secrets: Secrets, place: Place, expires_s: float) -> 
             )
     if place.is_replica and sum(other.is_replica for other in others) >= REPLICAS_MAX:
         raise Refused(f"a cluster has places for {REPLICAS_MAX} replicas: remove one")
-    if roster.witness and place.name == witnesses.NAME:
-        raise Refused(f"the name {place.name} is taken: give another --name")
-    if roster.witness and not place.is_replica and len({place, *roster.voters_and_invited()}) > 2:
-        names = " and ".join(voter.name for voter in roster.voters_and_invited())
-        raise Refused(
-            f"only two machines may vote beside a witness, and those are {names}. For a third, "
-            "first run `corum witness remove`. To replace one, first `corum member remove` it. "
-            "Or give --replica"
-        )
     for trust in roster.trust.values():
         if not certificates.permits(trust.newest, place.host):
             raise Refused(f"the cluster's authorities cannot sign for {place.host}: use another")

@@ -67,11 +67,28 @@ def invite(
     def edit(roster: Roster, secrets: Secrets) -> Invitation:
         others = [machine for machine in roster.machines if machine is not roster.at(place)]
         _mark(manager, roster, place, is_tiebreaker, others)
-        return admissions.invite(roster, secrets, place, time.time() + life_s)
+        invitation = admissions.invite(roster, secrets, place, time.time() + life_s)
+        _require_fit_with_witness(manager, roster, place)
+        return invitation
 
     invitation = manager.repeat(partial(manager.change, edit))
     manager.repeat(manager.match_users)
     return invitation
+
+
+def _require_fit_with_witness(manager: Manager, roster: Roster, place: Place) -> None:
+    """A witness that a recovery has ended sets no limits."""
+    if not roster.witness or roster.witness.cluster != manager.client.status().header.cluster_id:
+        return
+    if place.name == witnesses.NAME:
+        raise Refused(f"the name {place.name} is taken: give another --name")
+    others = [voter.name for voter in roster.voters_and_invited() if voter != place]
+    if not place.is_replica and len(others) > 1:
+        raise Refused(
+            f"only two machines may vote beside a witness, and those are {' and '.join(others)}. "
+            "For a third, first run `corum witness remove`. To replace one, first `corum member "
+            "remove` it. Or give --replica"
+        )
 
 
 def mark(manager: Manager, place: Place, is_tiebreaker: bool | None) -> bool:

@@ -131,7 +131,9 @@ def _two_voters(manager: Manager) -> tuple[Place, Place]:
 def _require_two(roster: Roster) -> list[Place]:
     places = roster.voters_and_invited()
     if len(places) != 2:
-        advice = "add one with `corum invite`" if len(places) < 2 else "so many need no witness"
+        advice = "add one with `corum invite`"
+        if len(places) > 2:
+            advice = "so many need no witness. If one is gone, `corum member remove` it"
         raise Refused(
             f"a witness needs exactly two voters, but the cluster has or has invited "
             f"{len(places)} ({', '.join(place.name for place in places)}): {advice}"

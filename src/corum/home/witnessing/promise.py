@@ -7,6 +7,7 @@ from typing import Final
 
 from corum import Client
 from corum.apps.doctor.findings import Finding
+from corum.client.sockets import connect_error
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
 from corum.home import contents
@@ -37,6 +38,8 @@ def check(home: Home, roster: Roster, witness: Witness, client: Client | None) -
         )  # fmt: skip
     if not own.has_voted:
         raise Blocked("only a voter's machine can check it")
+    if client is None and connect_error(own.place.client_url):
+        raise Blocked("this machine's member does not run")
     yield from _agent(home, roster, witness, own.place.name)
     others = [one.place for one in roster.machines if one.has_voted and one is not own]
     if not placement.is_trial([own.place, *others]):
