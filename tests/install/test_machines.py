@@ -10,6 +10,7 @@ import pytest
 
 from corum.common.versions import CORUM_VERSION
 from install.machines import Machines
+from support import buckets
 from support.releases import RELEASES
 from support.waiting import WAIT_S, until
 
@@ -127,6 +128,28 @@ def test_three_machines_live_through_an_upgrade_a_reboot_a_new_disk_and_a_recove
         invite(machines, machine)
     survived("the loss of all machines")
     wait_for_doctors_approval(machines)
+
+
+def test_two_machines_with_a_witness_survive_the_loss_of_either(
+    machines: Machines, tmp_path: Path
+) -> None:
+    machines.control("up", 1, 2)
+    for machine in (1, 2):
+        machines.install(machine)
+    with machines.on_bridge(), buckets.serving(tmp_path / "bucket", host="10.0.0.254") as bucket:
+        account = " ".join(f"{name}={text}" for name, text in bucket.environment.items())
+        machines.run(1, f"{account} {INIT} --backup {buckets.STORE}")
+        invite(machines, 2)
+        machines.run(1, "corum access add app --prefix /app/ --output /shared/site/app")
+        machines.run(1, f"{account} corum witness add")
+        for lost, left in ((1, 2), (2, 1)):
+            machines.wait(lost, "corum doctor --can-stop")
+            machines.control("cut", lost)
+            machines.wait(left, f"{AS_APP.format(left)} put /app/alone m{left}")
+            machines.run(left, "pgrep -u etcd -f corum.home.witnessing.agent")
+            machines.control("up", lost)
+            machines.wait(lost, f"{AS_APP.format(lost)} get /app/alone | grep -x m{left}")
+        machines.run(1, "systemctl stop corum; ! pgrep -u etcd")
 
 
 @pytest.mark.parametrize(
