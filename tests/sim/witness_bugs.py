@@ -17,11 +17,6 @@ FOR_SEEDS: dict[str, dict[str, str]] = {
     "witness: a heartbeat settles entries that are not stored": {
         "window.settle(message.commit)": "window.settle(window.last)",
     },
-    "witness: an answer without a listing confirms reads": {
-        "HEARTBEAT_RESP, term=self.term))": (
-            "HEARTBEAT_RESP, term=self.term, context=self._read_context))"
-        ),
-    },
     "witness: only the position of entries is stored": {
         "log=accepted.log), accepted.entries)": "log=accepted.log))",
     },
@@ -56,6 +51,10 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
     "witness: a read is confirmed from memory": (
         f"{_SCENARIOS}a_leader_whose_machine_stood_still_serves_no_stale_read",
         {"context.guess() if writes else context.look()": "context.guess()"},
+    ),
+    "witness: an answer without a listing confirms reads": (
+        f"{_SCENARIOS}closing_the_journal_ends_the_reads_and_writes_of_a_lone_leader",
+        {"T_RESP, term=self.term))": "T_RESP, term=self.term, context=self._read_context))"},
     ),
     "witness: it votes twice in a term": (
         f"{_SCENARIOS}only_one_of_two_simultaneous_candidates_gets_the_vote",
