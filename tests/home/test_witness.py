@@ -11,9 +11,11 @@ from pathlib import Path
 import pytest
 
 from corum import Client
+from corum.apps.backup.errors import BackupError
 from corum.client.errors import ClientError
 from corum.home import contents
 from corum.home.manager import Manager
+from corum.repair.sources import Backups
 from support import buckets
 from support.homes import Machines, free_ports, ok, refused, run
 from support.releases import released
@@ -241,3 +243,20 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
     two.start("m1")
     two.settle("m1")
     assert changes(two, "add", at="m2")
+
+
+@pytest.mark.long
+def test_a_machine_that_was_removed_while_it_was_off_can_recover(two: Machines) -> None:
+    changes(two, "add")
+    two.kill("m2")
+    put(two, "m1", "/before")
+    ok("member", "remove", "m2", *two.at("m1"))
+    put(two, "m1", "/after")
+    backups = Backups(buckets.STORE, Path(two.home("m1").file("backup.key")))
+    until(lambda: backups.newest_value(b"/after"), every_s=1, tolerating=(BackupError,))
+    two.kill("m1")
+    ok("recover", "--yes", *two.at("m2"))
+    two.start("m2")
+    put(two, "m2", "/recovered")
+    with two.client("m2") as client:
+        assert client.get("/after")

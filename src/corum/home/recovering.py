@@ -167,9 +167,14 @@ class Change:
         was = stored.get("ETCD_NAME"), stored.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
         self._moves = bool(given.address) and was != (place.name, place.peer_url)
         self.is_needed = bool(self.store or self._moves or not (own and own.has_voted))
-        if self.is_needed and self._exists and given.backups:
+        # Beside a witness, one machine suffices to remove the other while that is off.
+        if (self.is_needed or roster.witness) and own and given.backups:
             with suppress(BackupError, OSError):  # the table shows that the backup is unreadable
                 self._take_if_newer(given.backups.newest_value(KEY.encode()))
+            if all(machine.keys != own.keys for machine in self._roster.machines):
+                self.is_needed = True
+            elif not self.is_needed:
+                self._roster = roster
 
     def _saved_roster(self) -> Roster:
         given = self._given
