@@ -56,7 +56,7 @@ def test_bash_completes_commands():
 def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
     without = {("cluster",), ("version",), ("completion",), ("run",)}
     without |= {("backup", offline) for offline in ("list", "restore", "verify")}
-    at_home = {("member", "remove"), ("backup", "use")}
+    at_home = {("member", "remove"), ("backup", "use"), ("witness", "add"), ("witness", "remove")}
     for words, command in every_command():
         if isinstance(command, click.Group) and not command.invoke_without_command:
             continue  # only its commands do anything
