@@ -13,6 +13,7 @@ from corum.home.certificates import DAY_S
 from corum.home.steps import INVITATION
 from support.homes import Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
+from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -142,6 +143,10 @@ def test_a_machine_is_invited_only_while_it_does_not_run(machines: Machines) -> 
     machines.kill("r1")
     assert not changes(*join, text=ok(*invite))
     assert machines.home("r1").has("data")
+    # A slower `join` would still need its invitation after the steward's round.
+    admitted = contents.own_roster(machines.home("r1")).generation
+    until(lambda: generation(machines) >= admitted)
+    assert contents.own_roster(machines.home("m1")).invited
     shutil.rmtree(machines.home("r1").path)
     assert changes(*join, text=ok(*invite))
 

@@ -92,14 +92,13 @@ def tend(
     roster: Roster,
     secrets: Secrets,
     members: Sequence[Member],
-    settled: Container[str],
+    done: Container[str],
     now_s: float,
 ) -> None:
     """End invitations, give new voters the secrets, and renew the other machines' certificates.
 
-    `settled` has the users of the machines that have used their own login.
+    `done` has the users of the invitations whose machines have since used their own login.
     """
-    done = {machine.invitation for machine in roster.machines if machine.user in settled}
     roster.dismiss(one for one in roster.invited if now_s >= one.expires_s or one.user in done)
     roster.revoked = [one for one in roster.revoked if one.matters(secrets, now_s)]
     for machine in roster.machines:

@@ -59,7 +59,9 @@ def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s:
 
     Raises Blocked, Refused, ClientError.
     """
-    settled = {one.user for one in roster.machines if applied_key(one.user) in stored}
+    # A home that joins again has applied earlier rosters, and needs its invitation to read this.
+    current = b"%d" % roster.generation
+    done = {m.invitation for m in roster.machines if stored.get(applied_key(m.user)) == current}
     for asker in (*roster.invited, *roster.machines):
         request = stored.get(request_key(asker.user), TAKEN)
         if request != TAKEN and not request.startswith(REFUSAL):
@@ -71,7 +73,7 @@ def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s:
     with suppress(errors.NO_SPACE):
         manager.finish_removals()
         access.record_permissions(manager)
-    manager.change(lambda new, secrets: admissions.tend(new, secrets, members, settled, now_s))
+    manager.change(lambda new, secrets: admissions.tend(new, secrets, members, done, now_s))
     manager.match_users()
 
 
