@@ -69,6 +69,7 @@ __all__ = [
     "HTTP_CHUNK",
     "HTTP_END",
     "HTTP_OPEN",
+    "IS_QUICK_BUILD",
     "LOG_SYNCED",
     "POSTED",
     "RESPONSE",
