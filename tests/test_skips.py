@@ -9,15 +9,18 @@ import pytest
 
 @pytest.mark.process
 @pytest.mark.parametrize(
-    ("reason", "status", "line"),
+    ("fixture", "reason", "status", "line"),
     [
-        ("no nginx", 4, "MUST NOT SKIP 1 in test_one.py: no nginx"),
-        ("with --long", 0, "skipped 1: long tests (make compat)"),
+        ("", "no nginx", 4, "MUST NOT SKIP 1 in test_one.py: no nginx"),
+        ("", "with --long", 4, "MUST NOT SKIP 1 in test_one.py: lacks the mark `long`"),
+        ("long", "with --long", 0, "skipped 1: long tests (make compat)"),
     ],
 )
-def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int, line: str) -> None:
+def test_only_expected_skips_pass(
+    tmp_path: Path, fixture: str, reason: str, status: int, line: str
+) -> None:
     file = tmp_path / "test_one.py"
-    file.write_text(f"import pytest\ndef test_one(): pytest.skip({reason!r})")
+    file.write_text(f"import pytest\ndef test_one({fixture}): pytest.skip({reason!r})")
     command = [
         sys.executable,
         "-m",

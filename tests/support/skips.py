@@ -6,6 +6,8 @@ import pytest
 
 EXPECTED = ("--long", "with CORUM_INTERPRETED=1", "does not apply: ")
 """Reasons that no installed tool would remove."""
+LONG_MARKS = frozenset(("long", "longer"))
+"""The release check selects its tests by these."""
 
 
 class Skips:
@@ -15,7 +17,10 @@ class Skips:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
         if report.skipped and isinstance(report.longrepr, tuple):
-            self._counts[report.longrepr[2].removeprefix("Skipped: "), report.fspath] += 1
+            reason = report.longrepr[2].removeprefix("Skipped: ")
+            if "--long" in reason and LONG_MARKS.isdisjoint(getattr(report, "keywords", ())):
+                reason = "lacks the mark `long`, so the release check leaves it out too"
+            self._counts[reason, report.fspath] += 1
 
     pytest_collectreport = pytest_runtest_logreport
 

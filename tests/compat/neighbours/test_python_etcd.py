@@ -14,6 +14,7 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.slow,
     pytest.mark.compat,
+    pytest.mark.long,
     pytest.mark.timeout(1_000),
 ]
 

@@ -184,7 +184,7 @@ def put_v2(host: Server, path: str, body: str) -> tuple[int, bytes]:
     return found
 
 
-@pytest.fixture(params=["ours", "go"])
+@pytest.fixture(params=["ours", pytest.param("go", marks=pytest.mark.long)])
 def host(
     request: pytest.FixtureRequest, our_program: Program, go_program: Program, tmp_path: Path
 ) -> Iterator[Server]:
@@ -192,8 +192,6 @@ def host(
     if request.param == "ours":
         server = Server(our_program, tmp_path / "host")
     else:
-        if not request.getfixturevalue("long"):
-            pytest.skip("with --long")
         server = Server(go_program, tmp_path / "host", ["--enable-v2"])
     try:
         yield server.start()
