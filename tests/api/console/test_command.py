@@ -155,6 +155,42 @@ def test_a_large_view_is_read_again_only_on_request(
         page.sees("too large to refresh by itself")
 
 
+@pytest.mark.compat
+def test_a_large_history_is_searched_for_deletions_only_on_request(
+    page: Page, go_program: servers.Program, tmp_path: Path
+) -> None:
+    with (
+        servers.running(go_program, tmp_path) as server,
+        corum.Client(server.endpoint) as client,
+        console("--read-only", "--endpoints", server.endpoint) as link,
+    ):
+        client.put("key", "first life")
+        client.delete("key")
+        client.put("key", "second life")
+        client.put("key", "current")
+        for _ in range(20):
+            client.put("other", bytes(1_000_000))
+        until(lambda: client.status().db_size_in_use > 20_000_000)
+        page.open(f"{link}#/keys?key=key")
+        page.click("Show history")
+        page.sees("second life")
+        page.sees("writes wait")
+        assert "first life" not in page.tab.content()
+        page.click("Search the history")
+        page.sees("first life")
+        page.sees("No older versions")
+
+
+@pytest.mark.compat
+def test_a_leases_keys_are_in_order(page: Page, go: Production, link: str) -> None:
+    keys = [f"leased/{number:02}" for number in range(50)]
+    with go.client() as client, client.lease(600) as lease:
+        client.txn([], [put(key, "", lease=lease.lease_id) for key in keys])
+        page.open(f"{link}#/leases?id={lease.lease_id:x}")
+        page.sees("and 45 more")
+        assert page.tab.locator("a.key").all_inner_texts() == keys[:5]
+
+
 def test_on_disk_is_the_size_of_the_file(
     page: Page, our_program: servers.Program, tmp_path: Path
 ) -> None:

@@ -1,6 +1,6 @@
 // A key's history: every version with its value, newest first, to compare and to restore.
 
-import { changeIfSame, get, watch } from "./api.mjs";
+import { call, changeIfSame, get, isDenied, watch } from "./api.mjs";
 import { hexDump, prettyJson, shortened, shown, textOf, toBase64 } from "./bytes.mjs";
 import { ask, badge, button, card, h, note, notify } from "./dom.mjs";
 import { difference } from "./diff.mjs";
@@ -8,12 +8,17 @@ import { mayLeave } from "./drafts.mjs";
 import { bytes as size } from "./numbers.mjs";
 import { versions } from "./history.mjs";
 import { objectOf, summaryOf } from "./kubernetes.mjs";
+import { asked } from "./refresh.mjs";
 import { onRequest, valueView } from "./value.mjs";
 
 const VERSIONS_A_TIME = 10;
 const PROGRESS_MS = 200;
 const PREVIEW_BYTES = 400;
 const HEX_MAX = 20_000; // bytes that are compared as hexadecimal
+const SMALL_DATABASE_BYTES = 16 * 2 ** 20;
+const SEARCH_COST =
+  "To find versions from before a deletion, the member reads the history of all keys. " +
+  "On Go's etcd, writes wait meanwhile, which can take seconds.";
 
 /** Return `{element, outdated}`; `outdated()` shows a button that reloads the history.
  *
@@ -26,10 +31,18 @@ export function historyCard(key, { signal, edit, now, again, isOpen }) {
   const hint = note("Select two versions to compare them.");
   hint.hidden = true;
   const at = async (revision) => {
-    const asked = revision ? { revision: revision.toString() } : {};
-    return (await get(key, asked, { signal })).record;
+    const when = revision ? { revision: revision.toString() } : {};
+    return (await get(key, when, { signal })).record;
   };
-  const found = versions(at, () => deletionsOf(key, signal));
+  const deletions = async () => {
+    if (!(await isDatabaseSmall(signal))) {
+      more.hidden = true;
+      await asked(more, SEARCH_COST, signal, "Search the history");
+      more.hidden = false;
+    }
+    return signal.aborted ? [] : deletionsOf(key, signal);
+  };
+  const found = versions(at, deletions);
   const chosen = [];
   const choose = (box, record) => {
     if (box.checked) chosen.push({ box, record });
@@ -152,6 +165,17 @@ function comparison(chosen) {
           lines.map(({ kind, text }) => h("span", { class: kind }, `${sign[kind]}${text}\n`)),
         ),
   );
+}
+
+/** False also if the user may not read its size. */
+async function isDatabaseSmall(signal) {
+  try {
+    const { dbSizeInUse = 0 } = await call("maintenance/status", {}, { signal });
+    return Number(dbSizeInUse) <= SMALL_DATABASE_BYTES;
+  } catch (error) {
+    if (isDenied(error)) return false;
+    throw error;
+  }
 }
 
 /** Return the revisions that deleted the key, by replaying a watch that filters out puts. */

@@ -99,7 +99,9 @@ function lookUp() {
 }
 
 function rowOf({ ID, TTL = "0", grantedTTL, keys = [], isHidden }, draw) {
-  const names = keys.slice(0, KEYS_SHOWN).map((key) => shown(fromBase64(key)));
+  // Go's etcd returns the keys in another order each time.
+  const first = keys.map(atob).sort().slice(0, KEYS_SHOWN);
+  const names = first.map((key) => shown(fromBase64(btoa(key))));
   const renew = async () => {
     const { result, error } = await call("lease/keepalive", { ID });
     if (error || !Number(result.TTL)) throw new Error(error?.message ?? "This lease has expired.");

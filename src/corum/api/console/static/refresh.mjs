@@ -31,12 +31,12 @@ export function keepCurrent(place, draw, milliseconds, signal) {
   return repeat(round, milliseconds, signal);
 }
 
-/** Resolves when the user asks for a refresh, or leaves the view. */
-async function asked(place, text, signal) {
+/** Show a button above `place`. Resolves when the user clicks it, or leaves the view. */
+export async function asked(place, text, signal, action = "Refresh") {
   if (signal.aborted) return;
   let done;
   const clicked = new Promise((resolve) => (done = resolve));
-  const offer = note([text, " ", button("Refresh", done)], "warn stale");
+  const offer = note([text, " ", button(action, done)], "warn stale");
   place.before(offer);
   signal.addEventListener("abort", done);
   await clicked;
