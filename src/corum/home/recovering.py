@@ -16,6 +16,7 @@ from typing import Final
 from corum import Client, config
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.frames import key_file_content
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.client.errors import ClientError
 from corum.client.sockets import connect_error
 from corum.common.textfiles import pasted
@@ -30,6 +31,8 @@ from corum.home.roster import BACKUP, INVITED_USER, KEY, MACHINE_USER, PORT, Pla
 from corum.home.service import Service
 from corum.home.stores import s3_variables
 from corum.membership.copies import Copy
+from corum.mvcc.store import Store
+from corum.pb import kv
 from corum.repair import sources
 from corum.repair.machine import Machine, Outside
 from corum.repair.network import STATUS_S, Network
@@ -73,7 +76,13 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
             login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
             network = Network(flags, login, given.endpoints)
             machine = Machine(
-                flags, network, given.backups, files, hidden_users=_ROSTER_USERS, outside=journal
+                flags,
+                network,
+                given.backups,
+                files,
+                hidden_users=_ROSTER_USERS,
+                outside=journal,
+                adapt_to=partial(_undo_own_removal, home, given),
             )
             return stack.enter_context(closing(machine))
 
@@ -121,6 +130,37 @@ def _fetch_own(home: Home, source: Source, scratch: Path) -> Content:
             f"`corum init --from {source.copy.name}`"
         )
     return content
+
+
+def _undo_own_removal(home: Home, given: Given, database: Path) -> None:
+    """Put this machine back into the roster, if the new data says that it was removed.
+
+    A removal ends the machine's login, so its home does not learn of it. Its steward would adopt
+    the data's roster, and so lock the only voter out of its cluster.
+    """
+    with closing(LmdbBackend(database)) as backend:
+        row = Store(backend).get(KEY.encode())
+        document = kv.KeyValue.FromString(row).value if row else None
+    known = contents.own_roster(home)
+    own, roster = contents.own_machine(home, known), verified(document, known)
+    if roster is None or any(machine.keys == own.keys for machine in roster.machines):
+        return
+    if given.backups:  # it may have later removals, which the rebuilt roster must not undo
+        with suppress(BackupError, OSError):
+            roster = verified(given.backups.newest_value(KEY.encode()), roster) or roster
+    if BACKUP in roster.sealed:
+        secrets = _backup_secrets(roster, given.key_file)
+        remedy = "Give the backup's newest key with --key-file"
+    else:
+        secrets = contents.own_secrets(home, known) if roster.trust == known.trust else None
+        remedy = "Recover on another machine, or make a new home with `corum init --from COPY`"
+    if secrets is None:
+        raise Refused(
+            "nothing was recovered: this machine was removed, and the cluster's secrets have "
+            f"changed since. {remedy}"
+        )
+    with home.setting_up():
+        rebuild(home, roster, secrets, own.place, time.time())
 
 
 def _survivors_rosters(home: Home) -> list[bytes]:

@@ -1,0 +1,91 @@
+"""`corum recover` on a machine that was removed while it was off."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum.home import layout
+from corum.repair.machine import Machine
+from corum.repair.sources import Backups
+from corum.repair.users import users_in
+from support.backups import wait_saved
+from support.homes import Machines, ok, refused
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.timeout(10 * WAIT_S)]
+
+
+@pytest.fixture
+def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
+    monkeypatch.setattr(Machine, "wait", lambda _, step, is_done, timeout_s=0: is_done())
+    with Machines(tmp_path) as found:
+        yield found
+
+
+def remove_unnoticed(machines: Machines, *flags: object) -> None:
+    """Leave m1 running alone. The home of m2 knows neither its removal nor the program `app`."""
+    machines.found("m1", *flags)
+    machines.add("m2")
+    machines.settle("m1", "m2")
+    home = machines.home("m2").path
+    if "--backup" in flags:
+        until((home / layout.BACKUP_SETTINGS).exists)
+    machines.kill("m2")
+    before = shutil.copytree(home, machines.folder / "before", symlinks=True)
+    machines.start("m2")  # the removal needs its vote
+    machines.settle("m2")
+    ok("member", "remove", "m2", *machines.at("m1"))
+    machines.kill("m2")
+    shutil.rmtree(home)
+    before.rename(home)
+    app = machines.folder / "app"
+    ok("access", "add", "app", "--prefix", "/app/", "--output", app, *machines.at("m1"))
+    with machines.program(app, through="m1") as client:
+        client.put("/app/key", "value")
+
+
+def check_serves(machines: Machines) -> None:
+    machines.start("m2")
+    machines.settle("m2")
+    assert "/app/" in ok("access", "list", *machines.at("m2"))
+    with machines.program(machines.folder / "app", through="m2") as app:
+        assert app.get("/app/key").value == b"value"
+
+
+def test_it_recovers_from_the_backup_and_saves_again(machines: Machines, tmp_path: Path) -> None:
+    remove_unnoticed(machines, "--backup", tmp_path / "store")
+    until(lambda: any(tmp_path.glob("store/log/*/*")))
+    backups = Backups(str(tmp_path / "store"), tmp_path / "m1/backup.key")
+    with machines.client("m1") as client:
+        wait_saved(backups.open(), client)
+    until(lambda: users_in(backups.sources()[0].fetch(tmp_path / "saved.db").database).get("app"))
+    machines.kill("m1")
+
+    assert "with the data of backup" in ok("recover", "--yes", *machines.at("m2"))
+    check_serves(machines)
+    with machines.client("m2") as client:
+        wait_saved(backups.open(), client)
+
+
+def test_without_a_backup_it_recovers_from_another_disk(machines: Machines, tmp_path: Path) -> None:
+    remove_unnoticed(machines)
+    machines.kill("m1")
+    ok("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
+    check_serves(machines)
+
+
+def test_it_needs_a_backups_key_from_after_its_removal(machines: Machines, tmp_path: Path) -> None:
+    remove_unnoticed(machines)
+    ok("backup", "use", tmp_path / "store", *machines.at("m1"))
+    machines.kill("m1")
+    roster = machines.home("m2").read(layout.ROSTER)
+    words = ("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
+    assert "--key-file" in refused(*words)
+    assert machines.home("m2").read(layout.ROSTER) == roster
+    assert not any(tmp_path.glob("m2/data/member.replaced-*"))
+    ok(*words, "--key-file", tmp_path / "m1/backup.key")
+    check_serves(machines)
