@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 
 import pytest
 
 from support import tools
 
-from .site import Site
+from .site import Site, section
 
 GREETING = "/app/greeting\nhello\n"
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(800)]
@@ -36,11 +37,13 @@ def test_homes_lose_their_quorum_prove_their_backup_and_lose_all_machines(site: 
     site.follow("recovery.md#Bring the others back")
     site.run("m2", "ls -d /var/lib/etcd/data/member.replaced-*")
 
+    site.run("m5", "etcd --data-dir default 2> etcd.log & packaged=$!")  # as the package does
+    site.wait("m5", "etcdctl endpoint health")
     site.follow("recovery.md#Prove the backup", 0)
     site.wait("m5", "(set -a; . drill/client.env; etcdctl user list)")
     site.follow("recovery.md#Prove the backup", 1)
     assert not (site.folder / "m5/drill/backup.env").exists()
-    site.run("m5", "kill $!")
+    site.run("m5", "kill $! $packaged")
 
     for machine in ("m1", "m2"):
         site.run(machine, "systemctl stop corum; find /var/lib/etcd -mindepth 1 -delete")
@@ -52,6 +55,21 @@ def test_homes_lose_their_quorum_prove_their_backup_and_lose_all_machines(site: 
     site.run("m1", "systemctl stop corum")
     site.follow("recovery.md#From a file")
     assert site.wait("m1", read_as_app) == GREETING
+
+
+@pytest.mark.long
+def test_a_recovery_from_the_wrong_copy_is_taken_back(site: Site) -> None:
+    site.run("m1", "corum init --name m1 --address 10.0.0.1")
+    site.etcdctl("m1", "snapshot save saved.db")
+    site.etcdctl("m1", "put /app/greeting hello")
+    site.run("m1", "systemctl stop corum")
+    site.follow("recovery.md#From a file")
+    assert site.etcdctl("m1", "get /app/greeting") == ""
+
+    advice = section("recovery.md#If the recovery goes wrong")
+    [command] = re.findall(r"`(corum recover --from \S+)TIME`", advice)
+    site.run("m1", f"systemctl stop corum; {command}* --yes")
+    assert site.etcdctl("m1", "get /app/greeting") == GREETING
 
 
 @pytest.mark.long

@@ -30,7 +30,7 @@ RawEvent: TypeAlias = "tuple[int, bytes, bytes]"  # type, kv and prev_kv of an E
 
 
 class Header(NamedTuple):
-    """The member that answered, and the store's revision at that time (0 where etcd gives none)."""
+    """The member that answered, and its revision at that time (0 where etcd gives none)."""
 
     cluster_id: int
     member_id: int

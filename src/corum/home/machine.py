@@ -147,7 +147,8 @@ def _require_free(place: Place, ports: range | tuple[int, ...]) -> None:
                 socket.create_server((host, port), family=family).close()
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                raise Refused(f"port {port} of {host} is in use: stop that program") from None
+                remedy = "stop that program, or choose another --port"
+                raise Refused(f"port {port} of {host} is in use: {remedy}") from None
             if error.errno == errno.EACCES:
                 raise Refused(f"this user may not open port {port}: give another --port") from None
             reason = "is not an address of this machine"

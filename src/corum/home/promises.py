@@ -289,7 +289,7 @@ def _members(site: Site) -> Iterator[Finding]:
             yield Finding(
                 "warning", "members", place.name, "has keys of this cluster, but is no member",
                 "Its disk can still log in, and no authority can be rotated without it.",
-                ("# If it has just joined, start it. Otherwise stop it, and invite it again.",
+                ("# After a join or a recovery, start it. Otherwise stop it, and invite it again.",
                  f"# If it is gone for good: corum member remove {place.name}"),
             )  # fmt: skip
         elif not member.client_urls or (member.is_learner and not place.is_replica):

@@ -276,7 +276,7 @@ class AsyncClient(AsyncKeys):
             await self.session.call(methods.ALARM, request, timeout_s=timeout_s)
 
     async def snapshot(self, out: BinaryIO | Path, *, timeout_s: Seconds | None = None) -> int:
-        """Write a snapshot of the whole store to `out`, and return its size in bytes.
+        """Write a snapshot of the whole database to `out`, and return its size in bytes.
 
         The last 32 bytes are its SHA-256. timeout_s: the longest wait for the next piece.
         A file at a path is replaced only by a complete snapshot that is on disk.
