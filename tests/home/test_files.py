@@ -17,11 +17,12 @@ from corum.home import contents, env_files, layout, promises, results, service, 
 from corum.home.certificates import Authority
 from corum.home.layout import Home
 from corum.home.machine import ThisMachine
+from corum.home.manager import remember
 from corum.home.roster import Place
 from support import buckets
 from support.homes import CORUM, Machines, free_ports, ok, refused
 from support.organisations import authority
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, beside
 
 
 @pytest.mark.parametrize(
@@ -248,3 +249,24 @@ def test_init_shows_why_the_service_cannot_work(
     init = ("init", *machines.place("m1"), *machines.at("m1"))
     assert "deleted when it stops" in refused(*init, "--backup", "/var/tmp/corum-test-store")
     assert "failed: read-only disk" in refused(*init)
+
+
+def test_a_command_and_the_steward_may_write_a_home_at_once(tmp_path: Path) -> None:
+    machines = Machines(tmp_path)
+    ok("init", *machines.place("m1"), *machines.at("m1"))
+    home = machines.home("m1")
+    roster = contents.own_roster(home)
+    secrets = contents.own_secrets(home, roster)
+
+    def adopt(document: bytes) -> None:
+        remember(home, document)
+        contents.install(home, contents.own_roster(home), time.time())
+
+    for _ in range(20):
+        document = roster.sign_next(secrets)
+        home.remove(layout.REVOKED)
+        steward = beside(adopt, document)
+        steps.complete(home, document, time.time())
+        steward.result(WAIT_S)
+        assert home.read(layout.ROSTER) == document
+        assert home.read(layout.REVOKED)

@@ -156,6 +156,11 @@ def install(home: Home, roster: Roster, now_s: float) -> list[str]:
 
     Raises Refused, OSError.
     """
+    with home.updating():
+        return _install(home, roster, now_s)
+
+
+def _install(home: Home, roster: Roster, now_s: float) -> list[str]:
     machine, secrets = own_machine(home, roster), own_secrets(home, roster)
     for side in SIDES:
         trust = roster.trust[side]

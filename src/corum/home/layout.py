@@ -9,7 +9,7 @@ import shlex
 import signal
 import sys
 from collections.abc import Generator, Iterable, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import current_thread, main_thread
@@ -107,6 +107,13 @@ class Home:
                 if is_new:
                     with suppress(OSError):  # it is empty only if the command was refused
                         self.path.rmdir()
+
+    @contextmanager
+    def updating(self) -> Generator[None]:
+        """Let commands and the steward take turns with the roster's files. Do not nest it."""
+        # No steward runs before this folder exists.
+        with locked(self.path / "tls") if self.has("tls") else nullcontext():
+            yield
 
     def variables(self, name: str) -> dict[str, str]:
         """Return a file's variables. Their paths into the home lead to where it is now.

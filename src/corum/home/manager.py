@@ -14,7 +14,7 @@ from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
 from corum.common import retry as waiting
-from corum.common.files import locked, write_file
+from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.home import certificates, contents, keys, layout
 from corum.home.layout import Home, Refused
@@ -105,7 +105,7 @@ def verified(stored: bytes | None, own: Roster) -> Roster | None:
 
 def remember(home: Home, document: bytes) -> None:
     """Store a roster in the home, unless another process has stored a newer one."""
-    with locked(home.path / "tls"):
+    with home.updating():
         if verified(document, contents.own_roster(home)):
             home.write(layout.ROSTER, document)
 

@@ -161,7 +161,8 @@ def require_unused(home: Home) -> None:
 
 
 def complete(home: Home, document: bytes, now_s: float) -> None:
-    home.write(layout.ROSTER, document)
+    with home.updating():
+        home.write(layout.ROSTER, document)
     roster = contents.own_roster(home)
     contents.install(home, roster, now_s)
     place = contents.own_machine(home, roster).place
