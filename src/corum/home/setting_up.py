@@ -218,6 +218,10 @@ def _require_serving(home: Home, service: Service, own: Options) -> None:
     machine = contents.own_machine(home, contents.own_roster(home))
     place = machine.place
     state = f"{place.name} is starting (its log: `journalctl -u corum`)"
+    learning = (
+        f"{place.name} does not vote yet. It catches up, or a firewall keeps the others from "
+        f"{place.peer_url}"
+    )
     if not connect_error(place.client_url):
         try:
             if machine.has_voted or place.is_replica:
@@ -227,10 +231,9 @@ def _require_serving(home: Home, service: Service, own: Options) -> None:
                     if client.get(KEY):
                         return
             else:
-                state = (
-                    f"{place.name} does not vote yet. It catches up, or a firewall keeps the "
-                    f"others from {place.peer_url}"
-                )
+                state = learning
+        except errors.NOT_SUPPORTED_FOR_LEARNER:  # it has voted before, and now rejoins
+            state = learning
         except errors.AUTH_PERMISSION_DENIED:
             state = f"the login of {place.name} does not have its permissions yet"
         except TEMPORARY as error:

@@ -1,0 +1,37 @@
+"""The wait for the service at the end of `corum init`, `join` and `recover`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import create_autospec
+
+import pytest
+
+from corum import Client, errors
+from corum.home import setting_up
+from corum.home.service import Service
+from support.homes import Machines
+
+pytestmark = pytest.mark.process
+
+
+def test_it_waits_while_a_former_voter_is_a_learner_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a recovery, the roster still lists a machine that joins again as a voter."""
+    service = create_autospec(Service, instance=True)
+    service.exists, service.has_failed.return_value = True, False
+    refusals, get = [errors.NOT_SUPPORTED_FOR_LEARNER()], Client.get
+
+    def get_after_promotion(client: Client, key: str, **options: object) -> object:
+        if refusals:
+            raise refusals.pop()
+        return get(client, key, **options)
+
+    with Machines(tmp_path) as machines:
+        machines.found("m1")
+        machines.settle("m1")
+        monkeypatch.setattr(setting_up, "Service", lambda _: service)
+        monkeypatch.setattr(Client, "get", get_after_promotion)
+        assert setting_up.finish(machines.home("m1"), print)
+    assert not refusals
