@@ -211,5 +211,6 @@ def test_an_administrator_is_told_how_a_home_recovers(operator: Operator, tmp_pa
     steps = operator.steps("critical quorum", *flags)
     assert "force-new-cluster" not in operator.output
     operator.follow(steps.replace("corum recover", "corum recover --yes"))
+    machines.settle("m1")  # until then, the other two would resume the old cluster
     for name in ("m2", "m3"):
         machines.start(name)
