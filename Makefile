@@ -103,7 +103,7 @@ check-macos: ## type-check the Rust extension for macOS, on any system
 	@$(PYTHON) tools/cross.py
 
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
-	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
+	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --profile=local -q --out .build/wheel
 	bash tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
 
 ##@ Test for longer
@@ -197,7 +197,7 @@ profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn
 ##@ Release
 
 wheel: native ## a wheel for systems like this one, in dist/
-	@VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out dist && ls dist
+	@VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --profile=local -q --out dist && ls dist
 
 dist: ## the sdist, and wheels and Debian packages for x86_64 and aarch64, in dist/
 	@$(PREPARE) build --group=release

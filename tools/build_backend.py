@@ -55,9 +55,11 @@ def build_wheel(
     config_settings: dict[str, Any] | None = None,
     metadata_directory: str | None = None,
 ) -> str:
-    if _is_quick(config_settings):
-        words = ["--profile=quick", *maturin.get_maturin_pep517_args(config_settings)]
-        return maturin.build_wheel(wheel_directory, {"build-args": words}, metadata_directory)
-    script = Path(__file__).with_name("compile_modules.py")
-    subprocess.run([sys.executable, script, "--optional"], check=False)
-    return maturin.build_wheel(wheel_directory, config_settings, metadata_directory)
+    is_quick = _is_quick(config_settings)
+    if not is_quick:
+        script = Path(__file__).with_name("compile_modules.py")
+        subprocess.run([sys.executable, script, "--optional"], check=False)
+    words = maturin.get_maturin_pep517_args(config_settings)
+    if not any(word.startswith(("--profile", "--release")) for word in words):
+        words = ["--profile=quick" if is_quick else "--profile=local", *words]
+    return maturin.build_wheel(wheel_directory, {"build-args": words}, metadata_directory)

@@ -41,6 +41,8 @@ C_FLAGS: Final = ("-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEB
 LINK_FLAGS: Final = (
     ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
 )
+MODULES_PER_UNIT: Final = 8
+"""Each run of the compiler reads a megabyte of declarations. Larger units need more memory."""
 
 
 def listed() -> list[str]:
@@ -105,14 +107,29 @@ def _translate(sources: Sequence[str]) -> list[Any]:
 
 def _compile(cc: Sequence[str], headers: Path, libraries: Sequence[Any], out: Path) -> None:
     folders = (headers, "build/corum", *libraries[0].include_dirs)
-    flags = [*C_FLAGS, *shlex.split(os.environ.get("CFLAGS", "-O2")), *(f"-I{f}" for f in folders)]
-    files = [file for library in libraries for file in library.sources]
+    optimisation = shlex.split(os.environ.get("CFLAGS", "-O1"))
+    flags = [*C_FLAGS, *optimisation, *(f"-I{folder}" for folder in folders)]
+    flags += ["-idirafter", str(headers.parent)]  # Zig would not find Debian's pyconfig.h
+    sources = {library.name: _in_units(library.sources) for library in libraries}
+    files = [file for files in sources.values() for file in files]
     commands = [[*cc, *flags, "-c", file, "-o", f"{file}.o"] for file in files]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         list(pool.map(subprocess.check_call, commands))
-    for library in libraries:
-        objects = [f"{file}.o" for file in library.sources]
-        subprocess.check_call([*cc, *LINK_FLAGS, *objects, "-o", out / f"{library.name}.so"])
+    for name, files in sources.items():
+        objects = [f"{file}.o" for file in files]
+        subprocess.check_call([*cc, *LINK_FLAGS, *objects, "-o", out / f"{name}.so"])
+
+
+def _in_units(files: Sequence[str]) -> list[str]:
+    """Replace the modules' C files by fewer ones that include them."""
+    modules = [file for file in files if Path(file).name.startswith("__native_corum")]
+    units = []
+    for first in range(0, len(modules), MODULES_PER_UNIT):
+        included = modules[first : first + MODULES_PER_UNIT]
+        unit = f"unit_{first}.c"
+        Path(unit).write_text("".join(f'#include "{file}"\n' for file in included))
+        units.append(unit)
+    return [*units, *(file for file in files if file not in modules)]
 
 
 def main() -> None:

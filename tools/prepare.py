@@ -111,7 +111,7 @@ def optimise() -> None:
             # As a wheel, so that cargo has nothing left to do for `make wheel` and the tests.
             with tempfile.TemporaryDirectory() as out:
                 title = "Optimising the Rust extension, for about three minutes"
-                _maturin(title, "build", "--release", "--auditwheel=skip", "--out", out)
+                _maturin(title, "build", "--profile=local", "--auditwheel=skip", "--out", out)
                 with zipfile.ZipFile(next(Path(out).glob("*.whl"))) as wheel:
                     OPTIMISED.write_bytes(wheel.read(f"corum/{EXTENSION.name}"))
             built.finish()

@@ -70,6 +70,7 @@ def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
     machine = target.partition("-")[0]
     glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
+    compiler = {"CC": cc, "CFLAGS": os.environ.get("CFLAGS", "-O2")}
     folders = []
     for version in pythons:
         options = []
@@ -82,14 +83,14 @@ def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
                 f"--headers={cross.python_headers(version, machine)}",
             ]
         out = cross.FOLDER / f"compiled-{version}-{machine}"
-        recipe = Stamp(out.name, cc, os.environ.get("CFLAGS", ""), *map(ROOT.joinpath, RECIPE))
+        recipe = Stamp(out.name, *compiler.values(), *map(ROOT.joinpath, RECIPE))
         if not recipe.is_current():  # the script itself notices changed sources
             shutil.rmtree(out, ignore_errors=True)
             recipe.finish()
         with tempfile.TemporaryDirectory() as folder:
             python = _python_with_mypyc(version, Path(folder, "environment"))
             command = [python, ROOT / "tools/compile_modules.py", f"--out={out}", *options]
-            subprocess.run(command, env=os.environ | {"CC": cc}, check=True)
+            subprocess.run(command, env=os.environ | compiler, check=True)
         folders += out.iterdir()
     return folders
 

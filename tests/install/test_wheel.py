@@ -61,7 +61,7 @@ def cargo() -> None:
 @pytest.mark.usefixtures("cargo")
 def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
     """Dependencies come from the Python that runs the test."""
-    maturin("build", "--release", f"--out={tmp_path}")
+    maturin("build", "--profile=local", f"--out={tmp_path}")
     (wheel,) = tmp_path.glob("*.whl")
     commands = empty_environment(tmp_path / "environment", with_pip=False)
     pip = (sys.executable, "-m", "pip", f"--python={commands / 'python'}", "install", "--quiet")
@@ -86,7 +86,7 @@ def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
     if source == "git":
         wanted = f"git+file://{REPOSITORY}"
     else:
-        words = ("build", "--release") if source == "wheel" else ("sdist",)
+        words = ("build", "--profile=local") if source == "wheel" else ("sdist",)
         maturin(*words, f"--out={tmp_path}")
         wanted = str(next(tmp_path.glob("corum-*")))
     commands = empty_environment(tmp_path / "environment", with_pip=True)
