@@ -182,7 +182,7 @@ class Compaction:
         """Return the next rows to delete. If this raises, call `rewind` before the next try."""
         while True:
             found = self._next(bucket, rows_max, bytes_max)
-            if found.effort or found.is_last:  # else a phase has just ended
+            if found.effort or found.is_last:  # an empty slice only marks the end of a phase
                 return found
 
     def _next(self, bucket: BucketOf, rows_max: int, bytes_max: int) -> Deletions:

@@ -297,7 +297,7 @@ class Mvcc:
         self.watcher_total = r.gauge(p + "watcher_total", "Number of active watchers.")
         self.slow_watcher_total = r.gauge(p + "slow_watcher_total", "Watchers catching up.")
         self.events_total = r.counter(p + "events_total", "Events sent.")
-        why = "no events are kept for slow watchers; they are read from the store again."
+        why = "no events are kept for slow watchers; they are read from the database again."
         unmeasured(r, [p + "pending_events_total"], why)
         self.db_compaction_keys_total = r.counter(
             p + "db_compaction_keys_total", "Revisions deleted by compaction."
