@@ -13,7 +13,6 @@ from typing import Any
 
 import maturin
 from maturin import (
-    build_editable,
     build_sdist,
     get_requires_for_build_editable,
     get_requires_for_build_sdist,
@@ -44,6 +43,15 @@ def _is_quick(config_settings: dict[str, Any] | None) -> bool:
     return build == "quick"
 
 
+def _with_profile(config_settings: dict[str, Any] | None) -> dict[str, Any]:
+    """Return maturin's settings, with cargo's profile unless the user has named one."""
+    profile = "quick" if _is_quick(config_settings) else "local"
+    words = maturin.get_maturin_pep517_args(config_settings)
+    if not any(word.startswith(("--profile", "--release")) for word in words):
+        words = [f"--profile={profile}", *words]
+    return {"build-args": words}
+
+
 def get_requires_for_build_wheel(config_settings: dict[str, Any] | None = None) -> list[str]:
     """Add mypyc, and corum's dependencies, whose types it reads."""
     needed = maturin.get_requires_for_build_wheel(config_settings)
@@ -55,11 +63,17 @@ def build_wheel(
     config_settings: dict[str, Any] | None = None,
     metadata_directory: str | None = None,
 ) -> str:
-    is_quick = _is_quick(config_settings)
-    if not is_quick:
+    if not _is_quick(config_settings):
         script = Path(__file__).with_name("compile_modules.py")
         subprocess.run([sys.executable, script, "--optional"], check=False)
-    words = maturin.get_maturin_pep517_args(config_settings)
-    if not any(word.startswith(("--profile", "--release")) for word in words):
-        words = ["--profile=quick" if is_quick else "--profile=local", *words]
-    return maturin.build_wheel(wheel_directory, {"build-args": words}, metadata_directory)
+    return maturin.build_wheel(wheel_directory, _with_profile(config_settings), metadata_directory)
+
+
+def build_editable(
+    wheel_directory: str,
+    config_settings: dict[str, Any] | None = None,
+    metadata_directory: str | None = None,
+) -> str:
+    """Compile no modules: the first edit would make them outdated."""
+    settings = _with_profile(config_settings)
+    return maturin.build_editable(wheel_directory, settings, metadata_directory)

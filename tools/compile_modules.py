@@ -1,7 +1,7 @@
 """Compile the busiest modules with mypyc, for the Python that runs this script (`make native`).
 
 pyproject.toml lists them. The result goes into src/corum/_compiled/, where `corum.native` finds
-it. CC names the C compiler, and CFLAGS replaces the optimisation flags.
+it. CC names the C compiler, and CFLAGS adds flags, such as another level than -O1.
 """
 
 from __future__ import annotations
@@ -107,8 +107,8 @@ def _translate(sources: Sequence[str]) -> list[Any]:
 
 def _compile(cc: Sequence[str], headers: Path, libraries: Sequence[Any], out: Path) -> None:
     folders = (headers, "build/corum", *libraries[0].include_dirs)
-    optimisation = shlex.split(os.environ.get("CFLAGS", "-O1"))
-    flags = [*C_FLAGS, *optimisation, *(f"-I{folder}" for folder in folders)]
+    given = shlex.split(os.environ.get("CFLAGS", ""))
+    flags = [*C_FLAGS, "-O1", *given, *(f"-I{folder}" for folder in folders)]
     flags += ["-idirafter", str(headers.parent)]  # Zig would not find Debian's pyconfig.h
     sources = {library.name: _in_units(library.sources) for library in libraries}
     files = [file for files in sources.values() for file in files]

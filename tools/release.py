@@ -70,7 +70,7 @@ def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
     machine = target.partition("-")[0]
     glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
-    compiler = {"CC": cc, "CFLAGS": os.environ.get("CFLAGS", "-O2")}
+    compiler = {"CC": cc, "CFLAGS": f"-O2 {os.environ.get('CFLAGS', '')}"}
     folders = []
     for version in pythons:
         options = []
