@@ -82,7 +82,7 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
                 files,
                 hidden_users=_ROSTER_USERS,
                 outside=journal,
-                adapt_to=partial(_undo_own_removal, home, given),
+                adapt_to=change.adapt_to,
             )
             return stack.enter_context(closing(machine))
 
@@ -132,35 +132,11 @@ def _fetch_own(home: Home, source: Source, scratch: Path) -> Content:
     return content
 
 
-def _undo_own_removal(home: Home, given: Given, database: Path) -> None:
-    """Put this machine back into the roster, if the new data says that it was removed.
-
-    A removal ends the machine's login, so its home does not learn of it. Its steward would adopt
-    the data's roster, and so lock the only voter out of its cluster.
-    """
+def _roster_in(database: Path) -> bytes | None:
+    """Return the roster in a database, unverified."""
     with closing(LmdbBackend(database)) as backend:
         row = Store(backend).get(KEY.encode())
-        document = kv.KeyValue.FromString(row).value if row else None
-    known = contents.own_roster(home)
-    own, roster = contents.own_machine(home, known), verified(document, known)
-    if roster is None or any(machine.keys == own.keys for machine in roster.machines):
-        return
-    if given.backups:  # it may have later removals, which the rebuilt roster must not undo
-        with suppress(BackupError, OSError):
-            roster = verified(given.backups.newest_value(KEY.encode()), roster) or roster
-    if BACKUP in roster.sealed:
-        secrets = _backup_secrets(roster, given.key_file)
-        remedy = "Give the backup's newest key with --key-file"
-    else:
-        secrets = contents.own_secrets(home, known) if roster.trust == known.trust else None
-        remedy = "Recover on another machine, or make a new home with `corum init --from COPY`"
-    if secrets is None:
-        raise Refused(
-            "nothing was recovered: this machine was removed, and the cluster's secrets have "
-            f"changed since. {remedy}"
-        )
-    with home.setting_up():
-        rebuild(home, roster, secrets, own.place, time.time())
+        return kv.KeyValue.FromString(row).value if row else None
 
 
 def _survivors_rosters(home: Home) -> list[bytes]:
@@ -201,6 +177,7 @@ class Change:
     def __init__(self, home: Home, given: Given) -> None:
         self._home, self._given, self._exists = home, given, home.has(layout.SETTINGS)
         self._roster = roster = contents.own_roster(home) if self._exists else self._saved_roster()
+        self._document_before = home.read(layout.ROSTER) if self._exists else None
         own = contents.own_machine(home, roster) if self._exists else None
         self._place = place = self._place_of(own and own.place)
         stored = home.settings() if own else {}
@@ -320,6 +297,58 @@ class Change:
         if self._moves:
             ThisMachine(self._home).claim(self._place)
         self._rebuild(self._home)
+
+    def adapt_to(self, database: Path) -> None:
+        """Build on the roster in the new data, if it is newer and the steward cannot adopt it.
+
+        If it lacks this machine, it would lock the only voter out. If `set_up` has outranked it,
+        its removals of machines and programs would be undone.
+        """
+        home, backups = self._home, self._given.backups
+        roster = verified(_roster_in(database), self._roster)
+        if roster is None or roster.rank == self._roster.rank:
+            return
+        known = contents.own_roster(home)
+        if self._is_listed_in(roster) and not self.is_needed:
+            return
+        if backups:  # it may have later removals
+            with suppress(BackupError, OSError):
+                roster = verified(backups.newest_value(KEY.encode()), roster) or roster
+        with home.setting_up():
+            try:
+                secrets = self._secrets_of(roster, known)
+            except Refused:
+                if self._document_before is None:  # a new home has only the given backup's secrets
+                    return
+                # Undo `set_up`, or the next attempt would take the data's roster for outdated.
+                steps.complete(home, self._document_before, time.time())
+                raise
+            if self.store and (chosen := contents.own_secrets(home, known)):
+                roster.store = known.store
+                secrets = replace(chosen, authorities=secrets.authorities)
+            rebuild(home, roster, secrets, self._place, time.time())
+
+    def _is_listed_in(self, roster: Roster) -> bool:
+        own = contents.own_machine(self._home, contents.own_roster(self._home))
+        return any(machine.keys == own.keys for machine in roster.machines)
+
+    def _secrets_of(self, newer: Roster, known: Roster) -> Secrets:
+        """Return the secrets of a roster that this home has missed."""
+        if self._is_listed_in(newer) and (secrets := contents.own_secrets(self._home, newer)):
+            return secrets
+        if BACKUP in newer.sealed:
+            secrets = _backup_secrets(newer, self._given.key_file)
+            remedy = "Give the backup's newest key with --key-file"
+        else:
+            is_same = newer.trust == known.trust
+            secrets = contents.own_secrets(self._home, known) if is_same else None
+            remedy = "Recover on another machine, or make a new home with `corum init --from COPY`"
+        if secrets is None:
+            raise Refused(
+                "nothing was recovered: in that copy this machine is no voter, and the cluster's "
+                f"secrets have changed. {remedy}"
+            )
+        return secrets
 
     def _rebuild(self, home: Home) -> None:
         roster, secrets, backups = deepcopy(self._roster), self._secrets(), self._given.backups

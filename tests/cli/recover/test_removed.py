@@ -1,4 +1,4 @@
-"""`corum recover` on a machine that was removed while it was off."""
+"""`corum recover` on a machine that has missed its own removal, or a program's."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from corum.home import layout
+from corum.client.errors import ClientError
+from corum.home import contents, layout
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from corum.repair.users import users_in
@@ -26,38 +27,44 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
         yield found
 
 
-def remove_unnoticed(machines: Machines, *flags: object) -> None:
-    """Leave m1 running alone. The home of m2 knows neither its removal nor the program `app`."""
+def change_unnoticed(machines: Machines, *flags: object, is_removed: bool = True) -> None:
+    """Leave m1 running alone. The home of m2 misses that the program `app` has replaced `old`."""
+    m1, app = machines.at("m1"), machines.folder / "app"
     machines.found("m1", *flags)
     machines.add("m2")
     machines.settle("m1", "m2")
+    ok("access", "add", "old", "--prefix=/old/", "--output", machines.folder / "old", *m1)
+    until(lambda: "old" in contents.own_roster(machines.home("m2")).programs)
     home = machines.home("m2").path
     if "--backup" in flags:
         until((home / layout.BACKUP_SETTINGS).exists)
     machines.kill("m2")
     before = shutil.copytree(home, machines.folder / "before", symlinks=True)
-    machines.start("m2")  # the removal needs its vote
+    machines.start("m2")  # the changes need its vote
     machines.settle("m2")
-    ok("member", "remove", "m2", *machines.at("m1"))
+    if is_removed:
+        ok("member", "remove", "m2", *m1)
+    ok("access", "remove", "old", *m1)
+    ok("access", "add", "app", "--prefix", "/app/", "--output", app, *m1)
+    with machines.program(app, through="m1") as client:
+        client.put("/app/key", "value")
     machines.kill("m2")
     shutil.rmtree(home)
     before.rename(home)
-    app = machines.folder / "app"
-    ok("access", "add", "app", "--prefix", "/app/", "--output", app, *machines.at("m1"))
-    with machines.program(app, through="m1") as client:
-        client.put("/app/key", "value")
 
 
 def check_serves(machines: Machines) -> None:
     machines.start("m2")
     machines.settle("m2")
+    with machines.program(machines.folder / "old", through="m2") as old, pytest.raises(ClientError):
+        old.lease(60, timeout_s=3)  # needs no permission, so only the revocation stops it
     assert "/app/" in ok("access", "list", *machines.at("m2"))
     with machines.program(machines.folder / "app", through="m2") as app:
         assert app.get("/app/key").value == b"value"
 
 
 def test_it_recovers_from_the_backup_and_saves_again(machines: Machines, tmp_path: Path) -> None:
-    remove_unnoticed(machines, "--backup", tmp_path / "store")
+    change_unnoticed(machines, "--backup", tmp_path / "store")
     until(lambda: any(tmp_path.glob("store/log/*/*")))
     backups = Backups(str(tmp_path / "store"), tmp_path / "m1/backup.key")
     with machines.client("m1") as client:
@@ -72,20 +79,44 @@ def test_it_recovers_from_the_backup_and_saves_again(machines: Machines, tmp_pat
 
 
 def test_without_a_backup_it_recovers_from_another_disk(machines: Machines, tmp_path: Path) -> None:
-    remove_unnoticed(machines)
+    change_unnoticed(machines)
     machines.kill("m1")
     ok("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
     check_serves(machines)
 
 
-def test_it_needs_a_backups_key_from_after_its_removal(machines: Machines, tmp_path: Path) -> None:
-    remove_unnoticed(machines)
+@pytest.mark.parametrize("moves", [False, True])
+def test_it_needs_a_backups_key_from_after_its_removal(
+    machines: Machines, tmp_path: Path, moves: bool
+) -> None:
+    change_unnoticed(machines)
     ok("backup", "use", tmp_path / "store", *machines.at("m1"))
     machines.kill("m1")
     roster = machines.home("m2").read(layout.ROSTER)
     words = ("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
+    if moves:
+        del machines.ports["m2"]
+        words += machines.place("m2")
     assert "--key-file" in refused(*words)
     assert machines.home("m2").read(layout.ROSTER) == roster
     assert not any(tmp_path.glob("m2/data/member.replaced-*"))
     ok(*words, "--key-file", tmp_path / "m1/backup.key")
+    check_serves(machines)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_at_a_new_address_it_keeps_the_changes_of_access_on_another_disk(
+    machines: Machines, tmp_path: Path, is_removed: bool
+) -> None:
+    change_unnoticed(machines, is_removed=is_removed)
+    machines.kill("m1")
+    del machines.ports["m2"]
+    ok(
+        "recover",
+        "--yes",
+        "--from",
+        tmp_path / "m1/data",
+        *machines.place("m2"),
+        *machines.at("m2"),
+    )
     check_serves(machines)
