@@ -304,29 +304,47 @@ class Change:
         If it lacks this machine, it would lock the only voter out. If `set_up` has outranked it,
         its removals of machines and programs would be undone.
         """
-        home, backups = self._home, self._given.backups
-        roster = verified(_roster_in(database), self._roster)
-        if roster is None or roster.rank == self._roster.rank:
+        document = _roster_in(database)
+        roster = verified(document, self._roster)
+        if roster and self._is_listed_in(roster) and not self.is_needed:
             return
-        known = contents.own_roster(home)
-        if self._is_listed_in(roster) and not self.is_needed:
-            return
-        if backups:  # it may have later removals
-            with suppress(BackupError, OSError):
-                roster = verified(backups.newest_value(KEY.encode()), roster) or roster
-        with home.setting_up():
+        with self._home.setting_up():
             try:
-                secrets = self._secrets_of(roster, known)
+                if roster is None:
+                    self._require_no_missed_rotation(document)
+                elif roster.rank > self._roster.rank:
+                    self._build_on(roster)
             except Refused:
                 if self._document_before is None:  # a new home has only the given backup's secrets
                     return
                 # Undo `set_up`, or the next attempt would take the data's roster for outdated.
-                steps.complete(home, self._document_before, time.time())
+                steps.complete(self._home, self._document_before, time.time())
                 raise
-            if self.store and (chosen := contents.own_secrets(home, known)):
-                roster.store = known.store
-                secrets = replace(chosen, authorities=secrets.authorities)
-            rebuild(home, roster, secrets, self._place, time.time())
+
+    def _require_no_missed_rotation(self, document: bytes | None) -> None:
+        """The steward would replace a roster that it cannot verify, and bring the old CA back."""
+        try:
+            found = Roster.decode(document or b"")
+        except ValueError:
+            return
+        is_newer = found.cluster == self._roster.cluster and found.rank > self._roster.rank
+        if is_newer and not self._is_listed_in(found):
+            raise Refused(
+                "nothing was recovered: this machine was removed, and the members' CA has changed "
+                "since. Recover on another machine, or move this home aside and give --address, "
+                "--store and --key-file. Without a backup, run `corum init --from COPY`"
+            )
+
+    def _build_on(self, roster: Roster) -> None:
+        if backups := self._given.backups:  # it may have later removals
+            with suppress(BackupError, OSError):
+                roster = verified(backups.newest_value(KEY.encode()), roster) or roster
+        known = contents.own_roster(self._home)
+        secrets = self._secrets_of(roster, known)
+        if self.store and (chosen := contents.own_secrets(self._home, known)):
+            roster.store = known.store
+            secrets = replace(chosen, authorities=secrets.authorities)
+        rebuild(self._home, roster, secrets, self._place, time.time())
 
     def _is_listed_in(self, roster: Roster) -> bool:
         own = contents.own_machine(self._home, contents.own_roster(self._home))

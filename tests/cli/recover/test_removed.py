@@ -120,3 +120,12 @@ def test_at_a_new_address_it_keeps_the_changes_of_access_on_another_disk(
         *machines.at("m2"),
     )
     check_serves(machines)
+
+
+def test_it_does_not_undo_a_rotation_after_its_removal(machines: Machines, tmp_path: Path) -> None:
+    change_unnoticed(machines)
+    ok("authority", "rotate", "members", *machines.at("m1"))
+    machines.kill("m1")
+    words = ("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
+    assert "CA has changed" in refused(*words)
+    assert not any(tmp_path.glob("m2/data/member.replaced-*"))
