@@ -1,9 +1,7 @@
 """The probe finds a hung disk, needs no permission, and keeps quiet."""
 
 import json
-import os
 import re
-import signal
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +10,10 @@ import pytest
 
 from corum import Client, LocalCluster
 from corum.client._sync import health
+from corum.cluster.process import LocalMember
+from corum.pb import raft_internal
+from corum.wal import WalSnapshot
+from corum.wal.replay import replay, segment_names
 from support import servers
 from support.slow_syncs import slow_syncs
 from support.tools import need
@@ -92,6 +94,15 @@ def test_a_client_leaves_a_hung_disk_of_etcd_3_4() -> None:
             assert watch.receive(WAIT_S)[0].text == "good"
 
 
+def requests_after(member: LocalMember, index: int) -> list[str]:
+    """Return the kinds of the requests that follow `index` in the log of a killed member."""
+    log = replay(segment_names(member.data_dir / "member/wal"), WalSnapshot(), forgive_torn=True)
+    decode = raft_internal.InternalRaftRequest.FromString
+    requests = [decode(entry.data) for entry in log.entries[index:]]
+    names = [field.name for request in requests for field, _ in request.ListFields()]
+    return [name for name in names if name != "header"]
+
+
 @pytest.mark.usefixtures("eager")
 def test_a_late_login_writes_no_other_entry(
     cluster: LocalCluster, patch_io: pytest.MonkeyPatch
@@ -105,15 +116,13 @@ def test_a_late_login_writes_no_other_entry(
     ):
         add_users(root)
         root.get("news")
-        before = root.status()
-        os.kill(frozen.pid, signal.SIGSTOP)
-        try:
-            client.get("news", timeout_s=WAIT_S)
-            after = root.status()
-        finally:
-            os.kill(frozen.pid, signal.SIGCONT)
-        elections = after.raft_term - before.raft_term
-        assert after.raft_index <= before.raft_index + 1 + elections
+        before = root.status().raft_index
+        frozen.pause()
+        client.get("news", timeout_s=WAIT_S)
+    cluster.kill()
+    # A new cluster already serves while it settles its version, so that entry can come this late.
+    written = [kind for kind in requests_after(leader, before) if kind != "cluster_version_set"]
+    assert written == ["authenticate"]
 
 
 @pytest.mark.usefixtures("eager")
