@@ -18,7 +18,7 @@ from corum.common.retry import Blocked
 from corum.home import contents, layout, machine, service, steps
 from corum.home.layout import Home, Refused
 from corum.home.manager import Manager, remember
-from corum.home.recovering import Change, Given
+from corum.home.recovered_roster import Change, Given
 from corum.home.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.organisations import intermediate

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from corum.client.errors import ClientError
-from corum.home import contents, recovering
+from corum.home import contents, recovered_roster
 from corum.home.layout import Home
 from corum.home.tiebreaker import Backoff, Candidate
 from support.homes import Machines, ok, refused, run
@@ -104,7 +104,7 @@ class TestACluster:
         roster = contents.own_roster(three.home("m1"))
         secrets = contents.own_secrets(three.home("m1"), roster)
         place = replace(contents.own_machine(three.home("far"), roster).place, name="renamed")
-        recovering.rebuild(Home(tmp_path), roster, secrets, place, time.time())
+        recovered_roster.rebuild(Home(tmp_path), roster, secrets, place, time.time())
         assert contents.own_roster(Home(tmp_path)).tiebreakers == ["renamed"]
 
     @pytest.mark.long

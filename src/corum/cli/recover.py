@@ -22,7 +22,7 @@ from corum.home import layout
 from corum.home.layout import Home
 
 if TYPE_CHECKING:
-    from corum.home.recovering import Given
+    from corum.home.recovered_roster import Given
     from corum.membership.copies import Copy
     from corum.repair.choice import Plan
     from corum.repair.survey import Survey
@@ -84,7 +84,8 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
 
 def _given(options: dict[str, Any], home: Home | None) -> Given:
-    from corum.home.recovering import Given, backup_in_roster
+    from corum.home.recovered_roster import Given
+    from corum.home.recovering import backup_in_roster
     from corum.repair.sources import Backups
     from corum.repair.survey import BACKUP
 

@@ -13,6 +13,7 @@ Decision 17 has the design. Read in this order:
 5. `promises`: what must hold in such a cluster. `checkup` evaluates them for doctor, `monitor` for
    the metrics, and `results` at the end of a command. `saving` reports on the backup,
    `comparing` on the members' data, and `idle_settings` on `etcd.env`.
-6. `recovering` and `replacing`: the home's part in `corum recover` and `corum member replace`.
+6. `recovering` and `recovered_roster`: the home's part in `corum recover`. `replacing`: its part in
+   `corum member replace`.
 7. `tiebreaker` and `witnessing`: the third vote of two sites. `clones` guards the backup's store.
 """

@@ -68,13 +68,11 @@ class Machine:
         first: FirstList | None = None,
         hidden_users: tuple[str, ...] = (),
         outside: Outside | None = None,
-        adapt_to: Callable[[Path], None] | None = None,
     ) -> None:
         """`backups` is read again for each survey, and `given` is not.
 
         `corum member run`, which holds the directory's lock, gives the new cluster as `first`.
         Users with a prefix in `hidden_users` belong to no program, and are not compared.
-        `adapt_to` gets the new database before any member is stopped, and may raise to refuse it.
         """
         self.data = data_dir_of(config)
         self._config = config
@@ -84,7 +82,6 @@ class Machine:
         self.outside = outside or Outside()
         self._first = first
         self._hidden_users = hidden_users
-        self._adapt_to = adapt_to
         self._local = LocalData(self.data, no_log)
         self._own_url = config.initial_advertise_peer_urls[0]
         is_in_member_run = first is not None
@@ -177,10 +174,13 @@ class Machine:
         first = self._first or static({name: urls}, secrets.token_hex(16), name, urls)
         new, folder = self._local.staged, self.data.path
         built = rebuild(self._source(source), new, first, plan, folder)
-        if self._adapt_to:
-            self._adapt_to(new.backend)
         give_to_owner(folder, new.path, new.wal, folder / V2_KEYS)
         return built
+
+    @property
+    def new_database(self) -> Path:
+        """The one that `build` has written."""
+        return self._local.staged.backend
 
     def _source(self, copy: Copy) -> Source:
         """Return the way to read a copy of the survey."""

@@ -1,6 +1,6 @@
 """The steps of a recovery. After the question they may be interrupted anywhere.
 
-1. The new data is built beside the old. Nothing else has changed yet.
+1. The new data is built beside the old. Only then are the machine's settings made to fit it.
 2. Each running survivor is stopped for good, unless it has found a leader or taken a write since
    the survey. So the old cluster takes no write that the operator was not told of.
    The same goes for a witness, whose journal is closed.
@@ -11,9 +11,10 @@ An interruption before step 3 leaves every copy as it was, and a repeated comman
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from pathlib import Path
 from typing import Final, Protocol
 
 from corum.common.retry import Blocked
@@ -44,18 +45,27 @@ class Operator(Protocol):
     def watching(self) -> AbstractContextManager[object]: ...
 
 
+class SetUp(Protocol):
+    """Changes the machine's settings once the operator has agreed. Methods may raise to refuse."""
+
+    is_needed: bool
+    """Whether they change whatever the new data is."""
+
+    def claim(self) -> None: ...
+    def set_up(self, database: Path) -> None: ...
+
+
 def recover(
-    machine: Machine, operator: Operator, wanted: str, set_up: Callable[[], Machine] | None = None
+    machine: Machine, operator: Operator, wanted: str, change: SetUp | None = None
 ) -> Copy | None:
     """Recover from the copy named `wanted`, or from the best. Raises Blocked.
 
-    `set_up` changes the machine once the operator has agreed. Returns the local member as it was
-    found, if it is now to start.
+    Returns the local member as it was found, if it is now to start.
     """
     with operator.watching():
         seen = _survey(machine, wanted)
     operator.say(*seen.table().splitlines(), "")
-    asks_for_another = bool(wanted or set_up)
+    asks_for_another = bool(wanted or (change and change.is_needed))
     if machine.is_staged() or (seen.is_recovered and not asks_for_another):
         operator.say("This machine has been recovered already.")
         at_stake = beyond_recovery(seen, seen.local.successor) if seen.local.successor else {}
@@ -79,10 +89,10 @@ def recover(
         plan = replace(plan, warnings=(*plan.warnings, *machine.changed_users(plan.source)))
     if not operator.agrees(seen, plan) or operator.is_dry_run:
         return None
-    if set_up:
-        machine = set_up()
+    if change:
+        change.claim()
     with operator.watching():
-        built = carry_out(machine, seen, plan)
+        built = carry_out(machine, seen, plan, change)
         machine.install()
     for warning in built.warnings:
         operator.say(f"Warning: {warning}")
@@ -143,7 +153,7 @@ def _require_idle_store(machine: Machine) -> None:
         )
 
 
-def carry_out(machine: Machine, seen: Survey, plan: Plan) -> Built:
+def carry_out(machine: Machine, seen: Survey, plan: Plan, change: SetUp | None = None) -> Built:
     """Take the three steps for a plan that was made from `seen`. Raises Blocked."""
     built = machine.build(plan.source, plan)
     if plan.fallback and built.source_revision < plan.fallback.revision:
@@ -151,6 +161,8 @@ def carry_out(machine: Machine, seen: Survey, plan: Plan) -> Built:
     now = machine.survey()
     require_no_quorum(now)
     _require_unchanged(seen, now, plan.source)
+    if change:
+        change.set_up(machine.new_database)
     machine.outside.fence()
     _stop_survivors(machine, now, built)
     machine.commit(built.successor)

@@ -13,7 +13,7 @@ from corum.apps.backup.times import format_time
 from corum.home import contents, layout
 from corum.home.companions import agent_command
 from corum.home.manager import Manager
-from corum.home.recovering import Change, Given
+from corum.home.recovered_roster import Change, Given
 from corum.home.results import await_backup
 from corum.home.roster import MACHINE_USER
 from corum.repair.machine import Machine

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from corum.client.errors import ClientError
+from corum.common.retry import Blocked
 from corum.home import contents, layout
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
@@ -29,7 +30,7 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
 
 def change_unnoticed(machines: Machines, *flags: object, is_removed: bool = True) -> None:
     """Leave m1 running alone. The home of m2 misses that the program `app` has replaced `old`."""
-    m1, app = machines.at("m1"), machines.folder / "app"
+    m1 = machines.at("m1")
     machines.found("m1", *flags)
     machines.add("m2")
     machines.settle("m1", "m2")
@@ -44,13 +45,18 @@ def change_unnoticed(machines: Machines, *flags: object, is_removed: bool = True
     machines.settle("m2")
     if is_removed:
         ok("member", "remove", "m2", *m1)
+    replace_program(machines)
+    machines.kill("m2")
+    shutil.rmtree(home)
+    before.rename(home)
+
+
+def replace_program(machines: Machines) -> None:
+    m1, app = machines.at("m1"), machines.folder / "app"
     ok("access", "remove", "old", *m1)
     ok("access", "add", "app", "--prefix", "/app/", "--output", app, *m1)
     with machines.program(app, through="m1") as client:
         client.put("/app/key", "value")
-    machines.kill("m2")
-    shutil.rmtree(home)
-    before.rename(home)
 
 
 def check_serves(machines: Machines) -> None:
@@ -63,13 +69,24 @@ def check_serves(machines: Machines) -> None:
         assert app.get("/app/key").value == b"value"
 
 
-def test_it_recovers_from_the_backup_and_saves_again(machines: Machines, tmp_path: Path) -> None:
-    change_unnoticed(machines, "--backup", tmp_path / "store")
-    until(lambda: any(tmp_path.glob("store/log/*/*")))
-    backups = Backups(str(tmp_path / "store"), tmp_path / "m1/backup.key")
+def saved(machines: Machines, user: str) -> Backups:
+    """Wait until the backup has all keys of m1, and this user."""
+    folder = machines.folder
+    until(lambda: any(folder.glob("store/log/*/*")))
+    backups = Backups(str(folder / "store"), folder / "m1/backup.key")
     with machines.client("m1") as client:
         wait_saved(backups.open(), client)
-    until(lambda: users_in(backups.sources()[0].fetch(tmp_path / "saved.db").database).get("app"))
+    until(lambda: users_in(backups.sources()[0].fetch(folder / "saved.db").database).get(user))
+    return backups
+
+
+def fail(*_: object) -> None:
+    raise Blocked("the disk has failed")
+
+
+def test_it_recovers_from_the_backup_and_saves_again(machines: Machines, tmp_path: Path) -> None:
+    change_unnoticed(machines, "--backup", tmp_path / "store")
+    backups = saved(machines, "app")
     machines.kill("m1")
 
     assert "with the data of backup" in ok("recover", "--yes", *machines.at("m2"))
@@ -122,10 +139,71 @@ def test_at_a_new_address_it_keeps_the_changes_of_access_on_another_disk(
     check_serves(machines)
 
 
+@pytest.mark.parametrize("step", ["build", "commit"])
+def test_an_interrupted_recovery_from_older_data_does_not_undo_them(
+    machines: Machines, tmp_path: Path, step: str
+) -> None:
+    change_unnoticed(machines, is_removed=False)
+    machines.kill("m1")
+    del machines.ports["m2"]
+    words = ("recover", "--yes", *machines.place("m2"), *machines.at("m2"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Machine, step, fail)
+        assert "disk has failed" in refused(*words, "--from=m2")
+    ok(*words, "--from", tmp_path / "m1/data")
+    check_serves(machines)
+
+
+def test_a_new_home_from_an_earlier_store_keeps_them(machines: Machines, tmp_path: Path) -> None:
+    m1 = machines.at("m1")
+    machines.found("m1", "--backup", tmp_path / "store")
+    machines.settle("m1")
+    ok("access", "add", "old", "--prefix=/old/", "--output", tmp_path / "old", *m1)
+    key = shutil.copy(saved(machines, "old").key_file, tmp_path / "key")
+    machines.kill("m1")
+    earlier = shutil.copytree(tmp_path / "store", tmp_path / "earlier")
+    machines.start("m1")
+    ok("backup", "use", tmp_path / "later", *m1)
+    replace_program(machines)
+    machines.kill("m1")
+
+    words = ("recover", "--yes", "--from", tmp_path / "m1/data", "--store", earlier)
+    words += ("--key-file", key, *machines.place("m2"), *machines.at("m2"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Machine, "_source", fail)
+        assert "disk has failed" in refused(*words)
+    ok(*words)
+    check_serves(machines)
+    with machines.client("m2") as client:
+        wait_saved(Backups(str(earlier), key).open(), client)
+
+
 def test_it_does_not_undo_a_rotation_after_its_removal(machines: Machines, tmp_path: Path) -> None:
-    change_unnoticed(machines)
+    change_unnoticed(machines, "--backup", tmp_path / "store")
     ok("authority", "rotate", "members", *machines.at("m1"))
+    backups = saved(machines, "app")
     machines.kill("m1")
     words = ("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
     assert "CA has changed" in refused(*words)
     assert not any(tmp_path.glob("m2/data/member.replaced-*"))
+
+    (tmp_path / "m2").rename(tmp_path / "aside")
+    ok(*words, *machines.place("m2"), "--store", backups.store, "--key-file", backups.key_file)
+    check_serves(machines)
+    trust = contents.own_roster(machines.home("m1")).trust
+    assert contents.own_roster(machines.home("m2")).trust == trust
+
+
+def test_an_old_image_of_a_home_does_not_undo_a_rotation(
+    machines: Machines, tmp_path: Path
+) -> None:
+    ok("init", *machines.place("m1"), *machines.at("m1"))
+    image = shutil.copytree(tmp_path / "m1", tmp_path / "image")
+    machines.start("m1")
+    machines.settle("m1")
+    ok("authority", "rotate", "members", *machines.at("m1"))
+    machines.kill("m1")
+    disk = (tmp_path / "m1").rename(tmp_path / "disk")
+    image.rename(tmp_path / "m1")
+    words = ("recover", "--yes", "--from", disk / "data", *machines.at("m1"))
+    assert "CA has changed" in refused(*words)
