@@ -28,7 +28,7 @@ from corum.home.certificates import fingerprint, serial_of
 from corum.home.keys import sealing_key
 from corum.home.layout import Home, Refused, lines_of
 from corum.home.machine import ThisMachine
-from corum.home.roster import BACKUP, KEY, PORT, Place, Roster, Secrets
+from corum.home.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets
 from corum.home.stores import s3_variables
 from corum.mvcc.store import Store
 from corum.pb import kv
@@ -74,15 +74,13 @@ class Change:
         stored = home.settings() if own else {}
         was = stored.get("ETCD_NAME"), stored.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
         self.moves = bool(given.address) and was != (place.name, place.peer_url)
-        self.store = self._other_store()
-        """The given store if it is not the roster's, which may still be another cluster's."""
-        self.is_needed = bool(self.store or self.moves or not (own and own.has_voted))
+        self.is_needed = self.moves or not (own and own.has_voted) or bool(self._other_store())
         """Whether the roster must be rebuilt. Otherwise the steward adopts the newest."""
         # Beside a witness, one machine suffices to remove the other while that is off.
         if self.is_needed or self._first.witness:
             self._consider_backup()
-            if self.is_needed:
-                self.store = self._other_store()
+        self.store = self._other_store() if self.is_needed else ""
+        """The given store if it is not the roster's, which may still be another cluster's."""
 
     # ---- what the user has given
 
@@ -150,7 +148,8 @@ class Change:
             return
         older, newer = sorted((self._roster, found), key=lambda roster: roster.rank)
         self._roster = _with_removals(newer, older, time.time())
-        if self._roster != newer or not self._is_listed_in(newer):
+        votes_here = self._own and _has_voter(newer, self._place, self._own.keys)
+        if self._roster != newer or not votes_here:
             self.is_needed = True
 
     def _consider_backup(self) -> None:
@@ -164,15 +163,17 @@ class Change:
         return any(self._own and machine.keys == self._own.keys for machine in roster.machines)
 
     def _require_no_missed_rotation(self, document: bytes | None) -> None:
-        """The steward would replace a roster that it cannot verify, and bring the old CA back."""
+        """The steward replaces a roster that it cannot verify or outranks, and with it the CAs."""
         try:
             found = _self_signed(document or b"")
         except (ValueError, KeyError):
             return
-        if found.cluster == self._roster.cluster and found.rank > self._roster.rank:
+        own = self._roster
+        is_missed = found.rank > own.rank or _has_skipped_rotation(self._home, found)
+        if found.cluster == own.cluster and is_missed and found.trust != own.trust:
             known = "this home" if self._exists else "the backup"
             raise Refused(
-                f"nothing was recovered: in that copy the members' CA has changed, and {known} "
+                f"nothing was recovered: in that copy a CA has changed, and {known} "
                 f"does not know the new one. {_START_ANEW}"
             )
 
@@ -221,8 +222,9 @@ class Change:
         has_unknown_store = BACKUP in self._roster.sealed and not store
         if self._roster.trust == self._first.trust and not has_unknown_store:
             return self._first_secrets(), store
-        key_will_do = self._exists and BACKUP in self._roster.sealed
-        remedy = "Give the backup's newest key with --key-file" if key_will_do else _START_ANEW
+        remedy = _START_ANEW
+        if self._exists and BACKUP in self._roster.sealed:
+            remedy = f"Give --store {shlex.quote(self._roster.store)} and its key with --key-file"
         raise Refused(
             "nothing was recovered: the cluster's secrets have changed, and this machine has not "
             f"got the new ones. {remedy}"
@@ -236,7 +238,7 @@ class Change:
             with self._home.setting_up():
                 steps.require_same_cluster(self._home, self._first.cluster)
                 ThisMachine(self._home).claim(self._place)
-                if not self._exists:  # without a roster, its data would count as foreign
+                if not self._home.has(layout.ROSTER):  # without one, its data counts as foreign
                     document = deepcopy(self._first).sign_next(self._first_secrets())
                     self._home.write(layout.ROSTER, document)
 
@@ -247,12 +249,11 @@ class Change:
         if self.is_needed:
             self._consider_backup()  # it may have later removals
         self._require_no_missed_rotation(document)
-        with home.setting_up():
-            if self.is_needed:
-                self.write_to(home)
-            stored = home.settings()
-            if stored.pop("ETCD_READ_REPLICA", None):
-                home.write(layout.SETTINGS, lines_of(stored))
+        if self.is_needed:  # the lock of the data directory keeps a second recovery out
+            self.write_to(home)
+        stored = home.settings()
+        if stored.pop("ETCD_READ_REPLICA", None):
+            home.write(layout.SETTINGS, lines_of(stored))
 
     def write_to(self, home: Home) -> None:
         roster, backups = deepcopy(self._roster), self._given.backups
@@ -270,7 +271,7 @@ def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, now_s: f
     """Make the home a voter's, in place of the machines with its keys, name or address."""
     steps.require_same_cluster(home, roster.cluster)
     keys, old = contents.make_keys(home), roster.at(place)
-    if not (old and old.has_voted and (old.place, old.keys) == (place, keys)):
+    if not _has_voter(roster, place, keys):
         same = [
             m for m in roster.machines if m is old or m.keys == keys or m.place.name == place.name
         ]
@@ -278,6 +279,8 @@ def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, now_s: f
             roster.tiebreakers.append(place.name)
         roster.dismiss([*roster.invited, *same])
         roster.machines.insert(0, steps.new_machine(place, keys, has_voted=True))
+    base = b"%d %b\n" % (roster.generation, _authorities(roster))
+    home.write(layout.REBUILT_FROM, (home.read(layout.REBUILT_FROM) or b"") + base)
     roster.generation += REBUILT_AHEAD
     steps.complete(home, roster.sign_next(secrets), now_s)
 
@@ -286,15 +289,35 @@ def backup_secrets(roster: Roster, key_file: Path | None) -> Secrets | None:
     return key_file and roster.secrets(BACKUP, sealing_key(pasted(key_file_content(key_file))))
 
 
+def _authorities(roster: Roster) -> bytes:
+    chains = (chain for side in SIDES for chain in roster.trust[side].trusted)
+    return " ".join(sorted(map(fingerprint, chains))).encode()
+
+
+def _has_skipped_rotation(home: Home, found: Roster) -> bool:
+    """Whether an earlier recovery has jumped over this roster, from one with other CAs."""
+    for line in (home.read(layout.REBUILT_FROM) or b"").splitlines():
+        base, _, authorities = line.partition(b" ")
+        is_skipped = base.isdigit() and 0 < found.generation - int(base) <= REBUILT_AHEAD
+        if is_skipped and authorities != _authorities(found):
+            return True
+    return False
+
+
+def _has_voter(roster: Roster, place: Place, keys: dict[str, str]) -> bool:
+    return any(one.has_voted and (one.place, one.keys) == (place, keys) for one in roster.machines)
+
+
 def _with_removals(newer: Roster, older: Roster, now_s: float) -> Roster:
     """Add what only `older` has ended. An earlier recovery may have outranked it unseen."""
-    roster = deepcopy(newer)
+    roster, serials = deepcopy(newer), {issued.serial for issued in older.revoked}
     for name, program in older.programs.items():
         known = roster.programs.setdefault(name, program)
-        if (program.lives, not program.user) > (known.lives, not known.user):
+        # With --common-name, a removed program returns without a further life.
+        is_removed = not program.user and any(one.serial in serials for one in known.issued)
+        if is_removed or program.lives > known.lives:
             roster.end(known)
             roster.programs[name] = program
-    serials = {issued.serial for issued in older.revoked}
     roster.dismiss(machine for machine in roster.machines if serial_of(machine.user) in serials)
     serials -= {issued.serial for issued in roster.revoked}
     trusted = {fingerprint(chain) for chain in roster.trust["clients"].trusted}

@@ -130,6 +130,25 @@ def test_a_home_takes_its_own_snapshot_but_not_another_clusters(
     assert "the user app will get withdrawn permissions back: readwrite /secret/" in said
 
 
+def test_the_data_directory_may_be_the_home_itself(machines: Machines) -> None:
+    home = machines.home("m1")
+    (home.path / "data/member").rename(home.path / "member")
+    settings = home.settings() | {"ETCD_DATA_DIR": str(home.path)}
+    home.write(layout.SETTINGS, layout.lines_of(settings))
+    ok("recover", *machines.at("m1"), "--from=m1", "--yes")
+    assert any(home.path.glob("member.replaced-*"))
+
+
+def test_a_command_that_was_left_at_its_question_does_not_spoil_a_new_home(
+    machines: Machines, lost: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    words = ("recover", *machines.at("new"), *machines.place("new"))
+    words += ("--store", machines.folder / "store", "--key-file", lost / "m1/backup.key")
+    monkeypatch.setattr("click.confirm", lambda *_, **__: ok(*words, "--yes"))
+    assert "out of date" in refused(*words)
+    assert "recovered already" in ok(*words, "--yes")
+
+
 def test_a_sole_machine_moves_to_another_address(machines: Machines, lost: Path) -> None:
     store = ("--store", machines.folder / "store")
     said = ok("recover", *machines.at("m1"), *machines.place("m1"), *store, "--yes")

@@ -11,6 +11,7 @@ import pytest
 from corum.client.errors import ClientError
 from corum.common.retry import Blocked
 from corum.home import contents, layout
+from corum.home.roster import KEY
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from corum.repair.users import users_in
@@ -194,16 +195,116 @@ def test_it_does_not_undo_a_rotation_after_its_removal(machines: Machines, tmp_p
     assert contents.own_roster(machines.home("m2")).trust == trust
 
 
-def test_an_old_image_of_a_home_does_not_undo_a_rotation(
-    machines: Machines, tmp_path: Path
-) -> None:
-    ok("init", *machines.place("m1"), *machines.at("m1"))
-    image = shutil.copytree(tmp_path / "m1", tmp_path / "image")
+def start_with_image(machines: Machines, *flags: object) -> None:
+    ok("init", *machines.place("m1"), *machines.at("m1"), *flags)
+    shutil.copytree(machines.folder / "m1", machines.folder / "image")
     machines.start("m1")
     machines.settle("m1")
-    ok("authority", "rotate", "members", *machines.at("m1"))
+
+
+def restore_image(machines: Machines) -> Path:
+    """Return the data that m1 had last."""
     machines.kill("m1")
-    disk = (tmp_path / "m1").rename(tmp_path / "disk")
-    image.rename(tmp_path / "m1")
-    words = ("recover", "--yes", "--from", disk / "data", *machines.at("m1"))
+    disk = (machines.folder / "m1").rename(machines.folder / "disk")
+    (machines.folder / "image").rename(machines.folder / "m1")
+    return disk / "data"
+
+
+def test_an_old_image_of_a_home_does_not_undo_a_rotation(machines: Machines) -> None:
+    start_with_image(machines)
+    ok("authority", "rotate", "members", *machines.at("m1"))
+    words = ("recover", "--yes", "--from", restore_image(machines), *machines.at("m1"))
     assert "CA has changed" in refused(*words)
+
+
+@pytest.mark.parametrize("side", ["members", "clients"])
+def test_an_interrupted_recovery_from_older_data_does_not_undo_a_rotation(
+    machines: Machines, side: str
+) -> None:
+    start_with_image(machines)
+    ok("authority", "rotate", side, *machines.at("m1"))
+    data = restore_image(machines)
+    del machines.ports["m1"]
+    words = ("recover", "--yes", *machines.place("m1"), *machines.at("m1"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Machine, "commit", fail)
+        assert "disk has failed" in refused(*words, "--from=m1")
+    assert "CA has changed" in refused(*words, "--from", data)
+
+
+def test_an_image_from_before_a_move_serves_at_its_own_address(machines: Machines) -> None:
+    home, m1 = machines.home("m1"), machines.at("m1")
+    start_with_image(machines, "--backup", machines.folder / "store")
+    machines.kill("m1")
+    first_port = machines.ports.pop("m1")
+    ok("recover", "--yes", *machines.place("m1"), *m1)
+    machines.start("m1")
+    machines.settle("m1")
+    saved(machines, contents.own_roster(home).machines[0].user)
+
+    restore_image(machines)
+    machines.ports["m1"] = first_port
+    ok("recover", "--yes", "--from=backup", *m1)
+    machines.start("m1")
+    with machines.client("m1") as client:
+        until(lambda: client.get(KEY).value == home.read(layout.ROSTER), tolerating=(ClientError,))
+    assert contents.endpoints(contents.own_roster(home)) == [machines.url("m1")]
+
+
+def test_a_rotation_after_a_recovery_leaves_the_other_copy_usable(machines: Machines) -> None:
+    home, m1 = machines.home("m1"), machines.at("m1")
+    start_with_image(machines)
+    ok("access", "add", "app", "--common-name=app", "--prefix=/app/", *m1)
+    data = restore_image(machines)
+    del machines.ports["m1"]
+    ok("recover", "--yes", "--from=m1", *machines.place("m1"), *m1)
+    machines.start("m1")
+    machines.settle("m1")
+    ok("authority", "rotate", "members", *m1)
+    machines.kill("m1")
+    trust = contents.own_roster(home).trust
+    ok("recover", "--yes", "--from", data, *m1)
+    assert contents.own_roster(home).trust == trust
+
+
+def test_a_common_name_that_was_added_again_stays(machines: Machines, tmp_path: Path) -> None:
+    m1 = machines.at("m1")
+    add = ("access", "add", "app", "--common-name=app", "--prefix=/app/", *m1)
+    machines.found("m1")
+    machines.settle("m1")
+    ok(*add)
+    ok("access", "remove", "app", *m1)
+    outdated = machines.home("m1").read(layout.ROSTER)
+    ok(*add, "--output", tmp_path / "app")
+    machines.kill("m1")
+    machines.home("m1").write(layout.ROSTER, outdated)
+
+    ok("recover", "--yes", "--from=m1", *m1)
+    machines.start("m1")
+    machines.settle("m1")
+    assert "/app/" in ok("access", "list", *m1)
+    with machines.program(tmp_path / "app") as app:
+        app.put("/app/key", "value")
+
+
+def test_a_replica_that_has_missed_a_new_store_is_told_to_give_it(
+    machines: Machines, tmp_path: Path
+) -> None:
+    m1, store = machines.at("m1"), tmp_path / "store"
+    machines.found("m1", "--backup", tmp_path / "first")
+    machines.add("m2", "--replica")
+    machines.settle("m1", "m2")
+    machines.kill("m2")
+    ok("access", "add", "old", "--prefix=/old/", "--output", tmp_path / "old", *m1)
+    first_key = shutil.copy(tmp_path / "m1/backup.key", tmp_path / "key")
+    ok("backup", "use", store, *m1)
+    replace_program(machines)
+    backups = saved(machines, "app")
+    machines.kill("m1")
+    shutil.rmtree(tmp_path / "first")
+
+    words = ("recover", "--yes", "--from", tmp_path / "m1/data", *machines.at("m2"))
+    assert "lacks the authorities' keys" in refused(*words, "--store", store)
+    assert f"--store {store}" in refused(*words, "--key-file", first_key)
+    ok(*words, "--store", store, "--key-file", backups.key_file)
+    check_serves(machines)
