@@ -60,6 +60,9 @@ class Playbook:
     def define(self, **variables: object) -> None:
         (self._folder / "group_vars/corum.json").write_text(json.dumps(variables))
 
+    def list_hosts(self, hosts: dict[str, dict]) -> None:
+        (self._folder / "inventory.yml").write_text(json.dumps({"corum": {"hosts": hosts}}))
+
     def run(self, package: Path, *flags: str, fails: bool = False) -> str:
         """Return the verbose log, after checking that it has no secret."""
         shutil.copy(package, self._folder / "corum.deb")
@@ -210,3 +213,26 @@ def test_it_upgrades_a_cluster_of_the_last_release_and_brings_back_its_founder(
     playbook.run(later)
     assert "/app/first" in keys_at(machines, 1)
     assert playbook.changes(later) == [0, 0, 0]
+
+
+def test_it_sets_up_two_sites_and_replaces_their_witness_by_a_tiebreaker(
+    machines: Machines, playbook: Playbook, bucket: buckets.Bucket, package: Path
+) -> None:
+    backup = {"corum_backup": buckets.STORE, "corum_backup_variables": bucket.environment}
+    hosts = {f"m{n}": {"ansible_host": f"10.0.0.{n}"} for n in (1, 2)}
+    playbook.list_hosts(hosts)
+    playbook.define(corum_witness=True, **backup)
+    playbook.run(package)
+    machines.wait(2, "corum doctor --can-stop")
+    assert playbook.changes(package) == [0, 0]
+
+    playbook.define(corum_witness=False, **backup)
+    playbook.run(package)
+    machines.run(2, "corum doctor --can-stop", fails=True)
+
+    for marked in (["10.0.0.3"], []):
+        third = {"ansible_host": "10.0.0.3", "corum_tiebreaker": bool(marked)}
+        playbook.list_hosts(hosts | {"m3": third})
+        playbook.run(package)
+        roster = json.loads(machines.run(1, "cat /var/lib/etcd/roster.json"))["roster"]
+        assert (len(roster["machines"]), roster.get("tiebreakers", [])) == (3, marked)
