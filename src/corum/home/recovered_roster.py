@@ -169,7 +169,7 @@ class Change:
         except (ValueError, KeyError):
             return
         own = self._roster
-        is_missed = found.rank > own.rank or _has_skipped_rotation(self._home, found)
+        is_missed = found.rank > own.rank or has_skipped_rotation(self._home, found)
         if found.cluster == own.cluster and is_missed and found.trust != own.trust:
             known = "this home" if self._exists else "the backup"
             raise Refused(
@@ -280,7 +280,7 @@ def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, now_s: f
         roster.dismiss([*roster.invited, *same])
         roster.machines.insert(0, steps.new_machine(place, keys, has_voted=True))
     base = b"%d %b\n" % (roster.generation, _authorities(roster))
-    home.write(layout.REBUILT_FROM, (home.read(layout.REBUILT_FROM) or b"") + base)
+    home.write(layout.REBUILT_FROM, (home.read(layout.REBUILT_FROM) or b"format 1\n") + base)
     roster.generation += REBUILT_AHEAD
     steps.complete(home, roster.sign_next(secrets), now_s)
 
@@ -294,7 +294,7 @@ def _authorities(roster: Roster) -> bytes:
     return " ".join(sorted(map(fingerprint, chains))).encode()
 
 
-def _has_skipped_rotation(home: Home, found: Roster) -> bool:
+def has_skipped_rotation(home: Home, found: Roster) -> bool:
     """Whether an earlier recovery has jumped over this roster, from one with other CAs."""
     for line in (home.read(layout.REBUILT_FROM) or b"").splitlines():
         base, _, authorities = line.partition(b" ")
