@@ -17,6 +17,12 @@ from support.tools import missing, need
 
 
 @pytest.fixture
+def cargo() -> None:
+    if shutil.which("cargo") is None:
+        pytest.skip("no Rust")
+
+
+@pytest.fixture
 def debian(tmp_path: Path) -> Path:
     return new_debian(tmp_path / "debian")
 

@@ -42,6 +42,7 @@ def project(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.usefixtures("cargo")
 @pytest.mark.parametrize("hook", ["build_wheel", "build_editable"])
 @pytest.mark.parametrize(
     ("settings", "arguments", "folder"),
@@ -50,8 +51,6 @@ def project(tmp_path: Path) -> Path:
 def test_the_settings_choose_cargos_profile(
     project: Path, hook: str, settings: dict[str, str], arguments: str, folder: str
 ) -> None:
-    if shutil.which("cargo") is None:
-        pytest.skip("no Rust")
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         "PYTHONPATH": "tools",

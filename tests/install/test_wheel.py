@@ -49,12 +49,6 @@ def description_of_build(commands: Path, folder: Path) -> str:
     return installations.output((commands / "corum", "version"), folder) + details
 
 
-@pytest.fixture
-def cargo() -> None:
-    if shutil.which("cargo") is None:
-        pytest.skip("no Rust")
-
-
 @pytest.mark.process
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # it compiles where nobody has built the wheel before
