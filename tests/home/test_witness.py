@@ -223,6 +223,10 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
     copy = shutil.copytree(bucket.folder, two.folder / "copy")
     said = ok("recover", "--dry-run", "--store", copy, *key, *two.at("m2"))
     assert "can still serve with the original" in said
+    if not is_running:
+        bucket.after = lambda _, name: 403 if name.endswith("/closed") else 0
+        assert "may have ended: run this again" in refused("recover", "--yes", *two.at("m2"))
+        bucket.after = lambda *_: 0
     done = run("recover", "--yes", *two.at("m2"))
     assert done.exit_code == 0, done.output
     assert "with the data of m2+witness" in done.output

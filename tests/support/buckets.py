@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import os
 import re
+import socket
 import ssl
+import struct
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -23,6 +25,8 @@ from support.waiting import beside
 STORE = "s3://bucket"
 Fault = Callable[[str, str], int]
 """Gets the verb and the object's name. It may sleep, and returns an error status or 0."""
+RESET = -1
+"""In place of a status: the connection is reset."""
 
 
 class Bucket(ThreadingHTTPServer):
@@ -159,6 +163,10 @@ class _Handler(BaseHTTPRequestHandler):
         return self._answer(206, part, f"bytes {first}-{first + len(part) - 1}/{len(data)}")
 
     def _fail(self, status: int) -> None:
+        if status == RESET:
+            self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            self.connection.close()
+            raise ConnectionError
         code = self.responses[status][0].replace(" ", "")
         self._answer(status, f"<Error><Code>{code}</Code></Error>".encode())
 

@@ -137,11 +137,3 @@ def test_a_conflict_does_not_pass_for_a_stored_pack_or_a_closed_journal(bucket: 
     assert list(opened.run(packs.read_from(upkeep.with_pack(log), 11))) == ENTRIES
     with pytest.raises(StoreUnavailable, match="409"):
         admin.close_journal(location, "recovered")
-
-
-@pytest.mark.slow
-def test_one_failed_request_does_not_end_the_check_of_a_server(bucket: Bucket) -> None:
-    statuses = iter([400])  # the library repeats neither this nor a broken connection
-    bucket.before = lambda verb, _: next(statuses, 0) if verb == "PUT" else 0
-    admin.check_store(STORE)
-    assert not list(bucket.files.names("witness"))

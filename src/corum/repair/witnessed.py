@@ -143,7 +143,12 @@ class Journal(Outside):
             return
         # Look before closing too, so that a cluster that has come back keeps its witness.
         self._require_unchanged(admin.read_journal(self._location))
-        self._require_unchanged(admin.close_journal(self._location, reason))
+        try:
+            self._require_unchanged(admin.close_journal(self._location, reason))
+        except StoreUnavailable as error:
+            raise Blocked(
+                f"{error}. Nothing was recovered, and the witness may have ended: run this again"
+            ) from None
 
     def _require_unchanged(self, now: admin.Summary) -> None:
         if self._reviewed and now.log.rank != self._reviewed.log.rank:

@@ -14,7 +14,6 @@ import msgspec
 
 from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.stores import Store, open_store
-from corum.common.retry import retry
 from corum.common.values import KIB, value
 from corum.daemon.blocking_http import ask_all
 from corum.membership.copies import Copy
@@ -29,7 +28,6 @@ from corum.witness.settings import STATUS_PATH, Location, Settings, Status
 RACES: Final = 20
 RACERS: Final = 8
 RACE_BYTES: Final = 16 * KIB
-RACE_RETRY_S: Final = 3
 STATUS_TIMEOUT_MS: Final = 3_000
 RECOVERED: Final = "`corum recover` has replaced its cluster"
 
@@ -76,9 +74,7 @@ def _fault_of(store: Store, folder: str, names: list[str]) -> str:
     def create(name: str) -> bytes | None:
         data = secrets.token_bytes(RACE_BYTES)
         ready.wait()
-        # The library does not repeat a conditional write whose connection has broken.
-        has_won = retry(lambda: store.create(name, [data]), RACE_RETRY_S, on=(StoreUnavailable,))
-        return data if has_won else None
+        return data if store.create(name, [data]) else None
 
     with ThreadPoolExecutor(RACERS) as pool:
         for before, name in zip(["", *names], names, strict=False):

@@ -208,3 +208,29 @@ def test_the_servers_errors_are_given_in_words(
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
         with pytest.raises(StoreUnavailable, match=r"^[^<]*SignatureDoesNotMatch: The [^<]*$"):
             open_store(STORE).create("a", [b""])
+
+
+def resetting(times: int) -> buckets.Fault:
+    statuses = iter([buckets.RESET] * times)
+    return lambda *_: next(statuses, 0)
+
+
+def test_creations_and_deletions_are_repeated_after_a_reset(bucket: Bucket) -> None:
+    store = open_store(buckets.STORE)
+    bucket.before = resetting(2)
+    assert store.create("log/1", [b"1"])
+    bucket.after = resetting(1)
+    store.create("log/2", [b"2"])
+    assert bucket.versions == {"log/1": 1, "log/2": 1}
+    bucket.before = resetting(2)
+    store.delete(["log/1", "log/2"])
+    assert not list(bucket.files.names("log"))
+
+
+@pytest.mark.parametrize(("timeout_s", "resets"), [(None, 20), (WAIT_S, 1)])
+def test_repeats_end_and_a_store_with_a_timeout_makes_none(
+    bucket: Bucket, timeout_s: float | None, resets: int
+) -> None:
+    bucket.before = resetting(resets)
+    with pytest.raises(StoreUnavailable):
+        open_store(buckets.STORE, timeout_s=timeout_s).create("log/1", [b"1"])

@@ -29,6 +29,7 @@ _PART_BYTES: Final = 5 * MIB  # S3's minimum; its 10,000 parts then hold 48 GiB
 _SMALL_CHUNKS_MAX: Final = 4
 _RETRIES_MAX: Final = 3
 _CONFLICT: Final = "409 Conflict"  # the library reports this status as "already exists"
+_RESET: Final = re.compile(r"HttpError {\s*kind: (Interrupted|Unknown)")  # not Connect or Timeout
 _CREATION_PAUSES_S: Final = (0.0, 0.1, 0.3, 0.6)
 
 
@@ -43,21 +44,32 @@ class S3:
         if not bucket:
             raise BackupError(f"{url} names no bucket: write s3://bucket/prefix")
         self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
+        self._retries = _RETRIES_MAX if timeout_s is None else 0
         self._name, self._has_checksums = bucket, False
         self._bucket = self._connected()
 
     def _connected(self) -> S3Store:
         config: S3Config = {"checksum_algorithm": "SHA256"} if self._has_checksums else {}
-        options, retries = _client_options(), _RETRIES_MAX
+        options = _client_options()
         if self._timeout_s is not None:
-            options["timeout"], retries = timedelta(seconds=self._timeout_s), 0
+            options["timeout"] = timedelta(seconds=self._timeout_s)
         with self._translated():
             return S3Store(
                 self._name,
                 config=config,
                 client_options=options,
-                retry_config={"max_retries": retries, "retry_timeout": timedelta(seconds=60)},
+                retry_config={"max_retries": self._retries, "retry_timeout": timedelta(seconds=60)},
             )
+
+    def _despite_resets(self, request: Callable[[], None]) -> None:
+        """The library repeats creations and deletions after a close, but not after a reset."""
+        for _ in range(self._retries):
+            try:
+                return request()
+            except BaseError as error:
+                if not _RESET.search(str(error)):
+                    raise
+        return request()
 
     def _upload(self, put: Callable[[S3Store], object], *, is_repeatable: bool = True) -> None:
         """Upload, and switch checksums on or off if the server calls the request invalid.
@@ -116,9 +128,13 @@ class S3:
     def _try_to_create(self, name: str, data: bytes) -> bool | None:
         """Return None after a conflict with another request, which may yet fail."""
         path = self._prefix + name
+
+        def upload() -> None:
+            self._upload(lambda to: to.put(path, data, mode="create", use_multipart=False))
+
         with self._translated():
             try:
-                self._upload(lambda to: to.put(path, data, mode="create", use_multipart=False))
+                self._despite_resets(upload)
             except AlreadyExistsError as error:
                 return None if _CONFLICT in str(error) and not self.exists(name) else False
             except BaseError as error:
@@ -148,8 +164,9 @@ class S3:
                 yield from (found["path"].removeprefix(self._prefix) for found in page)
 
     def delete(self, names: Sequence[str]) -> None:
+        paths = [self._prefix + name for name in names]
         with self._translated():
-            self._bucket.delete([self._prefix + name for name in names])
+            self._despite_resets(lambda: self._bucket.delete(paths))
 
     def _in_words(self, text: str) -> str:
         """Replace the server's XML error document by its code and message."""

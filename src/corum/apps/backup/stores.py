@@ -38,7 +38,10 @@ class Store(Protocol):
         return self.modified_ns(name) is not None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
-        """Write a file durably unless it exists, and return whether it was written."""
+        """Write a file durably unless it exists, and return whether it was written.
+
+        If a request was repeated after a lost response, the existing file may be the caller's own.
+        """
         ...
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
