@@ -145,7 +145,8 @@ def test_installers_of_tools_give_working_commands(
     tool = [sys.executable, "-m", installer, *["tool"] * (installer == "uv")]
     python = f"--python={Path(sys.executable).resolve()}"
     subprocess.check_call([*tool, "install", python, wanted], **options)
-    assert {path.name for path in commands.iterdir()} == {"corum", "etcd", "etcdctl", "etcdutl"}
+    names = {"corum", "corum-entrypoint", "etcd", "etcdctl", "etcdutl"}
+    assert {path.name for path in commands.iterdir()} == names
     run_the_main_job(commands, tmp_path / "main")
     assert "-compiled" in installations.output((commands / "etcd", "--version"), tmp_path)
     if installer == "uv":  # as uvx
