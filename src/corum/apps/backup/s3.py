@@ -30,6 +30,7 @@ _SMALL_CHUNKS_MAX: Final = 4
 _RETRIES_MAX: Final = 3
 _CONFLICT: Final = "409 Conflict"  # the library reports this status as "already exists"
 _RESET: Final = re.compile(r"HttpError {\s*kind: (Interrupted|Unknown)")  # not Connect or Timeout
+_RESET_PAUSE_S: Final = 0.3
 _CREATION_PAUSES_S: Final = (0.0, 0.1, 0.3, 0.6)
 
 
@@ -69,6 +70,7 @@ class S3:
             except BaseError as error:
                 if not _RESET.search(str(error)):
                     raise
+            time.sleep(_RESET_PAUSE_S)
         return request()
 
     def _upload(self, put: Callable[[S3Store], object], *, is_repeatable: bool = True) -> None:
