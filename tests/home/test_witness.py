@@ -198,9 +198,11 @@ def test_it_outlasts_rotations_and_a_lost_disk_and_goes_without_its_bucket(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_running", [False, True])
+@pytest.mark.parametrize(
+    ("is_running", "fails_once"), [(False, False), (True, False), (False, True)]
+)
 def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
-    two: Machines, bucket: buckets.Bucket, is_running: bool
+    two: Machines, bucket: buckets.Bucket, is_running: bool, fails_once: bool
 ) -> None:
     changes(two, "add")
     bucket.before = lambda verb, name: 403 if verb == "PUT" and name.startswith("log/") else 0
@@ -223,7 +225,7 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
     copy = shutil.copytree(bucket.folder, two.folder / "copy")
     said = ok("recover", "--dry-run", "--store", copy, *key, *two.at("m2"))
     assert "can still serve with the original" in said
-    if not is_running:
+    if fails_once:
         bucket.after = lambda _, name: 403 if name.endswith("/closed") else 0
         assert "may have ended: run this again" in refused("recover", "--yes", *two.at("m2"))
         bucket.after = lambda *_: 0
