@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import islice
 from pathlib import Path
 from threading import Lock
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -39,6 +40,9 @@ class Bucket(ThreadingHTTPServer):
         self.before: Fault = lambda *_: 0
         self.after: Fault = lambda *_: 0
         """Runs when a write has taken effect; an error stands for a lost response."""
+        self.is_page_cut: Callable[[], bool] = lambda: False
+        """Whether to reset the connection in the middle of the next page of a listing."""
+        self.page_names_max = 1000
         self.has_conditions = True
         self.takes_checksums: bool | None = None
         """True demands one with each upload, as Object Lock does, and False refuses it."""
@@ -108,7 +112,8 @@ class _Handler(BaseHTTPRequestHandler):
         elif self.command == "PUT" and self.server.takes_checksums == (not has_checksum):
             self._answer(400, b"<Error><Code>InvalidRequest</Code></Error>")
         elif "list-type" in query:
-            self._list(query["prefix"], query.get("start-after", ""))
+            after = query.get("continuation-token") or query.get("start-after", "")
+            self._list(query["prefix"], after)
         elif "delete" in query or self.command == "DELETE":
             self._delete(name, query, body)
         elif self.command in ("PUT", "POST"):
@@ -121,8 +126,17 @@ class _Handler(BaseHTTPRequestHandler):
     def _list(self, prefix: str, after: str) -> None:
         rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>"
         names = self.server.files.names(prefix.rstrip("/"), after)
-        rows = "".join(f"<Contents><Key>{name}</Key>{rest}</Contents>" for name in names)
-        self._answer(200, f"<ListBucketResult>{rows}</ListBucketResult>".encode())
+        page = list(islice(names, self.server.page_names_max))
+        rows = "".join(f"<Contents><Key>{name}</Key>{rest}</Contents>" for name in page)
+        if len(page) == self.server.page_names_max:
+            rows += f"<NextContinuationToken>{page[-1]}</NextContinuationToken>"
+        body = f"<ListBucketResult>{rows}</ListBucketResult>".encode()
+        if self.server.is_page_cut():
+            self.wfile.write(
+                b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body[:-1]
+            )
+            self._fail(RESET)
+        self._answer(200, body)
 
     def _delete(self, name: str, query: dict[str, str], body: bytes) -> None:
         names = re.findall("<Key>(.*?)</Key>", body.decode()) if "delete" in query else [name]

@@ -1,5 +1,6 @@
 """Stores in S3: on a real server, and on one that is slow, fails or is set up badly."""
 
+import itertools
 import os
 import random
 import ssl
@@ -225,6 +226,21 @@ def test_creations_and_deletions_are_repeated_after_a_reset(bucket: Bucket) -> N
     bucket.before = resetting(2)
     store.delete(["log/1", "log/2"])
     assert not list(bucket.files.names("log"))
+
+
+@pytest.mark.parametrize("cut_pages", [{0}, {1}, {1, 2, 4}])
+def test_a_listing_goes_on_after_a_reset(bucket: Bucket, cut_pages: set[int]) -> None:
+    names, pages = [log_name(number) for number in range(250)], itertools.count()
+    for name in names:
+        bucket.files.write(f"etcd/main/{name}", [b""])
+    bucket.page_names_max, bucket.is_page_cut = 70, lambda: next(pages) in cut_pages
+    assert list(open_store(STORE).names("log", after=names[4])) == names[5:]
+
+
+def test_a_listing_that_is_always_cut_fails(bucket: Bucket) -> None:
+    bucket.is_page_cut = lambda: True
+    with pytest.raises(StoreUnavailable):
+        list(open_store(STORE).names("log"))
 
 
 @pytest.mark.parametrize(("timeout_s", "resets"), [(None, 20), (WAIT_S, 1)])

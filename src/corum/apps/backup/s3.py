@@ -30,8 +30,7 @@ _SMALL_CHUNKS_MAX: Final = 4
 _RETRIES_MAX: Final = 3
 _CONFLICT: Final = "409 Conflict"  # the library reports this status as "already exists"
 _RESET: Final = re.compile(r"HttpError {\s*kind: (Interrupted|Unknown)")  # not Connect or Timeout
-_RESET_PAUSE_S: Final = 0.3
-_CREATION_PAUSES_S: Final = (0.0, 0.1, 0.3, 0.6)
+_PAUSES_S: Final = (0.1, 0.3, 0.6)
 
 
 class S3:
@@ -62,16 +61,21 @@ class S3:
                 retry_config={"max_retries": self._retries, "retry_timeout": timedelta(seconds=60)},
             )
 
-    def _despite_resets(self, request: Callable[[], None]) -> None:
-        """The library repeats creations and deletions after a close, but not after a reset."""
-        for _ in range(self._retries):
+    @contextmanager
+    def _attempt(self, pauses_s: Iterator[float]) -> Generator[None]:
+        """Replace a conflict or a reset by the next pause, so that the caller's loop tries again.
+
+        The library repeats after other passing errors itself.
+        """
+        with self._translated():
             try:
-                return request()
+                yield
             except BaseError as error:
-                if not _RESET.search(str(error)):
+                text = str(error)
+                may_pass = _CONFLICT in text or (self._retries > 0 and _RESET.search(text))
+                if not may_pass or (pause_s := next(pauses_s, None)) is None:
                     raise
-            time.sleep(_RESET_PAUSE_S)
-        return request()
+                time.sleep(pause_s)
 
     def _upload(self, put: Callable[[S3Store], object], *, is_repeatable: bool = True) -> None:
         """Upload, and switch checksums on or off if the server calls the request invalid.
@@ -120,31 +124,25 @@ class S3:
         return self.modified_ns(name) is not None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
-        data = b"".join(chunks)
-        for pause_s in _CREATION_PAUSES_S:
-            time.sleep(pause_s)
-            if (is_new := self._try_to_create(name, data)) is not None:
-                return is_new
-        raise StoreUnavailable(f"{self._url}: cannot create {name}: {_CONFLICT}")
+        data, pauses_s = b"".join(chunks), iter(_PAUSES_S)
+        while True:
+            with self._attempt(pauses_s):
+                return self._create_once(name, data)
 
-    def _try_to_create(self, name: str, data: bytes) -> bool | None:
-        """Return None after a conflict with another request, which may yet fail."""
+    def _create_once(self, name: str, data: bytes) -> bool:
         path = self._prefix + name
-
-        def upload() -> None:
+        try:
             self._upload(lambda to: to.put(path, data, mode="create", use_multipart=False))
-
-        with self._translated():
-            try:
-                self._despite_resets(upload)
-            except AlreadyExistsError as error:
-                return None if _CONFLICT in str(error) and not self.exists(name) else False
-            except BaseError as error:
-                if "NotImplemented" in str(error):
-                    raise BackupError(
-                        "the S3 server refuses If-None-Match: upgrade it, or use a directory"
-                    ) from None
-                raise
+        except AlreadyExistsError as error:
+            if _CONFLICT in str(error) and not self.exists(name):  # the other request may yet fail
+                raise BaseError(f"cannot create {name}: {_CONFLICT}") from error
+            return False
+        except BaseError as error:
+            if "NotImplemented" in str(error):
+                raise BackupError(
+                    "the S3 server refuses If-None-Match: upgrade it, or use a directory"
+                ) from None
+            raise
         return True
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
@@ -160,15 +158,20 @@ class S3:
             )
 
     def names(self, folder: str, after: str = "") -> Iterator[str]:
-        offset = self._prefix + after if after else None
-        with self._translated():
-            for page in self._bucket.list(self._prefix + folder, offset=offset):  # pyright: ignore[reportUnknownMemberType]
-                yield from (found["path"].removeprefix(self._prefix) for found in page)
+        offset, pauses_s = self._prefix + after if after else None, iter(_PAUSES_S)
+        while True:
+            with self._attempt(pauses_s):
+                pages = self._bucket.list(self._prefix + folder, offset=offset)  # pyright: ignore[reportUnknownMemberType]
+                for found in chain.from_iterable(pages):
+                    offset = found["path"]
+                    yield offset.removeprefix(self._prefix)
+                return
 
     def delete(self, names: Sequence[str]) -> None:
-        paths = [self._prefix + name for name in names]
-        with self._translated():
-            self._despite_resets(lambda: self._bucket.delete(paths))
+        paths, pauses_s = [self._prefix + name for name in names], iter(_PAUSES_S)
+        while True:
+            with self._attempt(pauses_s):
+                return self._bucket.delete(paths)
 
     def _in_words(self, text: str) -> str:
         """Replace the server's XML error document by its code and message."""
