@@ -361,6 +361,16 @@ def test_a_power_failure_may_lose_the_last_meta_page_while_the_next_batch_is_wri
     assert read(after) == expected
 
 
+def test_large_batches_that_rewrite_everything_need_room_for_one_copy(backend: LmdbBackend) -> None:
+    for index in range(2, 10):
+        rows = {b"%05d" % n: bytes([index]) * 200 for n in range(10_000)}
+        backend.bucket(schema.LEASE).pending.update(rows)
+        batch = backend.seal(index, 1)
+        assert batch.write() is None
+        backend.committed(batch)
+    assert backend.size < 2.2 * backend.size_in_use
+
+
 def test_a_disk_that_fills_between_the_two_commits_loses_nothing(
     path: Path, backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -56,6 +56,8 @@ _PINNING_COMMITS: Final = 8
 takes two commits."""
 _RECORD_BYTES: Final = 68
 """A row of the key index without its key, with LMDB's overhead."""
+_LARGE_BATCH_ROWS: Final = 2_000
+"""Such a batch is worth the sync that lets it fill the pages that the one before has freed."""
 
 T = TypeVar("T")
 
@@ -81,7 +83,8 @@ class _Batch:
         try:
             file.env.reader_check()  # a reader that was killed would pin its pages for ever
             if not self._is_written:
-                if backend.reuses_at_once:
+                is_large = sum(map(len, self._data.values())) > _LARGE_BATCH_ROWS
+                if is_large or backend.reuses_at_once:
                     file.checksums.release_replaced_pages(file.env)
                 self.long_keys = backend.long_keys.copy()
                 file.commit_rows(self._noted(self._rows()))
