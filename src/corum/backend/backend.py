@@ -214,7 +214,7 @@ class Backend(Protocol):
     def damage(self, error: BackendCorrupt | None) -> None: ...
 
     reuses_at_once: bool
-    """Whether a batch may fill the pages that the one before has freed. That costs a sync."""
+    """Whether small batches too fill the pages that the one before has freed, for one more sync."""
 
     defer_own: bool
     """Whether `seal` may leave corum's own buckets (`schema.OWN_BUCKETS`) pending until they hold
