@@ -262,7 +262,7 @@ class Config:
     corrupt_check_time: int = _checks(0, DURATION, "Time between comparisons of the members' hashes; 0: never.")
     compact_hash_check_time: int = _checks(_MINUTE, DURATION, "Time between comparisons of compaction hashes.")
 
-    unsafe_no_fsync: bool = _unsafe(False, BOOL, "Do not sync files to disk. A power failure then loses acknowledged writes.")
+    unsafe_no_fsync: bool = _unsafe(False, BOOL, "Do not sync the write-ahead log to disk. A power failure then loses acknowledged writes.")
     force_new_cluster: bool = _unsafe(False, BOOL, "Remove all other members from the cluster, and continue as its only member with the existing data. It acts again only after a start without it.")
 
     audit_log: str = _own("", TEXT, "File to which a JSON line is appended for each change, login and refused request.")
