@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from corum.apps.doctor.pages import read_page
 from corum.home.layout import HARDWARE, Refused
 from corum.home.roster import Place
 from corum.home.witnessing import placement
@@ -62,10 +63,15 @@ def test_a_taken_port_a_replica_a_killed_agent_and_a_near_bucket(sites: TwoSites
     assert "may be at the site of m1" in said, said
     assert "The cluster tolerates 1 failure." in said
 
+    with sites.client("m2") as client:
+        lost, tls = client.status().header.member_id, sites.home("m1").connection().tls
+    assert lost in read_page(sites.url("m1"), tls).active_peers
     sites.machine("m1").signal(signal.SIGKILL, sites.agent_pids("m1"))
     sites.power_off("m2")
     put = "put /k v"
     until(lambda: "OK" in sites.etcdctl("m1", put, ANY), complaint=sites.logs, every_s=1)
+    for name in ("m1", "m3"):  # m2 counts as running until their silent connections to it end
+        until(lambda name=name: lost not in read_page(sites.url(name), tls).active_peers)
     said = sites.run(
         "m1", "XDG_STATE_HOME=$PWD corum member replace m2 https://10.0.0.4:2380 --timeout=0", (1,)
     )

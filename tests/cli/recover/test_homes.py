@@ -16,6 +16,7 @@ from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Log
 from corum.apps.backup.stores import open_store
 from corum.datadir import markers
+from corum.home.manager import manager_of
 from corum.wal import DataDir
 from support.backups import restore, wait_saved
 from support.homes import CORUM, Machines, ok, refused, run
@@ -93,6 +94,9 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         unfinished = shutil.ignore_patterns("*.corum-part")  # the agent is still writing
         store = shutil.copytree(store, tmp_path / "outdated", ignore=unfinished)
         ok("access", "add", "late", "--admin", "--output", tmp_path / "late", *machines.at("m1"))
+        # If a steward's report stayed in m1's log, the command would send the operator there.
+        with manager_of(machines.home("m1"), print) as manager:
+            manager.repeat(lambda: manager.require_applied(manager.roster()))
         machines.kill("m2")
         shutil.rmtree(tmp_path / "m2")
 
