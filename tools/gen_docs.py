@@ -15,7 +15,7 @@ from corum import errors
 from corum.config.aliases import ALIASES, IGNORED
 from corum.config.model import FLAGS, Flag
 from corum.config.yamlfile import MAPS
-from corum.home.monitor import HomeMetrics
+from corum.home.health.monitor import HomeMetrics
 from corum.telemetry.metrics import UNMEASURED, Metrics
 from corum.telemetry.prometheus import Family
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from corum.client.errors import ClientError
-from corum.home import layout
+from corum.home.files import layout
 from support.homes import Machines, ok, run
 from support.servers import REPOSITORY
 from support.waiting import WAIT_S, until

@@ -19,9 +19,10 @@ from corum.client.errors import ClientError, PermissionDenied
 from corum.client.options import Tls
 from corum.client.sockets import connect_error
 from corum.daemon.blocking_http import ask_all
-from corum.home import contents, keys
-from corum.home.roster import KEY, applied_key, request_key, signed
-from corum.home.steps import REFUSAL
+from corum.home.files import derived
+from corum.home.founding.init_and_join import REFUSAL
+from corum.home.trust import keys
+from corum.home.trust.roster import KEY, applied_key, request_key, signed
 from corum.pb import rpc
 from support import buckets
 from support.homes import Machines, ok, refused, run
@@ -118,7 +119,7 @@ def test_a_replicas_certificates_read_no_key_and_move_no_other_member(machines: 
     home = machines.home("r1")
     assert not list(home.path.glob("tls/*-ca.key"))
     assert "a replica cannot" in refused("invite", "--address", "127.0.0.2", *machines.at("r1"))
-    user = contents.own_machine(home, contents.own_roster(home)).user
+    user = derived.own_machine(home, derived.own_roster(home)).user
     with machines.client("r1", through="m1") as client:
         before = client.members()
         ids = {member.name: member.member_id for member in before}
@@ -129,9 +130,9 @@ def test_a_replicas_certificates_read_no_key_and_move_no_other_member(machines: 
         with pytest.raises(PermissionDenied):
             client.remove_member(ids["m2"])
         for member, key, reason in (
-            ("m2", contents.own_key(home, "peer"), b"not for the member"),
+            ("m2", derived.own_key(home, "peer"), b"not for the member"),
             ("r1", keys.new_key(), b"no valid signature"),
-            ("r1", contents.own_key(home, "peer"), b"still runs"),
+            ("r1", derived.own_key(home, "peer"), b"still runs"),
         ):
             client.put(request_key(user), signed("rejoin", {"remove": ids[member]}, key))
             until(lambda: client.get(request_key(user)).value.startswith(REFUSAL), every_s=0.1)
@@ -376,9 +377,9 @@ def test_a_stolen_voters_disk_opens_nothing_after_the_manuals_steps(tmp_path: Pa
         with machines.program(tmp_path / "app") as app:
             app.put("/app/k")
         home = machines.home("m3")
-        roster = contents.own_roster(home)
+        roster = derived.own_roster(home)
         old_backup_key = keys.sealing_key(stolen.read("backup.key").decode().strip())
-        for key in (contents.own_key(stolen, "sealing"), old_backup_key):
+        for key in (derived.own_key(stolen, "sealing"), old_backup_key):
             assert not any(roster.secrets(recipient, key) for recipient in roster.sealed)
         for offset, side, name in ((0, "clients", "login"), (1, "members", "peer")):
             url = f"https://127.0.0.1:{machines.ports['m3'] + offset}"

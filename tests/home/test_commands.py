@@ -15,11 +15,13 @@ import pytest
 from corum import config
 from corum.backend.saved import open_saved, value_in
 from corum.common.retry import Blocked
-from corum.home import contents, layout, machine, service, steps
-from corum.home.layout import Home, Refused
-from corum.home.manager import Manager, remember
-from corum.home.recovered_roster import Change, Given
-from corum.home.roster import Place
+from corum.home.admin.roster_client import Manager, remember
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.founding import init_and_join, machine
+from corum.home.recovery.recovered_roster import Change, Given
+from corum.home.runtime import service
+from corum.home.trust.roster import Place
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
 from support.servers import REPOSITORY, Server, ours
@@ -80,11 +82,11 @@ def test_a_change_outlasts_a_replay_of_the_roster_before_it(tmp_path: Path) -> N
         get=lambda _: SimpleNamespace(value=earlier), replace=lambda *_: True
     )
     manager = Manager(home, unchanging)
-    manager.change(steps.Backup("/store", {}).record)
+    manager.change(init_and_join.Backup("/store", {}).record)
     with pytest.raises(Blocked, match="not authentic"):
         manager.roster()
     remember(home, earlier)
-    assert contents.own_roster(home).store == "/store"
+    assert derived.own_roster(home).store == "/store"
 
 
 def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:
@@ -108,8 +110,8 @@ def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:
         assert "is in use" in refused(*init)
     join = ("join", "-", *machines.at("m1"))
     assert "not an invitation" in refused(*join, text="")
-    assert "incomplete" in refused(*join, text=f"{steps.INVITATION}eJyrVg")
-    in_argv = refused("join", f"{steps.INVITATION}secret")
+    assert "incomplete" in refused(*join, text=f"{init_and_join.INVITATION}eJyrVg")
+    in_argv = refused("join", f"{init_and_join.INVITATION}secret")
     assert "other users can read" in in_argv
     assert "secret" not in in_argv
     for words in (("doctor",), ("access", "list")):
@@ -157,16 +159,16 @@ def test_a_replica_that_was_off_becomes_a_voter_with_the_backups_newer_roster(
     machines = Machines(tmp_path)
     ok("init", *machines.place("m1"), *machines.at("m1"), "--backup", tmp_path / "store")
     founder, replica = machines.home("m1"), machines.home("r1")
-    roster = contents.own_roster(founder)
-    secrets = contents.own_secrets(founder, roster)
+    roster = derived.own_roster(founder)
+    secrets = derived.own_secrets(founder, roster)
     place = Place("r1", "127.0.0.1", free_ports(), is_replica=True)
-    roster.machines.append(steps.new_machine(place, contents.make_keys(replica)))
+    roster.machines.append(init_and_join.new_machine(place, derived.make_keys(replica)))
     replica.write(layout.ROSTER, roster.sign_next(secrets))
-    replica.write(layout.SETTINGS, layout.lines_of(contents.settings(replica, roster, place)))
+    replica.write(layout.SETTINGS, layout.lines_of(derived.settings(replica, roster, place)))
     roster.dismiss(roster.machines[:1])
     backups = SimpleNamespace(store=roster.store, newest_value=lambda *_: roster.sign_next(secrets))
     Change(replica, Given("", backups, founder.path / layout.BACKUP_KEY)).set_up()
-    assert [one.place.name for one in contents.own_roster(replica).machines] == ["r1"]
+    assert [one.place.name for one in derived.own_roster(replica).machines] == ["r1"]
 
 
 def test_a_port_that_this_user_may_not_open_is_named(
@@ -214,7 +216,7 @@ def test_the_service_takes_the_place_of_the_packages_unused_member(
     place = Place("m1", "127.0.0.1", free_ports())
 
     def init() -> None:
-        steps.init(home, machine.ThisMachine(home), place, {})
+        init_and_join.init(home, machine.ThisMachine(home), place, {})
 
     plain = Server(ours(), tmp_path / "plain").start()
     try:

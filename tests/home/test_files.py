@@ -13,12 +13,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corum.home import contents, env_files, layout, promises, results, service, steps, stores
-from corum.home.certificates import Authority
-from corum.home.layout import Home
-from corum.home.machine import ThisMachine
-from corum.home.manager import remember
-from corum.home.roster import Place
+from corum.home.admin.roster_client import remember
+from corum.home.files import derived, env_files, layout
+from corum.home.files.layout import Home
+from corum.home.founding import init_and_join, store_check
+from corum.home.founding.machine import ThisMachine
+from corum.home.health import confirming, promises
+from corum.home.runtime import service
+from corum.home.trust.certificates import Authority
+from corum.home.trust.roster import Place
 from support import buckets
 from support.homes import CORUM, Machines, free_ports, ok, refused
 from support.organisations import authority
@@ -87,7 +90,7 @@ def test_a_line_without_effect_is_named_without_its_value(
 ) -> None:
     extend(home, "CORUM_BACKUP_ARGS=-v\nAWS_REGION=x\nhttps_proxy=x\nTZ=UTC\n# DAEMON_ARGS=x")
     extend(home, line)
-    outcomes = promises.evaluate(promises.Site(home, contents.own_roster(home), None, time.time()))
+    outcomes = promises.evaluate(promises.Site(home, derived.own_roster(home), None, time.time()))
     [found] = [f for one in outcomes for f in one.findings if f.topic == "settings"]
     assert f"etcd.env:{len(home.read(layout.SETTINGS).splitlines())}, which has no" in found.fact
     assert advice in found.next_steps[0]
@@ -99,12 +102,12 @@ def test_shell_syntax_is_reported_but_does_not_stop_a_home_that_ran_with_it(home
         outcomes = promises.evaluate(promises.Site(home, roster, None, time.time()))
         return [f.severity for one in outcomes for f in one.findings if "etcd.env:" in f.fact]
 
-    roster = contents.own_roster(home)
-    before = contents.start_settings(home, roster)
+    roster = derived.own_roster(home)
+    before = derived.start_settings(home, roster)
     assert not reported()
     extend(home, 'A=pa$s\nB="a`b"\nC=~/x\nD=1;2\nE=1 F=2\nexport PATH=$PATH:/x\nno-name=1')
     literal = {"A": "pa$s", "B": "a`b", "C": "~/x", "D": "1;2", "E": "1 F=2"}
-    assert contents.start_settings(home, roster) == before | literal
+    assert derived.start_settings(home, roster) == before | literal
     assert reported() == ["warning"] * 7
     extend(home, "G='")
     assert "critical" in reported()
@@ -114,7 +117,7 @@ def test_shell_syntax_is_reported_but_does_not_stop_a_home_that_ran_with_it(home
 
 def test_a_remedy_is_a_report_of_its_own_because_recover_escapes_line_ends(home: Home) -> None:
     extend(home, "A=$B")
-    results.conclude(home, None, (lines := []).append)
+    confirming.conclude(home, None, (lines := []).append)
     assert lines[-1].startswith("  # Nothing is expanded")
 
 
@@ -130,7 +133,7 @@ def test_a_copy_never_uses_its_originals_other_disk(home: Home, tmp_path: Path) 
     extend(home, f"ETCD_DATA_DIR={tmp_path}/ssd")
     copy = Home(shutil.copytree(home.path, tmp_path / "copy"))
     with pytest.raises(layout.Refused, match="is a copy of"):
-        contents.start_settings(copy, contents.own_roster(copy))
+        derived.start_settings(copy, derived.own_roster(copy))
     shutil.rmtree(home.path)
     assert copy.settings()["ETCD_DATA_DIR"] == f"{tmp_path}/ssd"
 
@@ -177,7 +180,7 @@ def test_neither_authority_may_be_above_the_other(tmp_path: Path) -> None:
     ok(*init, *supplying("members", sibling), *supplying("clients", low))
 
     home = machines.home("m1")  # an earlier release has accepted such a pair
-    roster = contents.own_roster(home)
+    roster = derived.own_roster(home)
     roster.trust["members"].current = Authority.read(*top, time.time()).chain
     assert "opens the peer port" in str(promises.evaluate(promises.Site(home, roster, None, 0)))
 
@@ -185,7 +188,7 @@ def test_neither_authority_may_be_above_the_other(tmp_path: Path) -> None:
 def test_oversize_input_is_refused_in_a_sentence(tmp_path: Path) -> None:
     at = ("--home", tmp_path / "home")
     for content in (b"[" * 500_000, b" " * 5_000_000, b'{"place": 1}'):
-        text = steps.INVITATION + urlsafe_b64encode(zlib.compress(content)).decode()
+        text = init_and_join.INVITATION + urlsafe_b64encode(zlib.compress(content)).decode()
         assert "damaged" in refused("join", "-", *at, text=text)
     large = tmp_path / "large"
     large.write_bytes(bytes(100_000))
@@ -201,7 +204,7 @@ def test_join_asks_on_a_terminal_and_reads_a_long_invitation(home: Home) -> None
     place, padding = Place("m2", "127.0.0.1"), os.urandom(8_000).hex()
     pems = [home.read(f"tls/{n}").decode() for n in ("clients-ca.crt", "login.crt", "login.key")]
     urls = list(home.connection().endpoints)
-    invitation = steps.Invitation("other", place, padding, 0, urls, [], *pems)
+    invitation = init_and_join.Invitation("other", place, padding, 0, urls, [], *pems)
     keyboard, terminal = pty.openpty()
     words = [CORUM, "join", "-", "--home", home.path]
     with (
@@ -225,7 +228,7 @@ def test_the_agent_gets_the_shells_files_by_absolute_paths(
     with buckets.serving(tmp_path / "bucket") as bucket:
         for name, text in (bucket.environment | {"AWS_CA_BUNDLE": bundle.name}).items():
             patch_io.setenv(name, text)
-        backup = stores.checked_backup(Home(tmp_path / "home"), buckets.STORE)
+        backup = store_check.checked_backup(Home(tmp_path / "home"), buckets.STORE)
     assert backup.variables["AWS_CA_BUNDLE"] == str(bundle)
 
 
@@ -255,18 +258,18 @@ def test_a_command_and_the_steward_may_write_a_home_at_once(tmp_path: Path) -> N
     machines = Machines(tmp_path)
     ok("init", *machines.place("m1"), *machines.at("m1"))
     home = machines.home("m1")
-    roster = contents.own_roster(home)
-    secrets = contents.own_secrets(home, roster)
+    roster = derived.own_roster(home)
+    secrets = derived.own_secrets(home, roster)
 
     def adopt(document: bytes) -> None:
         remember(home, document)
-        contents.install(home, contents.own_roster(home), time.time())
+        derived.install(home, derived.own_roster(home), time.time())
 
     for _ in range(20):
         document = roster.sign_next(secrets)
         home.remove(layout.REVOKED)
         steward = beside(adopt, document)
-        steps.complete(home, document, time.time())
+        init_and_join.complete(home, document, time.time())
         steward.result(WAIT_S)
         assert home.read(layout.ROSTER) == document
         assert home.read(layout.REVOKED)

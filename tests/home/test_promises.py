@@ -21,8 +21,10 @@ from corum.client.errors import PermissionDenied
 from corum.client.http import Http
 from corum.client.options import Options, Tls
 from corum.client.sockets import handshake
-from corum.home import checkup, contents, keys, layout
-from corum.home.manager import temporary_login
+from corum.home.admin.roster_client import temporary_login
+from corum.home.files import derived, layout
+from corum.home.health import checkup
+from corum.home.trust import keys
 from corum.pb import rpc
 from support.homes import Machines, ok, refused, run
 from support.servers import plain_environment
@@ -152,8 +154,8 @@ def test_an_existing_common_name_gets_permissions_and_other_users_keep_theirs(
     machines: Machines,
 ) -> None:
     home, key, name = machines.home("m1"), keys.new_key(), "system:old client"
-    roster = contents.own_roster(home)
-    signer = contents.own_secrets(home, roster).authority(roster.trust["clients"].current)
+    roster = derived.own_roster(home)
+    signer = derived.own_secrets(home, roster).authority(roster.trust["clients"].current)
     chain = signer.issue(name, keys.public_of(key), time.time() + 3_600)
     with (
         machines.client("m1") as root,
@@ -214,8 +216,8 @@ def test_removals_work_on_a_full_cluster_and_are_finished_later(machines: Machin
         assert len(findings("are not revoked yet")) == 3  # with the invitation
         root.disarm()
         root.put("_corum/wake")
-    until(lambda: len(contents.own_roster(home).machines) == 1, timeout_s=3 * WAIT_S, every_s=0.2)
-    assert not contents.own_roster(home).programs["filler"].issued
+    until(lambda: len(derived.own_roster(home).machines) == 1, timeout_s=3 * WAIT_S, every_s=0.2)
+    assert not derived.own_roster(home).programs["filler"].issued
 
 
 def test_further_names_come_and_go_without_a_restart(machines: Machines) -> None:

@@ -17,7 +17,8 @@ import pytest
 
 from corum.apps.doctor.pages import read_page
 from corum.client.errors import ClientError
-from corum.home import comparing, layout
+from corum.home.files import layout
+from corum.home.health import comparing
 from support.homes import Machines, ok, run
 from support.scripts import printed
 from support.tampering import change_newest_value

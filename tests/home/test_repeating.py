@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from corum.home import contents
-from corum.home.certificates import DAY_S
-from corum.home.steps import INVITATION
+from corum.home.files import derived
+from corum.home.founding.init_and_join import INVITATION
+from corum.home.trust.certificates import DAY_S
 from support.homes import Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
 from support.waiting import until
@@ -46,7 +46,7 @@ def write_times(folder: Path) -> dict[Path, int]:
 
 
 def generation(machines: Machines) -> int:
-    return contents.own_roster(machines.home("m1")).generation
+    return derived.own_roster(machines.home("m1")).generation
 
 
 def test_init_accepts_its_own_home_but_ignores_no_option(tmp_path: Path) -> None:
@@ -144,9 +144,9 @@ def test_a_machine_is_invited_only_while_it_does_not_run(machines: Machines) -> 
     assert not changes(*join, text=ok(*invite))
     assert machines.home("r1").has("data")
     # A slower `join` would still need its invitation after the steward's round.
-    admitted = contents.own_roster(machines.home("r1")).generation
+    admitted = derived.own_roster(machines.home("r1")).generation
     until(lambda: generation(machines) >= admitted)
-    assert contents.own_roster(machines.home("m1")).invited
+    assert derived.own_roster(machines.home("m1")).invited
     shutil.rmtree(machines.home("r1").path)
     assert changes(*join, text=ok(*invite))
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from corum.client.errors import ClientError
-from corum.home import contents
+from corum.home.files import derived
 from support.homes import Machines, free_ports, ok, refused
 from support.waiting import until
 
@@ -46,7 +46,7 @@ def check_cluster(machines: Machines, old: str, names: list[str]) -> None:
     with machines.client(old, through="new") as client, pytest.raises(ClientError):
         client.get("key")
     ok("access", "add", "app", "--admin", "--output", machines.folder / "app", *machines.at("new"))
-    roster = contents.own_roster(machines.home("new"))
+    roster = derived.own_roster(machines.home("new"))
     assert sorted(machine.place.name for machine in roster.machines) == names
 
 

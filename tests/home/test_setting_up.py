@@ -8,11 +8,11 @@ import pytest
 from corum import Client, Member
 from corum.client.options import Options
 from corum.common.retry import Blocked
-from corum.home import setting_up
-from corum.home.layout import Refused
-from corum.home.roster import KEY
-from corum.home.service import Service
-from corum.home.setting_up import _require_serving
+from corum.home.files.layout import Refused
+from corum.home.founding import setting_up
+from corum.home.founding.setting_up import _require_serving
+from corum.home.runtime.service import Service
+from corum.home.trust.roster import KEY
 from support.homes import Machines, ok
 
 pytestmark = pytest.mark.slow

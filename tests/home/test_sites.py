@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from corum.apps.doctor.pages import read_page
-from corum.home.layout import HARDWARE, Refused
-from corum.home.roster import Place
+from corum.home.files.layout import HARDWARE, Refused
+from corum.home.trust.roster import Place
 from corum.home.witnessing import placement
 from support.routed_machines import DROPPED, SERVICES, ip
 from support.two_sites import S3_PORT, TwoSites, two_sites

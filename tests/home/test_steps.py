@@ -17,10 +17,13 @@ from cryptography import x509
 from corum.apps.doctor.findings import Finding
 from corum.client.results import Member
 from corum.common.retry import Blocked
-from corum.home import admissions, certificates, checkup, contents, keys, layout, promises, steps
-from corum.home.layout import Home, Refused
-from corum.home.manager import verified
-from corum.home.roster import KEY, Issued, Place, Program, Roster, request_key, signed
+from corum.home.admin.roster_client import verified
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.founding import admissions, init_and_join
+from corum.home.health import checkup, promises
+from corum.home.trust import certificates, keys
+from corum.home.trust.roster import KEY, Issued, Place, Program, Roster, request_key, signed
 
 NOW_S = 1_800_000_000.0
 M1, M2 = Place("m1", "10.0.0.1"), Place("m2", "10.0.0.2")
@@ -84,21 +87,21 @@ class Machine(Home):
         if self.has(layout.SETTINGS):
             self.served.add(self.files.get(layout.DATA, b""))
             assert self.variables(layout.SETTINGS)["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
-            roster = contents.own_roster(self)
-            own = contents.own_machine(self, roster)
-            for name in contents.SIGNERS:
+            roster = derived.own_roster(self)
+            own = derived.own_machine(self, roster)
+            for name in derived.SIGNERS:
                 chain = self.files[f"tls/{name}.crt"].decode()
-                assert contents.is_fresh(chain, name, own, roster, self.time_s)
+                assert derived.is_fresh(chain, name, own, roster, self.time_s)
 
 
 class Cluster:
     """The keys of a founded cluster, and its steward."""
 
-    def __init__(self, backup: steps.Backup | None = None) -> None:
+    def __init__(self, backup: init_and_join.Backup | None = None) -> None:
         self.founder = founder = Machine()
-        steps.init(founder, founder, M1, {}, backup)
-        self.roster = contents.own_roster(founder)
-        self.secrets = contents.own_secrets(founder, self.roster)
+        init_and_join.init(founder, founder, M1, {}, backup)
+        self.roster = derived.own_roster(founder)
+        self.secrets = derived.own_secrets(founder, self.roster)
         self.keys = {KEY: founder.files[layout.ROSTER]}
         self.members: list[Member] = []
         self.effect: Callable[[], None] = lambda: None
@@ -117,10 +120,10 @@ class Cluster:
         admissions.tend(self.roster, self.secrets, self.members, (), NOW_S)
         self.keys[KEY] = self.roster.sign_next(self.secrets)
 
-    def invite(self, place: Place = M2) -> steps.Invitation:
+    def invite(self, place: Place = M2) -> init_and_join.Invitation:
         invitation = admissions.invite(self.roster, self.secrets, place, NOW_S + 3_600)
         self.publish()
-        return steps.Invitation.decode(invitation.encode())
+        return init_and_join.Invitation.decode(invitation.encode())
 
     def attend(self) -> None:
         for invited in self.roster.invited:
@@ -128,9 +131,9 @@ class Cluster:
                 admissions.admit(self.roster, invited, request, self.members, is_up=False)
         self.publish()
 
-    def join(self, machine: Machine, invitation: steps.Invitation) -> None:
+    def join(self, machine: Machine, invitation: init_and_join.Invitation) -> None:
         self.effect = machine.effect
-        joining = steps.Join(machine, machine, invitation, self)
+        joining = init_and_join.Join(machine, machine, invitation, self)
         with suppress(Blocked):
             return joining.attempt()
         self.attend()
@@ -146,16 +149,16 @@ def test_init_is_killed_anywhere_and_repeated_and_one_cluster_serves() -> None:
         machine = Machine()
         machine.effects_left = effects
         try:
-            steps.init(machine, machine, M1, {})
+            init_and_join.init(machine, machine, M1, {})
         except Killed:
             machine.boot()
-            steps.init(machine, machine, M1, {})
+            init_and_join.init(machine, machine, M1, {})
         else:
             break
         [data] = machine.served
-        assert data.split()[1].decode() == contents.own_roster(machine).machines[0].user
+        assert data.split()[1].decode() == derived.own_roster(machine).machines[0].user
         with pytest.raises(Refused, match="has been used"):
-            steps.init(machine, machine, M1, {})
+            init_and_join.init(machine, machine, M1, {})
     assert effects > 15
 
 
@@ -164,7 +167,7 @@ def test_init_refuses_a_home_with_any_trace_of_a_cluster(kept: str) -> None:
     machine = Machine()
     machine.files[kept] = b"x"
     with pytest.raises(Refused, match="has been used"):
-        steps.init(machine, machine, M1, {})
+        init_and_join.init(machine, machine, M1, {})
     assert machine.files == {kept: b"x"}
 
 
@@ -184,7 +187,7 @@ def test_join_is_killed_anywhere_and_repeated(invites_again: bool) -> None:
             break
         assert machine.served == {b""}
         assert [one.place for one in cluster.roster.machines] == [M1, M2]
-        own = contents.own_machine(machine, contents.own_roster(machine))
+        own = derived.own_machine(machine, derived.own_roster(machine))
         assert own.user == cluster.roster.machines[1].user
     assert effects > 12
 
@@ -222,11 +225,11 @@ def test_a_machine_gets_the_authorities_once_it_votes_and_a_replica_never() -> N
     place = Place("r1", "10.0.0.9", is_replica=True)
     cluster.join(voter, cluster.invite())
     cluster.join(replica, cluster.invite(place))
-    assert contents.own_secrets(voter, cluster.roster) is None
+    assert derived.own_secrets(voter, cluster.roster) is None
     cluster.votes(2)
     cluster.votes(3, place)  # promoted with etcdctl
-    assert contents.own_secrets(voter, cluster.roster) == cluster.secrets
-    assert contents.own_secrets(replica, cluster.roster) is None
+    assert derived.own_secrets(voter, cluster.roster) == cluster.secrets
+    assert derived.own_secrets(replica, cluster.roster) is None
 
 
 def test_the_vote_of_an_earlier_machine_at_the_address_proves_nothing() -> None:
@@ -234,14 +237,14 @@ def test_the_vote_of_an_earlier_machine_at_the_address_proves_nothing() -> None:
     cluster.join(Machine(), cluster.invite())
     cluster.votes(2)
     cluster.join(new, cluster.invite())
-    assert contents.own_secrets(new, cluster.roster) is None
+    assert derived.own_secrets(new, cluster.roster) is None
     cluster.votes(3)
-    assert contents.own_secrets(new, cluster.roster)
+    assert derived.own_secrets(new, cluster.roster)
 
 
 def test_a_request_needs_the_invitations_signature_and_a_stopped_predecessor() -> None:
     cluster = Cluster()
-    invitation, public = cluster.invite(), contents.make_keys(Machine())
+    invitation, public = cluster.invite(), derived.make_keys(Machine())
     [invited] = cluster.roster.invited
     respelled = public | {"peer": public["peer"] + "\n"}
     for request, is_up, reason in (
@@ -306,12 +309,12 @@ def test_of_two_rosters_of_one_generation_both_signers_keep_the_first() -> None:
 
 def test_a_wrong_clock_never_leaves_a_certificate_that_is_not_valid_yet() -> None:
     machine = Cluster().founder
-    roster = contents.own_roster(machine)
-    assert contents.install(machine, roster, 0) == []
-    assert contents.install(machine, roster, NOW_S + 20 * 365 * certificates.DAY_S)
+    roster = derived.own_roster(machine)
+    assert derived.install(machine, roster, 0) == []
+    assert derived.install(machine, roster, NOW_S + 20 * 365 * certificates.DAY_S)
     chain = machine.files["tls/peer.crt"].decode()
     assert certificates._time_s(certificates.first_of(chain), "before") < NOW_S
-    assert contents.install(machine, roster, NOW_S) == []
+    assert derived.install(machine, roster, NOW_S) == []
 
 
 def examined(found: list[Finding], cluster: Cluster) -> list[Finding]:
@@ -321,7 +324,7 @@ def examined(found: list[Finding], cluster: Cluster) -> list[Finding]:
 
 
 def test_doctor_names_the_checks_that_cannot_run() -> None:
-    found = examined([], Cluster(steps.Backup("s3://b/p", {"AWS_SESSION_TOKEN": "x"})))
+    found = examined([], Cluster(init_and_join.Backup("s3://b/p", {"AWS_SESSION_TOKEN": "x"})))
     assert "credentials are temporary" in found[0].fact
     for claim in ("authentication is on", "the users are", "each voter can save", "every machine"):
         assert f"could not check that {claim}" in str(found)
@@ -347,7 +350,7 @@ def test_doctor_names_expiring_programs_and_unfinished_rotations() -> None:
 def test_a_members_certificate_stays_within_825_days_in_an_old_cluster() -> None:
     machine = Cluster().founder
     for year in range(1, 6):
-        contents.install(machine, contents.own_roster(machine), NOW_S + year * 365 * 86_400)
+        derived.install(machine, derived.own_roster(machine), NOW_S + year * 365 * 86_400)
         made = x509.load_pem_x509_certificate(machine.files["tls/client-port.crt"])
         utc = "_utc" * hasattr(made, "not_valid_after_utc")  # from cryptography 42 on
         start, end = (getattr(made, f"not_valid_{side}{utc}") for side in ("before", "after"))
@@ -366,8 +369,8 @@ def test_only_further_names_need_the_rosters_second_format() -> None:
 
 def test_members_listen_on_loopback_if_it_is_one_of_their_names() -> None:
     machine = Machine()
-    steps.init(machine, machine, M1, {}, names=["127.0.0.1"])
-    found = contents.start_settings(machine, contents.own_roster(machine))
+    init_and_join.init(machine, machine, M1, {}, names=["127.0.0.1"])
+    found = derived.start_settings(machine, derived.own_roster(machine))
     assert found["ETCD_LISTEN_CLIENT_URLS"] == "https://10.0.0.1:2379,https://127.0.0.1:2379"
 
 
@@ -378,8 +381,8 @@ def test_they_listen_once_on_ipv6s_loopback_if_that_is_named(host: str) -> None:
     except OSError:
         pytest.skip("needs IPv6")
     machine = Machine()
-    steps.init(machine, machine, Place("m1", host), {}, names=["::1"])
-    found = contents.start_settings(machine, contents.own_roster(machine))
+    init_and_join.init(machine, machine, Place("m1", host), {}, names=["::1"])
+    found = derived.start_settings(machine, derived.own_roster(machine))
     assert found["ETCD_LISTEN_CLIENT_URLS"].split(",").count("https://[::1]:2379") == 1
 
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from corum.client.errors import ClientError
-from corum.home import contents, recovered_roster
-from corum.home.layout import Home
-from corum.home.tiebreaker import Backoff, Candidate
+from corum.home.files import derived
+from corum.home.files.layout import Home
+from corum.home.recovery import recovered_roster
+from corum.home.runtime.tiebreaker import Backoff, Candidate
 from support.homes import Machines, ok, refused, run
 from support.slow_syncs import slow_syncs
 from support.waiting import until
@@ -95,17 +96,17 @@ class TestACluster:
         assert endpoints() == [three.url("m1"), three.url("m2")]
         assert changes("--no-tiebreaker")
         assert three.url("far") in endpoints()
-        assert contents.own_roster(three.home("m1")).format == 1
+        assert derived.own_roster(three.home("m1")).format == 1
         assert [changes("--tiebreaker"), changes("--tiebreaker")] == [True, False]
         both = "--replica", "--tiebreaker"
         assert "choose one" in refused("invite", *three.place("r"), *three.at("m1"), *both)
 
     def test_a_recovery_keeps_the_mark(self, three: Machines, tmp_path: Path) -> None:
-        roster = contents.own_roster(three.home("m1"))
-        secrets = contents.own_secrets(three.home("m1"), roster)
-        place = replace(contents.own_machine(three.home("far"), roster).place, name="renamed")
+        roster = derived.own_roster(three.home("m1"))
+        secrets = derived.own_secrets(three.home("m1"), roster)
+        place = replace(derived.own_machine(three.home("far"), roster).place, name="renamed")
         recovered_roster.rebuild(Home(tmp_path), roster, secrets, place, time.time())
-        assert contents.own_roster(Home(tmp_path)).tiebreakers == ["renamed"]
+        assert derived.own_roster(Home(tmp_path)).tiebreakers == ["renamed"]
 
     @pytest.mark.long
     def test_it_leads_while_the_other_disks_hang(self, three: Machines) -> None:
@@ -128,7 +129,7 @@ class TestACluster:
         shutil.rmtree(three.home("far").path)
         three.add("far")
         three.settle("far")
-        assert contents.own_roster(three.home("far")).tiebreakers == ["far"]
+        assert derived.own_roster(three.home("far")).tiebreakers == ["far"]
         three.kill("far")
         url = f"https://127.0.0.1:{three.place('new')[-1] + 1}"
         for _ in range(2):  # the second time, the old machine has left the roster

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from corum.home import certificates, contents
-from corum.home.roster import LOOPBACK
+from corum.home.files import derived
+from corum.home.trust import certificates
+from corum.home.trust.roster import LOOPBACK
 from support.homes import Machines, ok, refused, run
 from support.releases import released
 from support.waiting import WAIT_S, until
@@ -31,7 +32,7 @@ def test_old_and_new_stewards_agree_and_the_upgrade_needs_no_command(tmp_path: P
         return certificates.names_exactly(chain, (*LOOPBACK, *further))
 
     def recorded() -> list[str] | None:
-        return contents.own_roster(machines.home("m1")).programs["app"].permissions
+        return derived.own_roster(machines.home("m1")).programs["app"].permissions
 
     with Machines(tmp_path) as machines:
         m1 = machines.at("m1")
@@ -53,10 +54,10 @@ def test_old_and_new_stewards_agree_and_the_upgrade_needs_no_command(tmp_path: P
             "access", "add", "app", "--prefix=/b/", "--output", tmp_path / "app", *machines.at("m2")
         )
         until(lambda: recorded() == ["readwrite /b/"], every_s=0.5)
-        generation = contents.own_roster(machines.home("m1")).generation
+        generation = derived.own_roster(machines.home("m1")).generation
         assert "needs an upgrade" in refused("authority", "names", "--add", "lb.example.com", *m1)
         # In that minute, the stewards have not undone each other's changes.
-        assert contents.own_roster(machines.home("m1")).generation == generation
+        assert derived.own_roster(machines.home("m1")).generation == generation
         until(lambda: "no report from m2" in run("doctor", *m1).output, every_s=2)
         upgrade("m2")
         until(lambda: "no report" not in run("doctor", *m1).output, timeout_s=3 * WAIT_S, every_s=2)

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from corum import Client
-from corum.apps.backup.errors import BackupError
 from corum.client.errors import ClientError
-from corum.home import contents
-from corum.home.manager import Manager
+from corum.home.admin.roster_client import Manager
+from corum.home.files import derived
 from corum.repair.sources import Backups
+from corum.stores.errors import BackupError
 from support import buckets
 from support.homes import Machines, free_ports, ok, refused, run
 from support.releases import released
@@ -88,7 +88,7 @@ def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
     with socket.create_server(("127.0.0.1", port := free_ports())):
         assert "another --port" in refused("witness", "add", "--port", port, *at)
     assert names(two) == ["m1", "m2"]
-    assert contents.own_roster(two.home("m1")).format == 1
+    assert derived.own_roster(two.home("m1")).format == 1
 
     assert [changes(two, "add"), changes(two, "add", at="m2")] == [True, False]
     assert names(two) == ["m1", "m2", "witness"]
@@ -117,11 +117,14 @@ def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
 
     assert [changes(two, "remove"), changes(two, "remove", "--if-needed")] == [True, False]
     assert names(two) == ["m1", "m2"]
-    assert contents.own_roster(two.home("m1")).format == 1
+    assert derived.own_roster(two.home("m1")).format == 1
 
 
 def test_a_cluster_without_one_imports_nothing_of_it() -> None:
-    modules = "corum.cli.corum, corum.cli.companions, corum.home.clones, corum.home.recovering"
+    modules = (
+        "corum.cli.corum, corum.cli.companions, corum.home.runtime.clones, "
+        "corum.home.recovery.recovering"
+    )
     code = f"import sys, {modules}; assert 'corum.witness' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
 
@@ -136,7 +139,7 @@ def test_an_older_release_and_a_directory_are_refused(one: Machines) -> None:
     ok("backup", "use", one.folder / "store", *one.at("m1"))
     assert "needs a backup in S3" in refused("witness", "add", *one.at("m1"))
     assert names(one) == ["m1", "m2"]
-    assert contents.own_roster(one.home("m1")).format == 1
+    assert derived.own_roster(one.home("m1")).format == 1
 
 
 class Killed(BaseException):
@@ -220,7 +223,7 @@ def test_a_recovery_keeps_the_journals_writes_and_fences_the_other_machine(
         doctor_says(two, "m2: corum recover", at="m2")
     key = "--key-file", two.home("m1").file("backup.key")
     ok("init", *two.place("drill"), *two.at("drill"), "--from", buckets.STORE, *key)
-    assert contents.own_roster(two.home("drill")).witness is None
+    assert derived.own_roster(two.home("drill")).witness is None
 
     copy = shutil.copytree(bucket.folder, two.folder / "copy")
     said = ok("recover", "--dry-run", "--store", copy, *key, *two.at("m2"))

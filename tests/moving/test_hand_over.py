@@ -15,12 +15,12 @@ import corum
 from corum import errors
 from corum.client.errors import Unavailable
 from corum.client.sockets import connect_error
-from corum.home import promises
-from corum.home.certificates import Authority, first_of
-from corum.home.contents import own_roster
-from corum.home.keys import new_key, public_of
-from corum.home.machine import ThisMachine
-from corum.home.manager import temporary_login
+from corum.home.admin.roster_client import temporary_login
+from corum.home.files.derived import own_roster
+from corum.home.founding.machine import ThisMachine
+from corum.home.health import promises
+from corum.home.trust.certificates import Authority, first_of
+from corum.home.trust.keys import new_key, public_of
 from moving.test_taking_over import Old, init, machines, old  # noqa: F401
 from support.clusters import Cluster, call
 from support.homes import CORUM, Machines, ok, refused

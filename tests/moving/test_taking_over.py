@@ -20,11 +20,11 @@ from corum.apps.backup.v2_keys import V2Keys
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.results import KeyValue
-from corum.home import contents
-from corum.home.certificates import Authority
-from corum.home.keys import new_key, public_of
-from corum.home.machine import ThisMachine
-from corum.home.manager import temporary_login
+from corum.home.admin.roster_client import temporary_login
+from corum.home.files import derived
+from corum.home.founding.machine import ThisMachine
+from corum.home.trust.certificates import Authority
+from corum.home.trust.keys import new_key, public_of
 from support import servers
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.servers import Program
@@ -157,7 +157,7 @@ def test_a_homes_backup_gives_its_keys_but_not_its_machines_or_its_store(
     assert "old home's machines" in ok(*init(machines, store, "new"), "--key-file", key)
     machines.start("new")
     machines.settle("new")
-    roster = contents.own_roster(machines.home("new"))
+    roster = derived.own_roster(machines.home("new"))
     with machines.client("new") as client:
         assert client.get_text("k") == "v"
         assert client.auth.users() == [roster.machines[0].user, "root"]

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from corum.client.errors import ClientError
-from corum.home.layout import Home
+from corum.home.files.layout import Home
 from corum.witness.journal import CLOSED
 from support.minio import HANG_UP, Request, no_fault
 from support.tools import need

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import Directory
+from corum.stores.frames import read_key
+from corum.stores.store import Directory
 from support.backups import command, restore
 
 FIRST = (b"a", b"1", 2, 2, 1, 0)

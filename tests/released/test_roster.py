@@ -6,9 +6,9 @@
 import shutil
 from pathlib import Path
 
-from corum.home.layout import Home
-from corum.home.recovered_roster import has_skipped_rotation
-from corum.home.roster import Roster
+from corum.home.files.layout import Home
+from corum.home.recovery.recovered_roster import has_skipped_rotation
+from corum.home.trust.roster import Roster
 
 
 def test_format_3_is_read() -> None:

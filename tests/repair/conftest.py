@@ -4,9 +4,9 @@ import pytest
 
 import corum
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import open_store
 from corum.common import system
 from corum.repair.flags import Request
+from corum.stores.store import open_store
 from support.backups import agent_thread, wait_saved
 
 

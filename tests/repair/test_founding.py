@@ -13,13 +13,13 @@ import pytest
 
 import corum
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import open_store
 from corum.common import system
 from corum.datadir import markers
 from corum.datadir.restore import write_member
 from corum.membership.bootstrap import BootstrapError, static
 from corum.repair.flags import Request
 from corum.repair.sources import Backups
+from corum.stores.store import open_store
 from corum.wal import DataDir
 from support.backups import agent_thread, wait_saved
 

@@ -14,7 +14,6 @@ import pytest
 
 from corum.apps.backup import points
 from corum.apps.backup.log import Kept, Log
-from corum.apps.backup.stores import open_store
 from corum.apps.backup.times import format_time, is_relative
 from corum.client.options import Options, Tls
 from corum.common.values import NS_PER_S, MemberId
@@ -25,6 +24,7 @@ from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
 from corum.repair.admin import Admin
 from corum.repair.flags import Request
+from corum.stores.store import open_store
 from support.certificates import Authority
 
 from .machines import LEFT_TO_ETCD, URLS, Machine, machines, restored_revisions, run, run_alone

@@ -29,8 +29,8 @@ from corum.daemon.joining import Running
 from corum.daemon.peer_port import local_member
 from corum.datadir.restore import TERM, _bump, v2_members
 from corum.datadir.stopped import Verdict
-from corum.home import layout
-from corum.home.layout import Home
+from corum.home.files import layout
+from corum.home.files.layout import Home
 from corum.membership import bootstrap
 from corum.membership.bootstrap import AlreadyBootstrapped, FirstList
 from corum.membership.copies import Copy

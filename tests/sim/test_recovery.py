@@ -19,8 +19,9 @@ import pytest
 
 from corum.backend import schema
 from corum.common.retry import Blocked
-from corum.home import admissions, contents, layout, steps
-from corum.home.roster import KEY, Place, request_key
+from corum.home.files import derived, layout
+from corum.home.founding import admissions, init_and_join
+from corum.home.trust.roster import KEY, Place, request_key
 from corum.membership import bootstrap
 from corum.membership.lineage import Successor
 from corum.pb import rpc
@@ -116,12 +117,12 @@ class Operator(Site):
 
     def _init(self) -> None:
         host = self.all[0]
-        steps.init(host, host, Place(host.name, host.name), {})
+        init_and_join.init(host, host, Place(host.name, host.name), {})
 
     def _invited(self, host: Host) -> Callable[[], None]:
         founder = self.all[0]
-        roster = contents.own_roster(founder)
-        secrets = contents.own_secrets(founder, roster)
+        roster = derived.own_roster(founder)
+        secrets = derived.own_secrets(founder, roster)
         invitation = admissions.invite(roster, secrets, Place(host.name, host.name), 2**33)
 
         def publish() -> None:
@@ -129,7 +130,7 @@ class Operator(Site):
             self.mail[KEY] = founder.files[layout.ROSTER] = roster.sign_next(secrets)
 
         def join() -> None:
-            joining = steps.Join(host, host, invitation, self)
+            joining = init_and_join.Join(host, host, invitation, self)
             with suppress(Blocked):
                 return joining.attempt()
             [invited] = [one for one in roster.invited if one.user == invitation.user]

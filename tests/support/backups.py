@@ -23,12 +23,12 @@ from corum.apps.backup.member import Member
 from corum.apps.backup.restore import restored
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import downloaded, open_database, save_snapshot
-from corum.apps.backup.stores import open_store
 from corum.apps.backup.verify import verify
 from corum.cli.corum import program
 from corum.client.options import RECV_MAX_BYTES, Options
 from corum.client.results import KeyValue, key_value
 from corum.pb import kv, leasepb
+from corum.stores.store import open_store
 from support import buckets
 from support.waiting import WAIT_S, beside, until
 

@@ -17,9 +17,9 @@ import corum
 from corum.cli.corum import program
 from corum.client.errors import ClientError
 from corum.client.options import Options
-from corum.home import contents
-from corum.home.layout import Home
-from corum.home.roster import PORTS
+from corum.home.files import derived
+from corum.home.files.layout import Home
+from corum.home.trust.roster import PORTS
 from support import servers
 from support.waiting import WAIT_S, until
 
@@ -137,7 +137,7 @@ def settle(home: Home, complaint: Callable[[], str]) -> None:
     """Wait until a home's member serves and, unless it is a replica, votes and can sign."""
 
     def serves() -> bool:
-        own = contents.own_machine(home, contents.own_roster(home))
+        own = derived.own_machine(home, derived.own_roster(home))
         if not own.place.is_replica and not own.has_voted:
             return False
         options = home.connection().replace(endpoints=[own.place.client_url])

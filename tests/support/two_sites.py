@@ -24,7 +24,7 @@ from urllib.parse import urlsplit
 
 import corum
 from corum.client.errors import ClientError
-from corum.home.layout import DEFAULT, Home
+from corum.home.files.layout import DEFAULT, Home
 from support import buckets, homes, servers
 from support.minio import Relay, account, minio, relaying
 from support.routed_machines import DELAYED, DROPPED, SERVICES, Machine, delay_line, ip, router

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, WrongKey
 from corum.pb.codec.raft_values import Entry
+from corum.stores.errors import BackupError, Damaged, StoreUnavailable, WrongKey
 from corum.witness import admin, journal, packs, rules
 from corum.witness.bucket import open_bucket
 from corum.witness.settings import Location

@@ -8,7 +8,7 @@ from random import Random
 import msgspec
 import pytest
 
-from corum.apps.backup.errors import StoreUnavailable
+from corum.stores.errors import StoreUnavailable
 from corum.witness import journal
 from corum.witness.journal import Journal, Overtaken, Record
 from corum.witness.requests import Content, Create, Job, Names, Read, Request

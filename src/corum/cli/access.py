@@ -24,9 +24,9 @@ from corum.common.plain_text import table
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
-    from corum.home.access import Entry
-    from corum.home.layout import Home
-    from corum.home.roster import Side
+    from corum.home.admin.access import Entry
+    from corum.home.files.layout import Home
+    from corum.home.trust.roster import Side
 
 DAY_S: Final = 86_400
 EXIT_PAUSED: Final = 3
@@ -82,7 +82,7 @@ def add(
     program that exists, the command makes another certificate, and replaces the permissions if you
     give any. Earlier certificates last until they expire, or until `corum access remove`.
     """
-    from corum.home import access as programs
+    from corum.home.admin import access as programs
 
     has_files = common_name is None or output is not None
     permissions = programs.Permissions.of(prefix, read_prefix, admin)
@@ -128,7 +128,7 @@ def add(
 @home_option
 def list_programs(as_json: bool, home: Home) -> None:
     """Show each program's permissions, and when its certificates expire."""
-    from corum.home.access import entries
+    from corum.home.admin.access import entries
 
     with managing(home) as manager:
         _print_entries(manager.repeat(partial(entries, manager)), as_json, time.time())
@@ -172,7 +172,7 @@ def remove(name: str, expiring: bool, if_needed: bool, home: Home) -> JsonObject
 
     Its certificates stay invalid even if the name is added again.
     """
-    from corum.home import access as programs
+    from corum.home.admin import access as programs
 
     with managing(home, limits_access=True) as manager:
         changed = manager.repeat(partial(programs.has_access, manager, name))
@@ -218,7 +218,7 @@ def rotate(
 
     If programs need certificates of the new authority, it pauses after step 1 with exit status 3.
     """
-    from corum.home.rotation import Rotation
+    from corum.home.admin.rotation import Rotation
 
     supplied = supplied_authority(ca, ca_key, "--ca")
     with managing(home) as manager:
@@ -246,7 +246,7 @@ def names(
     A change needs no restart. Members also listen on 127.0.0.1 or ::1, if named, from their next
     start.
     """
-    from corum.home.changes import change_names
+    from corum.home.admin.reconfiguring import change_names
 
     with managing(home) as manager:
         before = after = manager.repeat(manager.roster).names

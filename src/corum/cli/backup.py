@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.times import describe_time, format_time, parse_period, parse_time
 from corum.cli.connection import cluster_options, connection_of, home_backup, reads_home
@@ -20,6 +19,7 @@ from corum.cli.progress import progress_bar
 from corum.common.files import write_file
 from corum.common.gotext import format_duration
 from corum.common.values import NS_PER_S
+from corum.stores.errors import BackupError, Damaged
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Mapping
@@ -110,9 +110,9 @@ def use_s3_settings(variables: Mapping[str, str]) -> None:
 @contextmanager
 def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
     """Open a backup store, and convert errors raised in the block to ClickException."""
-    from corum.apps.backup.frames import read_key
     from corum.apps.backup.log import Log
-    from corum.apps.backup.stores import open_store
+    from corum.stores.frames import read_key
+    from corum.stores.store import open_store
 
     own = home_backup()
     if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):

@@ -10,9 +10,10 @@ from corum.apps.doctor.facts import Cluster, ask_members
 from corum.apps.doctor.stopping import obstacle
 from corum.cli.homes import plain_errors
 from corum.client.options import Options
-from corum.home import checkup, contents
-from corum.home.admissions import member_at
-from corum.home.layout import Home
+from corum.home.files import derived
+from corum.home.files.layout import Home
+from corum.home.founding.admissions import member_at
+from corum.home.health import checkup
 
 
 def report_can_stop(
@@ -52,7 +53,7 @@ def _named(cluster: Cluster, name: str) -> int:
 def _of_home(cluster: Cluster, home: Home) -> tuple[str, int]:
     """The id is 0 if the machine has no member, as after a recovery."""
     with plain_errors():
-        place = contents.own_machine(home, contents.own_roster(home)).place
+        place = derived.own_machine(home, derived.own_roster(home)).place
     by_name = (member for member in cluster.members if member.name == place.name)
     member = member_at(cluster.members, place) or next(by_name, None)
     return place.name, member.member_id if member else 0

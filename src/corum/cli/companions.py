@@ -1,4 +1,4 @@
-"""Runs a home's steward and backup agent until the member ends; see `home.companions`.
+"""Runs a home's steward and backup agent until the member ends; see `home.runtime.companions`.
 
 Either is started again after a failure, without disturbing the other. For new settings of the
 agent, the whole process starts again, because they include environment variables.
@@ -18,10 +18,12 @@ from queue import SimpleQueue
 from threading import Thread, get_ident
 from typing import Final, NoReturn
 
-from corum.home import contents, layout, monitor, steward
-from corum.home.companions import AGAIN, RESTART_S, AgentCommand, agent_command
-from corum.home.comparing import Comparer
-from corum.home.layout import Home, Refused
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.health import monitor
+from corum.home.health.comparing import Comparer
+from corum.home.runtime import steward
+from corum.home.runtime.companions import AGAIN, RESTART_S, AgentCommand, agent_command
 from corum.telemetry import logs
 
 LOOK_S: Final = 1.0
@@ -71,9 +73,9 @@ class _Companions:
     def _agent(self, command: AgentCommand) -> None:
         from click import ClickException
 
-        from corum.apps.backup.errors import BackupError
         from corum.cli.backup import run
-        from corum.home.clones import require_original
+        from corum.home.runtime.clones import require_original
+        from corum.stores.errors import BackupError
 
         try:
             require_original(self._home)
@@ -137,10 +139,10 @@ def _duties(
     home: Home, checks: monitor.Monitor, environment: dict[str, str]
 ) -> dict[str, Callable[[], None]]:
     """Return the work that only some rosters ask for. Each returns when its roster ends it."""
-    roster, found = contents.own_roster(home), dict[str, Callable[[], None]]()
-    own = contents.own_machine(home, roster)
+    roster, found = derived.own_roster(home), dict[str, Callable[[], None]]()
+    own = derived.own_machine(home, roster)
     if own.place.name in roster.tiebreakers:
-        from corum.home.tiebreaker import HandBack
+        from corum.home.runtime.tiebreaker import HandBack
 
         found["tiebreaker's hand-back"] = HandBack(home).run
     if roster.witness:

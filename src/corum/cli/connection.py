@@ -19,8 +19,8 @@ from corum.cli.secret import secret
 from corum.client.options import DEFAULT_ENDPOINT, FLAGS, LOGIN_ADVICE, Options
 from corum.common.addresses import BadAddress, parse
 from corum.errors import USER_EMPTY
-from corum.home import layout
-from corum.home.layout import Home, Refused
+from corum.home.files import layout
+from corum.home.files.layout import Home, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -153,7 +153,7 @@ def _home_behind(endpoints: str, cert: str | None) -> Home | None:
         if os.access(home.file(layout.ROSTER), os.R_OK):
             return home
     if home := _default_home():
-        from corum.home.contents import own_roster
+        from corum.home.files.derived import own_roster
 
         with contextlib.suppress(Refused, OSError, ValueError):
             known = {

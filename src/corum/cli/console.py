@@ -30,7 +30,7 @@ def console(port: int, read_only: bool, **options: Any) -> None:
     import asyncio
 
     from corum.apps.console.site import Site
-    from corum.home.overview import overview
+    from corum.home.health.overview import overview
 
     connection, home = connection_of(options), current_home()
     _check(connection)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from corum.apps.doctor.facts import Backup, Cluster
     from corum.apps.doctor.findings import Finding, Shell
     from corum.client.options import Options
-    from corum.home.layout import Home
+    from corum.home.files.layout import Home
     from corum.moving.swap import Report
 
 EXIT_WARNING: Final = 3
@@ -139,7 +139,7 @@ def doctor(
 
 def _examine(cluster: Cluster, shell: Shell, home: Home | None, as_json: bool) -> NoReturn:
     from corum.apps.doctor.rules import examine
-    from corum.home import checkup
+    from corum.home.health import checkup
 
     if home:
         with plain_errors():

@@ -88,9 +88,9 @@ def history(
 ) -> None:
     """List the recent revisions that changed keys below PREFIX, newest first."""
     from corum.apps.backup import completeness, points
-    from corum.apps.backup.errors import Damaged
     from corum.apps.edits.history import ClusterHistory
     from corum.apps.edits.saved_history import Search, recent_in_store
+    from corum.stores.errors import Damaged
 
     limit = limit or (_REVISIONS_SHOWN if since is None else sys.maxsize)
     if store := _store(options, since):

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from corum.home.first_logins import FirstLogins
-from corum.home.layout import Home
-from corum.home.machine import ThisMachine
+from corum.home.files.layout import Home
+from corum.home.founding.first_logins import FirstLogins
+from corum.home.founding.machine import ThisMachine
 
 
 @contextmanager

@@ -19,13 +19,13 @@ from corum.cli.repeating import prints_json, repeatable
 from corum.client.errors import ClientError
 from corum.common.textfiles import pasted
 from corum.common.values import JsonObject
-from corum.home import layout
-from corum.home.layout import Home, Refused
+from corum.home.files import layout
+from corum.home.files.layout import Home, Refused
 
 if TYPE_CHECKING:
-    from corum.home.certificates import Authority
-    from corum.home.manager import Manager
-    from corum.home.roster import Place, Side
+    from corum.home.admin.roster_client import Manager
+    from corum.home.trust.certificates import Authority
+    from corum.home.trust.roster import Place, Side
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -74,8 +74,8 @@ def note(text: str) -> None:
 @contextmanager
 def managing(home: Home, *, limits_access: bool = False) -> Generator[Manager]:
     """Connect to a voter's cluster, and evaluate its promises at the end. Raises ClickException."""
-    from corum.home.manager import manager_of
-    from corum.home.results import conclude
+    from corum.home.admin.roster_client import manager_of
+    from corum.home.health.confirming import conclude
 
     with plain_errors(), manager_of(home, note) as manager:
         yield manager
@@ -83,7 +83,7 @@ def managing(home: Home, *, limits_access: bool = False) -> Generator[Manager]:
 
 
 def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Authority | None:
-    from corum.home.certificates import Authority
+    from corum.home.trust.certificates import Authority
 
     if chain is None and key is None:
         return None
@@ -162,9 +162,9 @@ def init(
     It is never created in a home that has been used. After an interruption, run the command again.
     """
     from corum.cli.founding import founder
-    from corum.home import setting_up
-    from corum.home.first_logins import FirstLogins
-    from corum.home.roster import Place
+    from corum.home.founding import setting_up
+    from corum.home.founding.first_logins import FirstLogins
+    from corum.home.trust.roster import Place
 
     supplied, has_source = _supplied_authorities(files), source is not None
     with plain_errors():
@@ -199,7 +199,7 @@ def init(
 
 
 def _supplied_authorities(files: dict[str, Path | None]) -> dict[Side, Authority]:
-    from corum.home.roster import SIDES
+    from corum.home.trust.roster import SIDES
 
     supplied: dict[Side, Authority] = {}
     for side in SIDES:
@@ -215,7 +215,7 @@ def _result(changed: bool, place: Place) -> JsonObject:
 
 def _keep(home: Home) -> bool:
     """Accept a complete home, and return whether its service had to be started."""
-    from corum.home import setting_up
+    from corum.home.founding import setting_up
 
     place = setting_up.own_place(home)
     click.echo(f"This machine is set up already, as {place.name} at {place.client_url}.")
@@ -229,8 +229,8 @@ def _name_backup_key(home: Home) -> None:
 
 def _finish(home: Home, *, has_new_store: bool = False) -> None:
     """Wait until the service's member serves, or say how to start the member."""
-    from corum.home import setting_up
-    from corum.home.service import Service
+    from corum.home.founding import setting_up
+    from corum.home.runtime.service import Service
 
     if setting_up.finish(home, note, has_new_store=has_new_store):
         click.echo("The member runs as the service corum.")
@@ -266,22 +266,22 @@ def invite(
     Pipe it to `corum join -` on that machine, and keep it secret until then. A new invitation for
     the same address replaces it. To bring back a machine that has lost its home, invite it again.
     """
-    from corum.home import changes
-    from corum.home.roster import Place
+    from corum.home.admin import reconfiguring
+    from corum.home.trust.roster import Place
 
-    if ttl > changes.INVITATION_LIFE_MAX_S:
+    if ttl > reconfiguring.INVITATION_LIFE_MAX_S:
         raise click.BadParameter("an invitation lasts at most 7d", param_hint="--ttl")
     with plain_errors():
         place = Place.checked(name, address, port, is_replica=replica)
     with managing(home) as manager:
         if not name:
-            place = changes.named_as_before(manager, place)
-        if if_needed and changes.runs_at(manager, place):
+            place = reconfiguring.named_as_before(manager, place)
+        if if_needed and reconfiguring.runs_at(manager, place):
             note(f"{place.name} is a member already.")
-            if is_marked := changes.mark(manager, place, tiebreaker):
+            if is_marked := reconfiguring.mark(manager, place, tiebreaker):
                 note("Its role has changed. `corum access add` updates a program's endpoints.")
             return _result(is_marked, place) | {"invitation": ""}
-        invitation = changes.invite(manager, place, ttl, tiebreaker).encode()
+        invitation = reconfiguring.invite(manager, place, ttl, tiebreaker).encode()
     if not prints_json():  # it would go to standard error, which tools log
         click.echo(invitation)
     return _result(True, place) | {"invitation": invitation}
@@ -297,16 +297,16 @@ def join(file: str, if_needed: bool, home: Home) -> JsonObject:
     The machine makes its own keys, and the cluster signs certificates for the invited address.
     After an interruption, run the command again, with the same invitation or a new one.
     """
-    from corum.home import setting_up, steps
+    from corum.home.founding import init_and_join, setting_up
 
-    if file.startswith(steps.INVITATION):
+    if file.startswith(init_and_join.INVITATION):
         raise click.UsageError("other users can read arguments: pipe the invitation to `join -`")
     with plain_errors():
         text = _invitation_in(file)
         if if_needed and not text.strip() and setting_up.is_complete(home):
             place, changed = setting_up.own_place(home), _keep(home)
         else:
-            invitation = steps.Invitation.decode(text)
+            invitation = init_and_join.Invitation.decode(text)
             place, changed = invitation.place, setting_up.join(home, invitation, note)
             click.echo(f"The cluster has admitted {place.name} at {place.client_url}.")
         _finish(home)
@@ -315,7 +315,7 @@ def join(file: str, if_needed: bool, home: Home) -> JsonObject:
 
 def _invitation_in(file: str) -> str:
     """Read the output of `corum invite`, with or without --json."""
-    from corum.home.steps import INVITATION_BYTES_MAX
+    from corum.home.founding.init_and_join import INVITATION_BYTES_MAX
 
     if file == "-" and sys.stdin.isatty():
         text = _pasted_invitation()
@@ -332,7 +332,7 @@ def _pasted_invitation() -> str:
     import termios
     import tty
 
-    from corum.home.steps import INVITATION_BYTES_MAX
+    from corum.home.founding.init_and_join import INVITATION_BYTES_MAX
 
     fd, text = sys.stdin.fileno(), ""
     before = termios.tcgetattr(fd)
@@ -358,14 +358,14 @@ def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
 
     This removes its member, and ends its login and its invitations. Run it on another machine.
     """
-    from corum.home import changes
+    from corum.home.admin import reconfiguring
 
     with managing(home) as manager:
-        is_gone = changes.is_gone(manager, name)
+        is_gone = reconfiguring.is_gone(manager, name)
         if if_needed and is_gone:
             click.echo(f"The cluster has no machine called {name}.")
         else:
-            changes.remove_machine(manager, name)
+            reconfiguring.remove_machine(manager, name)
             click.echo(f"Removed {name}. Its disk still holds the data and keys: erase it.")
     return {"changed": not is_gone, "name": name}
 
@@ -380,15 +380,16 @@ def use_store(store: str, if_needed: bool, home: Home) -> JsonObject:
     Another store must be empty, and gets a new key. With the same store, the command only replaces
     the AWS_* variables by those of this shell.
     """
-    from corum.home import changes, results
+    from corum.home.admin import reconfiguring
+    from corum.home.health import confirming
 
     with managing(home) as manager:
-        has_store = changes.has_store(manager, store)
-        if if_needed and has_store and changes.is_saving(manager):
+        has_store = reconfiguring.has_store(manager, store)
+        if if_needed and has_store and reconfiguring.is_saving(manager):
             click.echo("The backup is kept in that store already.")
         else:
-            changes.use_store(manager, store)
+            reconfiguring.use_store(manager, store)
             _name_backup_key(home)
-            results.await_backup(manager, is_new=True)
+            confirming.await_backup(manager, is_new=True)
             click.echo("The store has a snapshot that can be read back.")
     return {"changed": not has_store, "key_file": home.file(layout.BACKUP_KEY)}

@@ -83,7 +83,7 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     if home := current_home():
         if restore is not None or repair_only:
             raise click.UsageError("a home never creates or restores a cluster: see corum recover")
-        from corum.home.running import OwnPlace, enter, split_lists
+        from corum.home.runtime.running import OwnPlace, enter, split_lists
 
         with plain_errors():
             connection, given = enter(home, flags)
@@ -199,7 +199,7 @@ def replace(
     from corum.client.errors import ClientError
     from corum.common.retry import Blocked
     from corum.config.urls import BadUrl, parse_list
-    from corum.home.replacing import machines_of
+    from corum.home.admin.replacing import machines_of
     from corum.repair.admin import Admin
     from corum.repair.replacement import Replacement
 

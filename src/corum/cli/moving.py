@@ -28,7 +28,7 @@ def swap_report(
     """
     from corum.apps.doctor.findings import Shell
     from corum.cli.progress import progress_bar
-    from corum.home.layout import Refused
+    from corum.home.files.layout import Refused
     from corum.moving import origins, swap
 
     if rehearse == "":

@@ -18,11 +18,11 @@ from corum.cli.progress import progress_bar
 from corum.client.options import Options
 from corum.common.plain_text import printable
 from corum.common.values import value
-from corum.home import layout
-from corum.home.layout import Home
+from corum.home.files import layout
+from corum.home.files.layout import Home
 
 if TYPE_CHECKING:
-    from corum.home.recovered_roster import Given
+    from corum.home.recovery.recovered_roster import Given
     from corum.membership.copies import Copy
     from corum.repair.choice import Plan
     from corum.repair.survey import Survey
@@ -58,12 +58,12 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
     Without a home, give the member's settings as to etcd: ETCD_* variables, or flags after --.
     """
-    from corum.apps.backup.errors import BackupError
     from corum.common.retry import Blocked
     from corum.config import ConfigError
     from corum.daemon.tls import TlsError
-    from corum.home.recovering import recover_home
+    from corum.home.recovery.recovering import recover_home
     from corum.membership.bootstrap import BootstrapError
+    from corum.stores.errors import BackupError
     from corum.telemetry import logs
 
     home = current_home() or (Home(layout.DEFAULT) if options["address"] else None)
@@ -84,8 +84,8 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
 
 
 def _given(options: dict[str, Any], home: Home | None) -> Given:
-    from corum.home.recovered_roster import Given
-    from corum.home.recovering import backup_in_roster
+    from corum.home.recovery.recovered_roster import Given
+    from corum.home.recovery.recovering import backup_in_roster
     from corum.repair.sources import Backups
     from corum.repair.survey import BACKUP
 
@@ -174,7 +174,7 @@ class _Terminal:
 
 def _finish(local: Copy, home: Home | None, flags: tuple[str, ...], terminal: _Terminal) -> None:
     """Say what is left to do."""
-    from corum.home.recovering import start_service
+    from corum.home.recovery.recovering import start_service
 
     words = ("--home", str(home.path)) if home else ("--", *flags) if flags else ()
     command = shlex.join(("corum", "member", "run", *words))

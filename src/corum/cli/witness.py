@@ -7,7 +7,7 @@ import click
 from corum.cli.homes import home_option, managing, plain_errors
 from corum.cli.repeating import repeatable
 from corum.common.values import JsonObject
-from corum.home.layout import Home, Refused
+from corum.home.files.layout import Home, Refused
 
 
 @click.group()
@@ -29,8 +29,8 @@ def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
     The bucket must be at a third place. The command tests its server, and waits until both machines
     can use it. No member restarts. After an interruption, run the command again.
     """
-    from corum.apps.backup.errors import BackupError
     from corum.home.witnessing import commands
+    from corum.stores.errors import BackupError
 
     with plain_errors(BackupError), managing(home) as manager:
         if changed := commands.add(manager, port, if_needed=if_needed):

@@ -13,8 +13,8 @@ from typing import Final
 from corum.common import textfiles
 from corum.common.values import MIB
 from corum.config import images
-from corum.home import env_files
-from corum.home.layout import Refused
+from corum.home.files import env_files
+from corum.home.files.layout import Refused
 from corum.moving import manifests, processes
 from corum.moving.processes import Process
 from corum.moving.setups import IMAGE, IMAGE_DIRECTORY, Setup

@@ -24,7 +24,7 @@ from corum.client.options import Options
 from corum.common import progress, system
 from corum.common.gotext import human_bytes
 from corum.common.values import value
-from corum.home.layout import Refused
+from corum.home.files.layout import Refused
 from corum.moving.machine_checks import LOG_BYTES, Sizes
 from corum.moving.trial_start import finding
 from corum.mvcc.rebuild import indexing

@@ -22,7 +22,7 @@ from corum.common.values import value
 from corum.config import Config, images
 from corum.daemon.settings import data_dir_of
 from corum.datadir.stopped import UNREADABLE
-from corum.home.layout import Refused
+from corum.home.files.layout import Refused
 from corum.moving import cluster_checks, machine_checks, origins, processes, rehearsal, trial_start
 from corum.moving.cluster_checks import UNCHECKED
 from corum.moving.setups import IMAGE, Setup

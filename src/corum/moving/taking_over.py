@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from corum.apps.backup.errors import Damaged
 from corum.apps.backup.restore import V2_KEYS
 from corum.apps.backup.times import describe_time
 from corum.apps.edits.json_lines import parse_v2
@@ -31,11 +30,11 @@ from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S
 from corum.datadir.packed import scratch_folder
 from corum.datadir.restore import TERM
-from corum.home import contents, layout, revocations
-from corum.home.first_logins import FirstLogins, permissions_in, revoke
-from corum.home.layout import Home, Refused
-from corum.home.machine import ThisMachine, quiet, users_of
-from corum.home.roster import INVITED_USER, KEY, MACHINE_USER, PREFIX, Roster
+from corum.home.files import derived, layout, revocations
+from corum.home.files.layout import Home, Refused
+from corum.home.founding.first_logins import FirstLogins, permissions_in, revoke
+from corum.home.founding.machine import ThisMachine, quiet, users_of
+from corum.home.trust.roster import INVITED_USER, KEY, MACHINE_USER, PREFIX, Roster
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
 from corum.moving.log_ends import describe_end
@@ -44,6 +43,7 @@ from corum.pb import kv
 from corum.repair import sources
 from corum.repair.rebuild import Built, rebuild
 from corum.repair.sources import Content, Source
+from corum.stores.errors import Damaged
 from corum.v2store import KEYS_PREFIX
 from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir
@@ -225,7 +225,7 @@ def _kept(built: Built, keys: Store, users: AuthStore) -> Iterator[str]:
         yield f"  user {printable(name)}, with {login}; roles: {roles}"
     if not users.enabled:
         yield "Authentication was off, and is on now."
-    if (size := keys.backend.data_bytes) > contents.QUOTA_BYTES:
+    if (size := keys.backend.data_bytes) > derived.QUOTA_BYTES:
         yield (
             f"Warning: {human_bytes(size)} are more than the quota. Raise "
             f"ETCD_QUOTA_BACKEND_BYTES in {layout.SETTINGS} of each home."

@@ -13,7 +13,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from corum.apps.backup.errors import BackupError
 from corum.apps.backup.restore import V2_KEYS
 from corum.common import progress
 from corum.common.files import as_owner_of, give_to_owner, locked
@@ -33,6 +32,7 @@ from corum.repair.sources import Backups, Source, read_directory, read_member, r
 from corum.repair.survey import Survey
 from corum.repair.users import changes, users_in
 from corum.server.core.ports import NodeConfig
+from corum.stores.errors import BackupError
 from corum.telemetry.logger import no_log
 from corum.wal import DataDir, DataDirLocked
 from corum.wal.replay import ids_in

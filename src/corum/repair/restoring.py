@@ -14,7 +14,6 @@ from dataclasses import replace
 from typing import Final
 
 from corum.apps.backup import points
-from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.times import format_time, is_relative
 from corum.apps.threads import in_thread
 from corum.common.retry import Blocked
@@ -32,6 +31,7 @@ from corum.repair.network import Network
 from corum.repair.recovery import carry_out
 from corum.repair.sources import Backups, Unusable
 from corum.repair.survey import BACKUP
+from corum.stores.errors import BackupError, StoreUnavailable
 from corum.telemetry.logger import Logger
 
 COMPARE_S: Final = 5.0

@@ -13,11 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from corum.apps.backup import intact, points
-from corum.apps.backup.errors import BackupError, Damaged
-from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Header, Log
 from corum.apps.backup.restore import V2_KEYS, restored
-from corum.apps.backup.stores import open_store
 from corum.backend.incoming import convert
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile
@@ -41,6 +38,9 @@ from corum.repair.replay import Replayer
 from corum.repair.salvage import salvage
 from corum.repair.survey import BACKUP
 from corum.server.core.ports import NodeConfig
+from corum.stores.errors import BackupError, Damaged
+from corum.stores.frames import read_key
+from corum.stores.store import open_store
 from corum.v2store.store import Store as V2Store
 from corum.wal import DataDir, DataDirLocked
 

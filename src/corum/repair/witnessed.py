@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.common import progress
 from corum.common.retry import Blocked
 from corum.common.witnesses import NAME
@@ -24,6 +23,7 @@ from corum.repair.machine import Outside
 from corum.repair.sources import Content, Source, read_files
 from corum.repair.survey import Survey
 from corum.server.core.ports import NodeConfig
+from corum.stores.errors import BackupError, StoreUnavailable
 from corum.wal import DataDir
 from corum.witness import admin, rules
 from corum.witness.settings import Location

@@ -12,13 +12,13 @@ from typing import Final
 
 import msgspec
 
-from corum.apps.backup.errors import BackupError, StoreUnavailable
-from corum.apps.backup.stores import Store, open_store
 from corum.common.values import KIB, value
 from corum.daemon.blocking_http import ask_all
 from corum.membership.copies import Copy
 from corum.membership.lineage import STANDING_PATH
 from corum.pb.codec.raft_values import Entry
+from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.store import Store, open_store
 from corum.witness import journal, packs, rules
 from corum.witness.bucket import open_bucket
 from corum.witness.journal import CLOSED, RECORDS, Closing, JournalMissing, Record

@@ -6,9 +6,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from corum.apps.backup.errors import BackupError
 from corum.common.values import NS_PER_S
 from corum.pb.codec.raft_values import NO_MEMBER, Message, MessageType
+from corum.stores.errors import BackupError
 from corum.witness.context import Context
 from corum.witness.following import Following
 from corum.witness.journal import JournalClosed, Overtaken, Record

@@ -1,6 +1,6 @@
 """Performs requests on a store, and encodes the journal's objects.
 
-An object is a backup file (`apps.backup.frames`), encrypted under its full name. That binds it to
+An object is a backup file (`stores.frames`), encrypted under its full name. That binds it to
 its cluster, its witness and its number. Its three blocks are the format number, a JSON head, and
 the entries as a raftpb.Message.
 """
@@ -10,11 +10,11 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final, TypeVar, assert_never
 
-from corum.apps.backup import frames
-from corum.apps.backup.errors import BackupError, Damaged
-from corum.apps.backup.stores import Store, open_store
 from corum.pb.codec.raft import decode_message, encode_message
 from corum.pb.codec.raft_values import Message, MessageType
+from corum.stores import frames
+from corum.stores.errors import BackupError, Damaged
+from corum.stores.store import Store, open_store
 from corum.witness.requests import BucketRequest, Content, Create, Delete, Job, Names, Read
 from corum.witness.settings import Location
 

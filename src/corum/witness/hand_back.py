@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from corum.apps.backup.errors import BackupError
 from corum.pb.codec.raft_values import Entry, Message, MessageType
+from corum.stores.errors import BackupError
 from corum.witness.activity import Clock
 from corum.witness.packs import read_from
 from corum.witness.requests import Job

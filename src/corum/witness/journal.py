@@ -15,8 +15,8 @@ from typing import Final, NoReturn, TypeVar
 
 import msgspec
 
-from corum.apps.backup.errors import BackupError, Damaged
 from corum.pb.codec.raft_values import NO_MEMBER, Entry
+from corum.stores.errors import BackupError, Damaged
 from corum.witness.requests import Content, Create, Job, Names, Read
 from corum.witness.rules import State
 from corum.witness.stamps import NO_STAMP, Stamps

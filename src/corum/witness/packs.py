@@ -13,9 +13,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from corum.apps.backup.errors import BackupError
 from corum.common.values import MIB, value
 from corum.pb.codec.raft_values import Entry
+from corum.stores.errors import BackupError
 from corum.witness.journal import KEPT, RECORDS, Record, numbers_in, record_name
 from corum.witness.requests import Content, Create, Delete, Job, Names, Read
 from corum.witness.rules import IN_PACK, Log, Part, size_of

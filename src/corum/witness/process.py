@@ -11,10 +11,10 @@ from threading import Event, Thread
 from typing import Final, NoReturn
 
 from corum import _transport
-from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.common.files import write_file
 from corum.common.hardware import hardware_id
 from corum.common.values import KIB, NS_PER_MS
+from corum.stores.errors import BackupError, StoreUnavailable
 from corum.telemetry import logs
 from corum.witness.bucket import Bucket, open_bucket
 from corum.witness.link import SNAPSHOT_PATH, Link

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, TypeAlias, TypeVar
 
-from corum.apps.backup.errors import BackupError
 from corum.common.values import value
 from corum.pb.codec.raft_values import Entry
+from corum.stores.errors import BackupError
 
 T = TypeVar("T")
 

@@ -5,7 +5,7 @@ import pytest
 
 import corum
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import open_store
+from corum.stores.store import open_store
 from support import servers
 from support.waiting import WAIT_S
 

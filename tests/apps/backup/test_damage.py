@@ -16,9 +16,9 @@ import pytest
 from corum import Client
 from corum.apps.backup import points, retention
 from corum.apps.backup.log import HEAD, Log, log_name
-from corum.apps.backup.stores import Directory
 from corum.apps.backup.verify import missing_files, verify
 from corum.common import progress
+from corum.stores.store import Directory
 from support.backups import add_snapshot, agent_thread, command, restore, wait_saved
 from support.servers import Server
 from support.waiting import WAIT_S

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from corum.apps.backup import frames
-from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import Directory
+from corum.stores import frames
+from corum.stores.errors import BackupError, Damaged
+from corum.stores.store import Directory
 
 KEY = b"k" * 32
 BLOCKS = [b"secret", b"a" * 5000]

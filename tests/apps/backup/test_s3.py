@@ -14,11 +14,11 @@ import pytest
 
 from corum import Client
 from corum.apps.backup import points
-from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.recorder import Recorder
-from corum.apps.backup.stores import Directory, open_store
 from corum.common.values import MIB
+from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.store import Directory, open_store
 from support import buckets
 from support.backups import agent_thread, cluster_keys, command, restore, wait_saved
 from support.buckets import Bucket

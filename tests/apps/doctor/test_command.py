@@ -10,9 +10,9 @@ from click.testing import CliRunner
 import corum
 from corum import Client
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import Directory
 from corum.cli.doctor import doctor
 from corum.client.errors import ClientError
+from corum.stores.store import Directory
 from support import servers
 from support.backups import agent_thread, command
 from support.clusters import Cluster

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import open_store
 from corum.apps.backup.times import format_time
 from corum.client.errors import ClientError, Compacted
+from corum.stores.store import open_store
 from support import production
 from support.backups import wait_saved
 from support.member_run import MEMBER_RUN, spawn_until, use_member_run, wait_until_voting

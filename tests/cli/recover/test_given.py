@@ -10,12 +10,12 @@ import pytest
 
 import corum
 from corum.apps.backup.times import format_time
-from corum.home import contents, layout
-from corum.home.companions import agent_command
-from corum.home.manager import Manager
-from corum.home.recovered_roster import Change, Given
-from corum.home.results import await_backup
-from corum.home.roster import MACHINE_USER
+from corum.home.admin.roster_client import Manager
+from corum.home.files import derived, layout
+from corum.home.health.confirming import await_backup
+from corum.home.recovery.recovered_roster import Change, Given
+from corum.home.runtime.companions import agent_command
+from corum.home.trust.roster import MACHINE_USER
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from corum.repair.users import users_in
@@ -86,8 +86,8 @@ def test_a_bucket_of_the_same_name_at_another_endpoint_is_another_store(
     machines: Machines, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = machines.home("m1")
-    roster = contents.own_roster(home)
-    secrets = contents.own_secrets(home, roster)
+    roster = derived.own_roster(home)
+    secrets = derived.own_secrets(home, roster)
     roster.store, secrets.backup_variables = "s3://b/p", {"AWS_ENDPOINT_URL": "http://127.0.0.1:1"}
     home.write(layout.ROSTER, roster.sign_next(secrets))
     monkeypatch.setattr(Backups, "newest_value", lambda *_: None)

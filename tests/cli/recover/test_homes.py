@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Log
-from corum.apps.backup.stores import open_store
 from corum.datadir import markers
-from corum.home.manager import manager_of
+from corum.home.admin.roster_client import manager_of
+from corum.stores.frames import read_key
+from corum.stores.store import open_store
 from corum.wal import DataDir
 from support.backups import restore, wait_saved
 from support.homes import CORUM, Machines, ok, refused, run

@@ -10,8 +10,8 @@ import pytest
 
 from corum.client.errors import ClientError
 from corum.common.retry import Blocked
-from corum.home import contents, layout
-from corum.home.roster import KEY
+from corum.home.files import derived, layout
+from corum.home.trust.roster import KEY
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from corum.repair.users import users_in
@@ -36,7 +36,7 @@ def change_unnoticed(machines: Machines, *flags: object, is_removed: bool = True
     machines.add("m2")
     machines.settle("m1", "m2")
     ok("access", "add", "old", "--prefix=/old/", "--output", machines.folder / "old", *m1)
-    until(lambda: "old" in contents.own_roster(machines.home("m2")).programs)
+    until(lambda: "old" in derived.own_roster(machines.home("m2")).programs)
     home = machines.home("m2").path
     if "--backup" in flags:
         until((home / layout.BACKUP_SETTINGS).exists)
@@ -191,8 +191,8 @@ def test_it_does_not_undo_a_rotation_after_its_removal(machines: Machines, tmp_p
     (tmp_path / "m2").rename(tmp_path / "aside")
     ok(*words, *machines.place("m2"), "--store", backups.store, "--key-file", backups.key_file)
     check_serves(machines)
-    trust = contents.own_roster(machines.home("m1")).trust
-    assert contents.own_roster(machines.home("m2")).trust == trust
+    trust = derived.own_roster(machines.home("m1")).trust
+    assert derived.own_roster(machines.home("m2")).trust == trust
 
 
 def start_with_image(machines: Machines, *flags: object) -> None:
@@ -240,7 +240,7 @@ def test_an_image_from_before_a_move_serves_at_its_own_address(machines: Machine
     ok("recover", "--yes", *machines.place("m1"), *m1)
     machines.start("m1")
     machines.settle("m1")
-    saved(machines, contents.own_roster(home).machines[0].user)
+    saved(machines, derived.own_roster(home).machines[0].user)
 
     restore_image(machines)
     machines.ports["m1"] = first_port
@@ -248,7 +248,7 @@ def test_an_image_from_before_a_move_serves_at_its_own_address(machines: Machine
     machines.start("m1")
     with machines.client("m1") as client:
         until(lambda: client.get(KEY).value == home.read(layout.ROSTER), tolerating=(ClientError,))
-    assert contents.endpoints(contents.own_roster(home)) == [machines.url("m1")]
+    assert derived.endpoints(derived.own_roster(home)) == [machines.url("m1")]
 
 
 def test_a_rotation_after_a_recovery_leaves_the_other_copy_usable(machines: Machines) -> None:
@@ -262,9 +262,9 @@ def test_a_rotation_after_a_recovery_leaves_the_other_copy_usable(machines: Mach
     machines.settle("m1")
     ok("authority", "rotate", "members", *m1)
     machines.kill("m1")
-    trust = contents.own_roster(home).trust
+    trust = derived.own_roster(home).trust
     ok("recover", "--yes", "--from", data, *m1)
-    assert contents.own_roster(home).trust == trust
+    assert derived.own_roster(home).trust == trust
 
 
 def test_a_common_name_that_was_added_again_stays(machines: Machines, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from compat.neighbours import test_patroni as patroni
 from compat.neighbours.conftest import FOLDER, Foreign, install
 from compat.neighbours.test_patroni import base  # noqa: F401
-from corum.home.layout import Home
+from corum.home.files.layout import Home
 from support.homes import Machines, ok, run
 from support.kubernetes import ApiServer, await_listed, await_writes, ready, writing
 from support.servers import REPOSITORY, ours

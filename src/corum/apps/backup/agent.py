@@ -12,15 +12,6 @@ from itertools import cycle
 from threading import Event
 
 from corum.apps.backup import points, retention
-from corum.apps.backup.errors import (
-    BackupError,
-    Damaged,
-    HistoryBroken,
-    MemberFailed,
-    StoreUnavailable,
-    Superseded,
-    WatchStalled,
-)
 from corum.apps.backup.log import Header, Log, Timeline, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
@@ -31,6 +22,15 @@ from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
 from corum.client.options import RECV_MAX_BYTES, Options
 from corum.common.gotext import format_duration
 from corum.errors import AUTH_FAILED, USER_EMPTY
+from corum.stores.errors import (
+    BackupError,
+    Damaged,
+    HistoryBroken,
+    MemberFailed,
+    StoreUnavailable,
+    Superseded,
+    WatchStalled,
+)
 from corum.telemetry import logs
 
 

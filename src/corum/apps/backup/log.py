@@ -19,10 +19,10 @@ from dataclasses import asdict
 from itertools import chain, islice
 from typing import Final, TypeVar
 
-from corum.apps.backup import frames
-from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, Superseded, WrongKey
-from corum.apps.backup.stores import Store
 from corum.common.values import value
+from corum.stores import frames
+from corum.stores.errors import BackupError, Damaged, StoreUnavailable, Superseded, WrongKey
+from corum.stores.store import Store
 
 T = TypeVar("T")
 R = TypeVar("R")

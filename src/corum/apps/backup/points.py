@@ -8,10 +8,10 @@ from itertools import pairwise
 from typing import Final
 
 from corum.apps.backup import records
-from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.times import ROUNDING_NS, format_time
 from corum.common.values import NS_PER_S, value
+from corum.stores.errors import BackupError, Damaged
 
 NO_LIMIT: Final = 2**63 - 1
 QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time

@@ -9,7 +9,6 @@ from dataclasses import replace
 from threading import Event
 from typing import Final
 
-from corum.apps.backup.errors import HistoryBroken, MemberFailed, WatchStalled
 from corum.apps.backup.log import Header, Log
 from corum.apps.backup.member import COMPACTED, RESTORED, ChangeStream, Member
 from corum.apps.backup.metrics import Metrics
@@ -21,6 +20,7 @@ from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.pb import kv
+from corum.stores.errors import HistoryBroken, MemberFailed, WatchStalled
 from corum.telemetry import logs
 
 _WAIT_S: Final = 0.05

@@ -8,8 +8,8 @@ from struct import Struct
 from tempfile import SpooledTemporaryFile
 from typing import Final, TypeAlias
 
-from corum.apps.backup.frames import BLOCK_BYTES
 from corum.common.values import MIB
+from corum.stores.frames import BLOCK_BYTES
 
 Record: TypeAlias = tuple[int, bytes, bytes]
 """Kind, key and value."""

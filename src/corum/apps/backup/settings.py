@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from corum.common.values import GIB, MIB, value
-
-S3_ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 
 
 @value

@@ -16,8 +16,6 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final
 
-from corum.apps.backup.errors import MemberFailed, StoreUnavailable
-from corum.apps.backup.frames import BLOCK_BYTES
 from corum.apps.backup.log import Log, Snapshot
 from corum.apps.backup.member import Member
 from corum.apps.backup.records import fingerprint
@@ -30,6 +28,8 @@ from corum.client.errors import ClientError
 from corum.common.values import value
 from corum.membership.lineage import Lineage
 from corum.mvcc.revision import main_of
+from corum.stores.errors import MemberFailed, StoreUnavailable
+from corum.stores.frames import BLOCK_BYTES
 from corum.telemetry import logs
 
 SNAPSHOT_NAME: Final = re.compile(r"snapshots/(\d{12})-[0-9a-f]{8}\.corum-(?:snapshot|v2)")

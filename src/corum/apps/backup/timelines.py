@@ -19,12 +19,12 @@ from threading import Event
 from typing import Final
 
 from corum.apps.backup import points, retention
-from corum.apps.backup.errors import BackupError, Superseded
 from corum.apps.backup.log import Header, Log, Snapshot, Timeline
 from corum.apps.backup.member import Member
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import Copy, downloaded, save_snapshot
 from corum.common.addresses import BadAddress, parse
+from corum.stores.errors import BackupError, Superseded
 
 _PAUSE_MAX_S: Final = 60.0
 

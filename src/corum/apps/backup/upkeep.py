@@ -9,7 +9,6 @@ from tempfile import TemporaryFile
 from typing import Final, TypeVar
 
 from corum.apps.backup import retention
-from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
@@ -20,6 +19,7 @@ from corum.apps.backup.users import Users
 from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.common.values import NS_PER_S
+from corum.stores.errors import BackupError
 from corum.telemetry import logs
 
 T = TypeVar("T")

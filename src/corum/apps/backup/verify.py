@@ -10,12 +10,12 @@ from itertools import chain, pairwise, takewhile
 from tempfile import TemporaryFile
 
 from corum.apps.backup import points, retention
-from corum.apps.backup.errors import Damaged
 from corum.apps.backup.log import Log, Snapshot, log_name, read_ahead
 from corum.apps.backup.points import Point, Span
 from corum.apps.backup.restore import restored
 from corum.apps.backup.snapshots import open_database
 from corum.common import progress
+from corum.stores.errors import Damaged
 
 
 def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:

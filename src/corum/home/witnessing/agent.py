@@ -19,13 +19,13 @@ from threading import Event, Thread
 from typing import Final
 
 from corum import config
-from corum.apps.backup.errors import BackupError
 from corum.common.files import locked, make_directories
 from corum.common.values import value
 from corum.daemon.settings import settings_of
-from corum.home import contents, layout
-from corum.home.layout import Home, Refused
-from corum.home.roster import Roster, Secrets, Witness
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.trust.roster import Roster, Secrets, Witness
+from corum.stores.errors import BackupError
 from corum.telemetry import logs
 from corum.witness import admin, process
 from corum.witness.settings import Location, Settings, Status
@@ -53,10 +53,10 @@ def location_of(witness: Witness, secrets: Secrets) -> Location:
 
 def duty_of(home: Home, roster: Roster) -> Duty | None:
     """A machine that does not vote has no secrets, and its agent never opens the store."""
-    witness, secrets = roster.witness, contents.own_secrets(home, roster)
+    witness, secrets = roster.witness, derived.own_secrets(home, roster)
     if witness is None:
         return None
-    if len(witness.urls) > 1 and contents.own_machine(home, roster).place.is_replica:
+    if len(witness.urls) > 1 and derived.own_machine(home, roster).place.is_replica:
         return None  # it would take a voter's port
     if secrets and not witness.is_in(roster.store, secrets.backup_variables):
         return None  # a recovery has named a copy of the store, and a copied journal must not vote
@@ -67,13 +67,13 @@ def duty_of(home: Home, roster: Roster) -> Duty | None:
 def settings_for(home: Home, roster: Roster, duty: Duty) -> Settings:
     """Raises Refused."""
     try:
-        flags = config.parse([], contents.start_settings(home, roster))
+        flags = config.parse([], derived.start_settings(home, roster))
     except config.ConfigError as error:
         raise Refused(f"{home.file(layout.SETTINGS)}: {error.text}") from None
     return Settings(
         location=duty.location,
         url=duty.witness.urls[0],
-        member_url=contents.own_machine(home, roster).place.peer_url,
+        member_url=derived.own_machine(home, roster).place.peer_url,
         note=home.path / FOLDER / f"{duty.witness.member:x}.note",
         cert_file=home.file("tls/peer.crt"),
         key_file=home.file("tls/peer.key"),
@@ -104,7 +104,7 @@ def _stop_when_due(home: Home, duty: Duty, stop: Event) -> None:
         with suppress(Refused, OSError):  # an unreadable file must not cost the quorum
             if (document := home.read(layout.ROSTER)) != seen:
                 seen = document
-                if duty_of(home, contents.own_roster(home)) != duty:
+                if duty_of(home, derived.own_roster(home)) != duty:
                     break
     stop.set()
     time.sleep(STOP_S)  # the bucket may hang
@@ -120,7 +120,7 @@ def _close_after_recovery(settings: Settings, stop: Event) -> None:
 
 
 def _serve(home: Home) -> int:
-    roster, stop = contents.own_roster(home), Event()
+    roster, stop = derived.own_roster(home), Event()
     if (duty := duty_of(home, roster)) is None:
         return 0
     settings, urls = settings_for(home, roster, duty), duty.witness.urls

@@ -7,17 +7,17 @@ from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 
-from corum.apps.backup.errors import BackupError
 from corum.apps.doctor.facts import Cluster
-from corum.home import contents
-from corum.home.layout import Home
+from corum.home.files import derived
+from corum.home.files.layout import Home
 from corum.home.witnessing.agent import duty_of
+from corum.stores.errors import BackupError
 from corum.witness import admin
 
 
 def with_trial_of_bucket(cluster: Cluster, home: Home) -> Cluster:
     """Read the journal now: an agent at rest looks only once a minute. Raises Refused, OSError."""
-    duty = duty_of(home, contents.own_roster(home))
+    duty = duty_of(home, derived.own_roster(home))
     if duty is None or not duty.location.key:
         return cluster
     try:

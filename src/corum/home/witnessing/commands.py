@@ -14,21 +14,23 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from corum import Client, errors
-from corum.apps.backup.errors import BackupError
 from corum.apps.doctor.stopping import disk_problem
 from corum.client.errors import ClientError
 from corum.client.results import Member
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
 from corum.common.witnesses import NAME, is_witness
-from corum.home import certificates, changes, contents
-from corum.home.admissions import member_at
-from corum.home.layout import Refused
-from corum.home.manager import Manager
-from corum.home.roster import LOOPBACK_IPS, Place, Roster, Secrets, Witness, endpoint_in
+from corum.home.admin import reconfiguring
+from corum.home.admin.roster_client import Manager
+from corum.home.files import derived
+from corum.home.files.layout import Refused
+from corum.home.founding.admissions import member_at
+from corum.home.trust import certificates
+from corum.home.trust.roster import LOOPBACK_IPS, Place, Roster, Secrets, Witness, endpoint_in
 from corum.home.witnessing import placement, promise
 from corum.home.witnessing.agent import location_of
 from corum.home.witnessing.bucket import s3_settings
+from corum.stores.errors import BackupError
 from corum.witness import admin
 from corum.witness.journal import JournalMissing
 
@@ -124,7 +126,7 @@ def _two_voters(manager: Manager) -> tuple[Place, Place]:
         machine = roster.at(place)
         if not (machine and machine.has_voted and member and not member.is_learner):
             raise Blocked(f"{place.name} does not vote yet")
-    own = contents.own_machine(manager.home, roster).place
+    own = derived.own_machine(manager.home, roster).place
     return own, next(place for place in places if place != own)
 
 
@@ -156,12 +158,12 @@ def _check(manager: Manager, roster: Roster, own: Place, other: Place) -> None:
         placement.require_apart(own, other, endpoint_in(os.environ))
         for finding in promise.site_of_bucket(own, [other], endpoint_in(os.environ)):
             manager.report(f"Warning: {finding.summary}. {finding.meaning}")
-    manager.repeat(partial(changes.require_newest_format, manager, roster, roster.machines))
+    manager.repeat(partial(reconfiguring.require_newest_format, manager, roster, roster.machines))
     admin.check_store(roster.store)
 
 
 def _require_agents(manager: Manager, member_id: int) -> None:
-    cluster = changes.examined(manager)
+    cluster = reconfiguring.examined(manager)
     if len(cluster.serving) != 2:
         raise Blocked("both machines must serve: see `corum doctor`")
     for answer in cluster.serving:
@@ -177,7 +179,7 @@ def _require_agents(manager: Manager, member_id: int) -> None:
 
 
 def _require_quorum_without(manager: Manager, member_id: int) -> None:
-    cluster = changes.examined(manager)
+    cluster = reconfiguring.examined(manager)
     rest = {one.member_id for one in cluster.members if not one.is_learner} - {member_id}
     fit = {answer.member_id for answer in cluster.serving if not disk_problem(answer.metrics)}
     if len(fit & rest) <= len(rest) // 2:
@@ -219,7 +221,7 @@ def _record(witness: Witness, roster: Roster, secrets: Secrets) -> None:
 
 def _promote(manager: Manager, member_id: int) -> None:
     """Ask the leader: a follower cannot forward a login by certificate."""
-    cluster = changes.examined(manager)
+    cluster = reconfiguring.examined(manager)
     if not cluster.serving:
         raise Blocked("no member serves")
     if cluster.witness != member_id:

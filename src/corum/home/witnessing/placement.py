@@ -13,8 +13,8 @@ from itertools import islice
 from typing import Final
 from urllib.parse import urlsplit
 
-from corum.home.layout import Refused
-from corum.home.roster import PORTS, Place
+from corum.home.files.layout import Refused
+from corum.home.trust.roster import PORTS, Place
 
 TRIAL_PORTS: Final = range(20_000, 32_000)
 SAME_SITE_S: Final = 0.001

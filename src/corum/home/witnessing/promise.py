@@ -10,9 +10,9 @@ from corum.apps.doctor.findings import Finding
 from corum.client.sockets import connect_error
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
-from corum.home import contents
-from corum.home.layout import Home
-from corum.home.roster import Place, Roster, Witness
+from corum.home.files import derived
+from corum.home.files.layout import Home
+from corum.home.trust.roster import Place, Roster, Witness
 from corum.home.witnessing import agent, placement
 
 _ANEW: Final = ("# While both machines run:", "corum witness remove", "corum witness add")
@@ -21,7 +21,7 @@ _MOVE: Final = ("corum witness remove", "corum backup use STORE-ELSEWHERE", "cor
 
 def check(home: Home, roster: Roster, witness: Witness, client: Client | None) -> Iterator[Finding]:
     """The agent is asked even without a quorum, because it may know why there is none."""
-    own = contents.own_machine(home, roster)
+    own = derived.own_machine(home, roster)
     voters = [m.member_id for m in client.members() if not m.is_learner] if client else []
     if voters and witness.member not in voters:
         yield Finding(

@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from corum.home import contents, layout
-from corum.home.companions import RESTART_S
-from corum.home.layout import Home, Refused
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.runtime.companions import RESTART_S
 from corum.home.witnessing import agent
 from corum.telemetry import logs
 from corum.witness.settings import Status
@@ -49,7 +49,7 @@ class Supervisor:
     def _follow_roster(self) -> bool:
         """Work until the roster changes. Return False at once if it has no witness."""
         home, ask_s = self._home, 0.0
-        document, roster = home.read(layout.ROSTER), contents.own_roster(home)
+        document, roster = home.read(layout.ROSTER), derived.own_roster(home)
         if (duty := agent.duty_of(home, roster)) is None:
             return False
         settings = agent.settings_for(home, roster, duty)

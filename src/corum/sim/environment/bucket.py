@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import IO, Final
 
-from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
-from corum.apps.backup.stores import Store
 from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.sim.environment.world import World
+from corum.stores.errors import BackupError, Damaged, StoreUnavailable
+from corum.stores.store import Store
 from corum.witness.bucket import Bucket
 from corum.witness.requests import BucketRequest, Create, Done
 from corum.witness.settings import Location

@@ -9,7 +9,6 @@ from random import Random
 from typing import Final
 
 from corum._transport import POSTED
-from corum.apps.backup.errors import BackupError
 from corum.common.values import NS_PER_MS, TransportEvent
 from corum.raft import Message
 from corum.sim.checkers.witness import WitnessInvariants
@@ -17,6 +16,7 @@ from corum.sim.environment.bucket import SimBucket
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine, url_of
 from corum.sim.environment.wire import PeerWire, SimChannel
+from corum.stores.errors import BackupError
 from corum.witness import journal
 from corum.witness.link import Link
 from corum.witness.packs import Limits

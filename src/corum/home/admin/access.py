@@ -1,0 +1,340 @@
+"""Gives programs a user, a role and a certificate, and takes them away."""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Literal
+
+from corum import Client, errors
+from corum.apps.doctor.findings import CERTIFICATE_WARNING_DAYS
+from corum.client.requests import key_range, range_in_words
+from corum.common.files import make_directories, replacing
+from corum.common.values import MIB, value
+from corum.home.admin.roster_client import Manager
+from corum.home.files import derived, env_files
+from corum.home.files.layout import Refused, lines_of
+from corum.home.trust import certificates, keys
+from corum.home.trust.roster import ADOPTED_ROLE, NAME, Issued, Program, Roster, Secrets
+
+FILES: Final = ("client.crt", "client.key", "ca.crt", "env")
+"""In the order of writing: the certificate shows that the others are this command's."""
+EXPIRING_S: Final = CERTIFICATE_WARNING_DAYS * certificates.DAY_S
+
+
+@value
+class Permissions:
+    prefixes: Mapping[str, Literal["read", "readwrite"]]
+    is_admin: bool = False
+
+    @staticmethod
+    def of(writable: Sequence[str], readable: Sequence[str], is_admin: bool) -> Permissions | None:
+        prefixes: dict[str, Literal["read", "readwrite"]] = dict.fromkeys(readable, "read")
+        prefixes |= dict.fromkeys(writable, "readwrite")
+        return Permissions(prefixes, is_admin) if prefixes or is_admin else None
+
+
+def enrol(
+    manager: Manager, name: str, permissions: Permissions | None, common_name: str | None = None
+) -> str:
+    """Give a program a user with these permissions, and return that user.
+
+    Without `permissions`, the user must exist and keeps its own. With `common_name`, the user is
+    the one of certificates that the program already has.
+    """
+    if not NAME.fullmatch(name) or _is_reserved(name):
+        raise Refused(
+            f"{name!r} cannot name a program: use up to 40 letters, digits and . _ -, but neither "
+            "root nor corum-…"
+        )
+    auth = manager.client.auth
+    manager.roster()
+    manager.finish_removals()
+    users, roles = set(auth.users()), set(auth.roles())
+
+    def edit(roster: Roster, _: Secrets) -> str:
+        program = roster.programs.setdefault(name, Program("", 0, []))
+        if common_name is not None:
+            _adopt(roster, name, common_name)
+        elif program.issued and program.user not in users:  # someone has deleted it with etcdctl
+            roster.end(program)
+        if permissions is None and program.user not in users:
+            raise Refused(f"say what {name} may do, with --prefix, --read-prefix or --admin")
+        if not program.user:
+            program.lives += 1
+            program.user = user = user_of(name, program.lives)
+            if user in users | roles:
+                raise Refused(
+                    f"a user or role {user} exists: choose another name, or take that user over "
+                    f"with --common-name {user}"
+                )
+        return program.user
+
+    user = manager.change(edit)
+    if common_name is not None and not manager.roster().programs[name].issued:
+        with suppress(errors.ROLE_ALREADY_EXIST):
+            auth.add_role(ADOPTED_ROLE + user)
+    if permissions is not None:
+        _grant(manager, user, permissions)
+    if permissions is not None or common_name is not None:  # a renewal approves no change
+        record_permissions(manager, user)
+    return user
+
+
+def record_permissions(manager: Manager, user: str | None = None) -> None:
+    """Note in the roster what this user may do, and what the programs of 0.5.0 may."""
+
+    def edit(roster: Roster, _: Secrets) -> None:
+        for program in roster.programs.values():
+            if program.user == user or (program.issued and program.permissions is None):
+                program.permissions = permissions_of(manager.client, program.user)
+
+    manager.change(edit)
+
+
+def user_of(name: str, life: int) -> str:
+    return name if life == 1 else f"{name}@{life}"
+
+
+def _is_reserved(user: str) -> bool:
+    return user == "root" or user.startswith("corum-")
+
+
+def require_common_name(user: str) -> None:
+    """Raises Refused."""
+    if not user.isprintable() or not 0 < len(user.encode()) <= 64 or _is_reserved(user):
+        raise Refused(
+            f"{user!r} cannot be a program's common name: it has 1 to 64 bytes, and is neither "
+            "root, which needs no permissions, nor corum-…"
+        )
+
+
+def _adopt(roster: Roster, name: str, user: str) -> None:
+    require_common_name(user)
+    for other, program in roster.programs.items():
+        if program.user and (other == name) != (program.user == user):
+            raise Refused(
+                f"the program {other} logs in as {program.user}: first run `corum access remove "
+                f"{other}`"
+            )
+    roster.programs[name].user = user
+
+
+def add(
+    manager: Manager,
+    name: str,
+    permissions: Permissions | None,
+    until_s: float,
+    output: Path,
+    common_name: str | None = None,
+    *,
+    if_needed: bool = False,
+) -> str:
+    """`enrol` a program, and write a new certificate for it. Its earlier ones stay valid.
+
+    With `if_needed`, a good certificate in `output` is kept.
+    """
+    _require_own_files(output, name, manager.roster())
+    nearest = next(folder for folder in (output, *output.parents) if folder.exists())
+    if not (nearest.is_dir() and os.access(nearest, os.W_OK)):
+        raise Refused(f"cannot write into {nearest}: give another --output")
+    user, key = enrol(manager, name, permissions, common_name), keys.new_key()
+    make_directories(output)
+
+    def issue(roster: Roster, secrets: Secrets) -> dict[str, str]:
+        trust, program = roster.trust["clients"], roster.programs[name]
+        if program.user != user:
+            raise Refused(f"{name} was removed meanwhile")
+        if if_needed and _has_good_certificate(output, program, trust.newest, until_s):
+            return _texts(output) | {"ca.crt": "".join(trust.trusted)}
+        chain = secrets.authority(trust.newest).issue(user, keys.public_of(key), until_s)
+        serial, authority = certificates.first_of(chain).serial_number, trust.newest
+        issued = Issued(serial, certificates.expiry_s(chain), certificates.fingerprint(authority))
+        earlier = [one for one in program.issued if one.matters(secrets, time.time())]
+        program.issued = [*earlier, issued]
+        return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
+
+    texts = manager.change(issue)
+    variables = {
+        "ETCDCTL_ENDPOINTS": ",".join(_endpoints(manager.roster())),
+        "ETCDCTL_CACERT": str(output / "ca.crt"),
+        "ETCDCTL_CERT": str(output / "client.crt"),
+        "ETCDCTL_KEY": str(output / "client.key"),
+    }
+    added = env_files.without(_text(output / "env"), variables)
+    texts["env"] = os.fsdecode(lines_of(variables)) + added
+    for file in FILES:
+        if _text(output / file) != texts[file]:
+            _write(output / file, os.fsencode(texts[file]))
+    return user
+
+
+def _has_good_certificate(output: Path, program: Program, authority: str, until_s: float) -> bool:
+    """Whether the files log in, and a renewal that lasts until `until_s` is not due.
+
+    It is due when doctor would warn, or for a short-lived certificate after half of its life.
+    """
+    chain, now_s = _text(output / "client.crt"), time.time()
+    try:
+        serial = certificates.first_of(chain).serial_number
+        public = keys.public_of(_text(output / "client.key"))
+    except ValueError:
+        return False
+    needed_s = now_s + min(EXPIRING_S, (until_s - now_s) / 2)
+    return (
+        any(issued.serial == serial for issued in program.issued)
+        and certificates.is_for(chain, program.user, public)
+        and certificates.is_issued_by(chain, authority)
+        and certificates.expiry_s(chain) >= min(needed_s, certificates.expiry_s(authority))
+    )
+
+
+@value
+class State:
+    """All that `enrol` and `add` change for a program."""
+
+    program: Program | None
+    permissions: list[str]
+    files: dict[str, str]
+
+
+def state_of(manager: Manager, name: str, output: Path | None) -> State:
+    program = manager.roster().programs.get(name)
+    permissions = permissions_of(manager.client, program.user) if program and program.user else []
+    return State(program, permissions, _texts(output) if output else {})
+
+
+def _texts(output: Path) -> dict[str, str]:
+    return {file: _text(output / file) for file in FILES}
+
+
+def _require_own_files(output: Path, name: str, roster: Roster) -> None:
+    """Refuse to replace files that an earlier `add` of this program has not written."""
+    found = [file for file in FILES if os.path.lexists(output / file)]
+    program = roster.programs.get(name, Program("", 0, []))
+    with suppress(ValueError):
+        chain = _text(output / "client.crt")
+        serial, user = certificates.first_of(chain).serial_number, certificates.common_name(chain)
+        if any(issued.serial == serial for issued in program.issued):
+            return
+        # The roster forgets certificates that have ended.
+        is_named = user == program.user or user.partition("@")[0] == name
+        if is_named and "ETCDCTL_CERT=" in _text(output / "env"):
+            return
+    if found:
+        raise Refused(
+            f"{output} has files that this command has not written for {name} "
+            f"({', '.join(found)}): move them aside, or give another --output"
+        )
+
+
+def _text(path: Path) -> str:
+    """Follow no link: root would copy any file to the folder's owner."""
+    if path.is_symlink() or not path.is_file():
+        return ""
+    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+        return os.fsdecode(file.read(MIB))
+
+
+def _write(path: Path, content: bytes) -> None:
+    """Keep the owner and mode of an earlier file, so that the program can still read it."""
+    with replacing(path) as file:
+        with suppress(FileNotFoundError, PermissionError):
+            old = path.lstat()
+            if stat.S_ISREG(old.st_mode):
+                os.fchown(file.fileno(), old.st_uid, old.st_gid)
+                os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
+        file.write(content)
+
+
+def _endpoints(roster: Roster) -> list[str]:
+    """A tiebreaker serves programs only if no other voter is left, as after a recovery."""
+    return [place.client_url for place in roster.preferred_voters()] or derived.endpoints(roster)
+
+
+def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
+    """Give the user's own role exactly these permissions."""
+    auth, role = manager.client.auth, manager.role_of(user)
+    with suppress(errors.ROLE_ALREADY_EXIST):
+        auth.add_role(role)
+    granted = {(key, end): access for access, key, end in auth.permissions_of(role)}
+    wanted: set[tuple[bytes, bytes]] = set()
+    for prefix, access in permissions.prefixes.items():
+        span = key_range(prefix, None, prefix=True, from_key=False)
+        wanted.add(span)
+        if granted.get(span) != access:  # even an equal permission would end all users' JWTs
+            auth.permit(role, access, prefix, prefix=True)
+    for key, end in granted:
+        if (key, end) not in wanted:
+            auth.forbid(role, key, end or None)
+    manager.add_user(user, role)
+    if permissions.is_admin:
+        auth.grant_role(user, "root")
+    elif "root" in auth.roles_of(user):
+        auth.revoke_role(user, "root")
+
+
+def has_access(manager: Manager, name: str) -> bool:
+    program = manager.roster().programs.get(name)
+    return bool(program and program.user and program.user not in manager.marked_users())
+
+
+def remove(manager: Manager, name: str) -> None:
+    """Delete a program's user, which also affects its open connections, and revoke its logins."""
+    if user := _program(manager.roster(), name).user:
+        manager.dismiss([user])
+
+
+def revoke_expiring(name: str, roster: Roster, _: Secrets) -> int:
+    """Revoke a program's certificates that end soon and have a successor. Return their number."""
+    program = _program(roster, name)
+    last_s = max((issued.expires_s for issued in program.issued), default=0)
+    limit_s = min(last_s, time.time() + EXPIRING_S)
+    ending = [issued for issued in program.issued if issued.expires_s < limit_s]
+    roster.revoked += ending
+    program.issued = [issued for issued in program.issued if issued not in ending]
+    return len(ending)
+
+
+def _program(roster: Roster, name: str) -> Program:
+    if name not in roster.programs:
+        raise Refused(f"no program is called {name}: see `corum access list`")
+    return roster.programs[name]
+
+
+@value
+class Entry:
+    name: str
+    user: str
+    permissions: list[str]
+    expires_s: list[float]
+    """The ends of its certificates whose authority is still trusted, the newest last."""
+    has_own_certificates: bool
+
+
+def entries(manager: Manager) -> list[Entry]:
+    roster = manager.roster()
+    trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
+    found: list[Entry] = []
+    for name, program in sorted(roster.programs.items()):
+        if program.user:
+            permissions = permissions_of(manager.client, program.user)
+            ends_s = [one.expires_s for one in program.issued if one.authority in trusted]
+            found.append(Entry(name, program.user, permissions, ends_s, not program.issued))
+    return found
+
+
+def permissions_of(client: Client, user: str) -> list[str]:
+    """Describe what all roles of a user allow."""
+    found: list[str] = []
+    with suppress(errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND):
+        for role in client.auth.roles_of(user):
+            permitted = [] if role == "root" else client.auth.permissions_of(role)
+            if role == "root":
+                found.append("admin")
+            found += [f"{how} {range_in_words(key, end)}" for how, key, end in permitted]
+    return found

@@ -1,0 +1,271 @@
+"""Changes a running cluster's machines, names and store. Functions raise Refused, ClientError."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from corum import errors
+from corum.apps.doctor.facts import STARTED, Cluster, ask_members
+from corum.apps.doctor.pages import read_page
+from corum.apps.doctor.samples import Samples
+from corum.apps.doctor.stopping import obstacle
+from corum.client.sockets import handshake
+from corum.common import witnesses
+from corum.common.retry import Blocked
+from corum.common.versions import major_minor
+from corum.home.admin.roster_client import Manager, connection
+from corum.home.admin.rotation import require_usable
+from corum.home.files import derived
+from corum.home.files.layout import Refused
+from corum.home.founding import admissions, store_check
+from corum.home.founding.init_and_join import Backup, Invitation
+from corum.home.health import saving
+from corum.home.trust.certificates import DAY_S
+from corum.home.trust.roster import (
+    FORMAT,
+    Invited,
+    Machine,
+    Place,
+    Roster,
+    Secrets,
+    checked_host,
+    saving_key,
+)
+
+INVITATION_LIFE_MAX_S: Final = 7 * DAY_S
+STEWARD_RELEASE_MIN: Final = (0, 6)
+"""An earlier steward neither reads a roster with names nor reports on the store."""
+
+
+def named_as_before(manager: Manager, place: Place) -> Place:
+    """Give a place the name of the machine that has its address, if there is one."""
+    known = manager.repeat(manager.roster).at(place)
+    return replace(place, name=known.place.name) if known else place
+
+
+def runs_at(manager: Manager, place: Place) -> bool:
+    """Whether a machine of this cluster answers there. A silent one may have lost its home."""
+    known = manager.repeat(manager.roster).at(place)
+    if known is None or known.place != place:
+        return False
+    if not admissions.member_at(manager.repeat(manager.client.members), place):
+        return False
+    try:
+        handshake(place.client_url, manager.home.connection().tls).close()
+    except OSError:
+        return False
+    return True
+
+
+def invite(
+    manager: Manager, place: Place, life_s: float, is_tiebreaker: bool | None = None
+) -> Invitation:
+    """Without `is_tiebreaker`, a machine of this name keeps its mark."""
+
+    def edit(roster: Roster, secrets: Secrets) -> Invitation:
+        others = [machine for machine in roster.machines if machine is not roster.at(place)]
+        _mark(manager, roster, place, is_tiebreaker, others)
+        invitation = admissions.invite(roster, secrets, place, time.time() + life_s)
+        _require_fit_with_witness(manager, roster, place)
+        return invitation
+
+    invitation = manager.repeat(partial(manager.change, edit))
+    manager.repeat(manager.match_users)
+    return invitation
+
+
+def _require_fit_with_witness(manager: Manager, roster: Roster, place: Place) -> None:
+    """A witness that a recovery has ended sets no limits."""
+    if not roster.witness or roster.witness.cluster != manager.client.status().header.cluster_id:
+        return
+    if place.name == witnesses.NAME:
+        raise Refused(f"the name {place.name} is taken: give another --name")
+    others = [voter.name for voter in roster.voters_and_invited() if voter != place]
+    if not place.is_replica and len(others) > 1:
+        raise Refused(
+            f"only two machines may vote beside a witness, and those are {' and '.join(others)}. "
+            "For a third, first run `corum witness remove`. To replace one, first `corum member "
+            "remove` it. Or give --replica"
+        )
+
+
+def mark(manager: Manager, place: Place, is_tiebreaker: bool | None) -> bool:
+    """Make a running machine a tiebreaker or an ordinary voter. Return whether that is new."""
+
+    def edit(roster: Roster, _: Secrets) -> bool:
+        return _mark(manager, roster, place, is_tiebreaker, roster.machines)
+
+    return manager.repeat(partial(manager.change, edit))
+
+
+def _mark(
+    manager: Manager, roster: Roster, place: Place, wanted: bool | None, readers: Sequence[Machine]
+) -> bool:
+    if wanted in (None, place.name in roster.tiebreakers):
+        return False
+    if not wanted:
+        roster.tiebreakers.remove(place.name)
+        return True
+    if place.is_replica:
+        raise Refused("a tiebreaker votes, and a replica does not: choose one")
+    if not set(roster.preferred_voters()) - {place}:
+        raise Refused("no other voter could lead: first add one that is no tiebreaker")
+    require_newest_format(manager, roster, readers)
+    roster.tiebreakers.append(place.name)
+    return True
+
+
+def is_gone(manager: Manager, name: str) -> bool:
+    """Whether no member has this name, and no machine or invitation that can still log in."""
+    users = {login.user for login in _called(manager.repeat(manager.roster), name)}
+    users -= set(manager.repeat(manager.marked_users))
+    members = manager.repeat(manager.client.members)
+    return not users and all(member.name != name for member in members)
+
+
+def remove_machine(manager: Manager, name: str) -> None:
+    """Remove a machine's member, and end its login and its invitations."""
+    roster = manager.repeat(manager.roster)
+    if not (logins := _called(roster, name)):
+        if roster.witness and name == witnesses.NAME:
+            raise Refused("the witness is no machine: run `corum witness remove`")
+        names = {login.place.name for login in (*roster.machines, *roster.invited)}
+        raise Refused(f"no machine is called {name}; the cluster has {', '.join(sorted(names))}")
+    if derived.own_machine(manager.home, roster).place.name == name:
+        raise Refused(f"this machine is {name}: run the command on another voter")
+    if roster.witness:
+        manager.repeat(partial(_require_spare, manager, logins[0].place))
+    dismiss_machine(manager, logins[0].place)
+
+
+def examined(manager: Manager) -> Cluster:
+    """Return what each member says about itself."""
+    roster = derived.own_roster(manager.home)
+    own = derived.own_machine(manager.home, roster).place
+    return ask_members(connection(manager.home, roster), own.metrics_port)
+
+
+def _require_spare(manager: Manager, place: Place) -> None:
+    """A member's own check takes a witness for healthy even if its bucket is not."""
+    from corum.home.witnessing.bucket import with_trial_of_bucket
+
+    members = manager.client.members()
+    member = admissions.member_at(members, place)
+    has_witness = any(witnesses.is_witness(one) and not one.is_learner for one in members)
+    if has_witness and member and not member.is_learner:
+        cluster = with_trial_of_bucket(examined(manager), manager.home)
+        if reason := obstacle(cluster, member.member_id):
+            raise Refused(f"the cluster needs {place.name}: {reason}. See `corum doctor`")
+
+
+def dismiss_machine(manager: Manager, place: Place) -> None:
+    """Remove a machine without any checks. The manager must not use that machine's login."""
+    name, remove = place.name, partial(_remove_member, manager, place)
+    manager.repeat(remove)
+    manager.repeat(lambda: manager.dismiss([m.user for m in _called(manager.roster(), name)]))
+    manager.repeat(remove)  # it may have rejoined meanwhile
+
+
+def _called(roster: Roster, name: str) -> list[Machine | Invited]:
+    return [login for login in (*roster.machines, *roster.invited) if login.place.name == name]
+
+
+def _remove_member(manager: Manager, place: Place) -> None:
+    try:
+        if member := admissions.member_at(manager.client.members(), place):
+            manager.client.remove_member(member.member_id)
+    except (errors.UNHEALTHY, errors.MEMBER_NOT_FOUND) as error:
+        raise Blocked(str(error)) from None
+
+
+def has_store(manager: Manager, location: str) -> bool:
+    """Whether this is the cluster's store, with the S3 settings of this process."""
+    roster = manager.repeat(manager.roster)
+    secrets = manager.repeat(lambda: manager.secrets(manager.roster()))
+    return store_check.backup_at(location) == Backup(roster.store, secrets.backup_variables)
+
+
+def is_saving(manager: Manager) -> bool:
+    """Whether this voter reports that it can save to the cluster's store."""
+    roster = manager.repeat(manager.roster)
+    own = derived.own_machine(manager.home, roster)
+    report = manager.repeat(partial(saving.reports, manager, roster)).get(own.place.name)
+    return report is not None and not report.problem
+
+
+def use_store(manager: Manager, location: str) -> None:
+    """Make this the cluster's store, and wait until the home has its key. Raises OSError, too."""
+    roster = manager.repeat(manager.roster)
+    own = derived.own_machine(manager.home, roster)
+    manager.repeat(partial(_require_upgraded, manager, [own]))
+    _require_journal_stays(roster, store_check.backup_at(location))
+    backup = store_check.checked_backup(manager.home, location, roster.store)
+
+    def edit(roster: Roster, secrets: Secrets) -> None:
+        _require_journal_stays(roster, backup)
+        backup.record(roster, secrets)
+        roster.generation += 1  # even for the same settings, the voters try the store again
+
+    manager.repeat(partial(manager.client.delete, saving_key(""), prefix=True))
+    manager.repeat(partial(manager.change, edit))
+    manager.repeat(lambda: manager.require_applied(manager.roster(), [own.user]))
+
+
+def _require_journal_stays(roster: Roster, backup: Backup) -> None:
+    if roster.witness and not roster.witness.is_in(backup.store, backup.variables):
+        raise Refused(
+            "a witness cannot move to another store or S3 endpoint: run `corum witness remove` "
+            "first, and `corum witness add` afterwards"
+        )
+
+
+def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str]) -> list[str]:
+    """Change the further names for all members' certificates in the roster, and return them."""
+    new, old = set(map(checked_host, added)), set(map(checked_host, removed))
+
+    def edit(roster: Roster, secrets: Secrets) -> list[str]:
+        if new and not roster.names:
+            _require_upgraded(manager, roster.machines)
+        if new:
+            require_usable(secrets.authority(roster.trust["clients"].current), new)
+        roster.names = sorted(set(roster.names) - old | new)
+        admissions.tend(roster, secrets, (), (), time.time())
+        return roster.names
+
+    return manager.repeat(partial(manager.change, edit))
+
+
+def require_newest_format(manager: Manager, roster: Roster, machines: Sequence[Machine]) -> None:
+    """Refuse a change that a machine's steward could not read. Raises Blocked, too."""
+    if roster.format == FORMAT:
+        return
+    for place in (machine.place for machine in machines):
+        metrics, release = _metrics_and_release(manager, place)
+        if metrics.total("corum_home_roster_format_max") >= FORMAT:
+            continue
+        # Just after an upgrade, a member still serves the metrics of the earlier steward.
+        is_current = metrics.total("corum_home_checked_timestamp_seconds") > metrics.total(STARTED)
+        if is_current or major_minor(release) < STEWARD_RELEASE_MIN:
+            raise Refused(f"{place.name} runs an older release of corum ({release}): upgrade it")
+        raise Blocked(f"the steward of {place.name} has not reported yet")
+
+
+def _require_upgraded(manager: Manager, machines: Sequence[Machine]) -> None:
+    for place in (machine.place for machine in machines):
+        _, release = _metrics_and_release(manager, place)
+        if major_minor(release) < STEWARD_RELEASE_MIN:
+            raise Blocked(f"{place.name} runs corum {release} and needs an upgrade")
+
+
+def _metrics_and_release(manager: Manager, place: Place) -> tuple[Samples, str]:
+    page = read_page(place.client_url, manager.home.connection().tls, place.metrics_port)
+    if not page.metrics:
+        raise Blocked(f"{place.name} does not answer: start it, or `corum member remove` it")
+    release = next(iter(page.metrics.by_label("corum_build_info", "version")), None)
+    if release is None:
+        raise Blocked(f"{place.name} is starting, or does not run corum")
+    return page.metrics, release

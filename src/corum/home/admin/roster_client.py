@@ -1,0 +1,287 @@
+"""Reads and changes the roster in a running cluster, and keeps the users that it names."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Generator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from functools import partial
+from typing import Final, TypeVar
+
+from corum import Client, errors
+from corum.client.errors import DeadlineExceeded, Unavailable
+from corum.client.options import Options, Tls
+from corum.client.sockets import connect_error
+from corum.common import retry as waiting
+from corum.common.files import write_file
+from corum.common.retry import Blocked
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.runtime.service import Service
+from corum.home.trust import certificates, keys
+from corum.home.trust.roster import (
+    ADOPTED_ROLE,
+    INVITED_USER,
+    KEY,
+    MACHINE_USER,
+    REMOVED_ROLE,
+    Roster,
+    Secrets,
+    applied_key,
+    request_key,
+    saving_key,
+)
+
+T = TypeVar("T")
+Report = Callable[[str], None]
+
+WAIT_S: Final = 60.0
+TEMPORARY: Final = (Blocked, Unavailable, DeadlineExceeded)
+
+
+def retry(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: float) -> T:
+    """Repeat `attempt` while it meets temporary obstacles, and report those that last.
+
+    Raises Refused, ClientError.
+    """
+    try:
+        return waiting.retry(
+            attempt,
+            timeout_s,
+            on=TEMPORARY,
+            report=lambda why: report(f"Waiting: {why}"),
+            quiet_s=4,
+        )
+    except TEMPORARY as error:
+        raise Refused(f"{error}. Run the command again when that is solved") from error
+
+
+@contextmanager
+def temporary_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
+    """Put PEM texts into private files until the block ends."""
+    with layout.folder_for_keys() as folder:
+        paths = [folder / name for name in ("ca.crt", "login.crt", "login.key")]
+        for path, text in zip(paths, (ca, certificate, key), strict=True):
+            write_file(path, [text.encode()])
+        yield Tls(ca_file=paths[0], cert_file=paths[1], key_file=paths[2])
+
+
+@contextmanager
+def as_root(home: Home, life_s: float) -> Generator[Options]:
+    """Yield root's login, or the machine's own if it lacks the authority's key."""
+    roster, key = derived.own_roster(home), keys.new_key()
+    trust, secrets = roster.trust["clients"], derived.own_secrets(home, roster)
+    if secrets is None:
+        yield home.connection()
+        return
+    root = secrets.authority(trust.current).issue("root", keys.public_of(key), time.time() + life_s)
+    with temporary_login(certificates.anchors(trust.trusted), root, key) as tls:
+        yield home.connection().replace(tls=tls)
+
+
+class ClientMailbox:
+    """A `steps.Mailbox` on a client."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+
+    def get(self, key: str) -> bytes | None:
+        found = self.client.get(key)
+        return None if found is None else found.value
+
+    def swap(self, key: str, old: bytes | None, new: bytes) -> bool:
+        client = self.client
+        return client.put_if_absent(key, new) if old is None else client.replace(key, old, new)
+
+
+def verified(stored: bytes | None, own: Roster) -> Roster | None:
+    """Return the stored roster if it is authentic, and is the home's or outranks it."""
+    with suppress(ValueError):
+        found = Roster.decode(stored or b"", own.authority_keys())
+        if found.cluster == own.cluster and found.rank >= own.rank:
+            return found
+    return None
+
+
+def remember(home: Home, document: bytes) -> None:
+    """Store a roster in the home, unless another process has stored a newer one."""
+    with home.updating():
+        if verified(document, derived.own_roster(home)):
+            home.write(layout.ROSTER, document)
+
+
+class Manager(ClientMailbox):
+    """A voter's access to its cluster. Methods raise Blocked, Refused, ClientError."""
+
+    def __init__(self, home: Home, client: Client, report: Report = lambda _: None) -> None:
+        super().__init__(client)
+        self.home = home
+        self.report = report
+
+    def repeat(self, step: Callable[[], T], timeout_s: float = WAIT_S) -> T:
+        """Repeat a command's step until no temporary obstacle is left."""
+        return retry(step, self.report, timeout_s)
+
+    def roster(self) -> Roster:
+        return self._read()[1]
+
+    def _read(self) -> tuple[bytes | None, Roster]:
+        own = derived.own_roster(self.home)
+        try:
+            stored = self.get(KEY)
+        except errors.AUTH_PERMISSION_DENIED:
+            raise Blocked("the cluster does not know this machine's login") from None
+        except Unavailable:
+            if connect_error(derived.own_machine(self.home, own).place.client_url):
+                raise Blocked(f"no member answers: {Service(self.home).advice()}") from None
+            raise
+        if roster := verified(stored, own):
+            return stored, roster
+        raise Blocked(
+            f"the key {KEY} is missing or not authentic, and no voter has repaired it: they must "
+            "run with `corum member run --home`"
+        )
+
+    def secrets(self, roster: Roster) -> Secrets:
+        secrets = derived.own_secrets(self.home, roster)
+        if secrets is None:
+            raise Blocked("this machine's member does not vote yet")
+        return secrets
+
+    def change(self, edit: Callable[[Roster, Secrets], T]) -> T:
+        """Publish the next roster, unless `edit` changes nothing. After Blocked, try again."""
+        stored, roster = self._read()
+        secrets = self.secrets(roster)
+        before = asdict(roster), asdict(secrets)
+        result = edit(roster, secrets)
+        if (asdict(roster), asdict(secrets)) != before:
+            document = roster.sign_next(secrets)
+            if not self.swap(KEY, stored, document):
+                raise Blocked("another machine has changed the roster")
+            # A program may delete or overwrite the key before any steward has read it.
+            remember(self.home, document)
+        return result
+
+    def match_users(self) -> None:
+        """Give each machine and invitation its user and role, and delete those that have ended."""
+        auth = self.client.auth
+        # Users are made after their roster, so one that a later roster lacks has ended.
+        users = auth.users()
+        names = {*users, *auth.roles()}
+        roster = self.roster()
+        wanted = {one.user: one.has_voted for one in roster.machines}
+        wanted |= {one.user: False for one in roster.invited}
+        wanted = {user: voted for user, voted in wanted.items() if REMOVED_ROLE + user not in names}
+        for user in names - set(wanted):
+            if user.startswith((MACHINE_USER, INVITED_USER)):
+                for key in (request_key, applied_key, saving_key):
+                    self.client.delete(key(user))
+                self.delete_user(user)
+        for user, has_voted in wanted.items():
+            role = "root" if has_voted else user
+            # Another machine may be deleting it, because of a later roster.
+            with suppress(errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND):
+                if user not in users or role not in auth.roles_of(user):
+                    if not has_voted:
+                        self._add_mailbox_role(user)
+                    self.add_user(user, role)
+
+    def _add_mailbox_role(self, user: str) -> None:
+        auth = self.client.auth
+        with suppress(errors.ROLE_ALREADY_EXIST):
+            auth.add_role(user)
+        auth.permit(user, "read", KEY)
+        auth.permit(user, "readwrite", request_key(user))
+        if user.startswith(MACHINE_USER):
+            auth.permit(user, "readwrite", applied_key(user))
+
+    def add_user(self, user: str, role: str) -> None:
+        with suppress(errors.USER_ALREADY_EXIST):
+            self.client.auth.add_user(user, None)
+        self.client.auth.grant_role(user, role)
+
+    def role_of(self, user: str) -> str:
+        """Return the role that holds a user's own permissions."""
+        adopted = ADOPTED_ROLE + user
+        return adopted if adopted in self.client.auth.roles() else user
+
+    def delete_user(self, user: str) -> None:
+        """Delete a user and its own role."""
+        auth, role = self.client.auth, self.role_of(user)
+        is_own = role.startswith("corum-")
+        with suppress(errors.USER_NOT_FOUND):
+            auth.delete_user(user)
+            is_own = True
+        if is_own:
+            with suppress(errors.ROLE_NOT_FOUND):
+                auth.delete_role(role)
+
+    def dismiss(self, users: Collection[str]) -> None:
+        """End the logins of machines, invitations or programs, and revoke their certificates.
+
+        A full cluster refuses a new roster, but still changes users. They are then marked, and a
+        steward finishes the removal when there is space.
+        """
+        for program in self.roster().programs.values():
+            if program.user in users:
+                self.delete_user(program.user)
+        try:
+            self.change(partial(_strike, users))
+        except errors.NO_SPACE:
+            for user in users:
+                with suppress(errors.ROLE_ALREADY_EXIST):
+                    self.client.auth.add_role(REMOVED_ROLE + user)
+        self.match_users()
+
+    def marked_users(self) -> list[str]:
+        """Return the users whose removal waits for space."""
+        roles = self.client.auth.roles()
+        return [role.removeprefix(REMOVED_ROLE) for role in roles if role.startswith(REMOVED_ROLE)]
+
+    def finish_removals(self) -> None:
+        if users := self.marked_users():
+            self.change(partial(_strike, users))
+            for user in users:
+                with suppress(errors.ROLE_NOT_FOUND):
+                    self.client.auth.delete_role(REMOVED_ROLE + user)
+
+    def require_applied(self, roster: Roster, users: Sequence[str] = ()) -> None:
+        """Raise Blocked until these machines, or all, have written this roster's files."""
+        for machine in roster.machines:
+            if machine.user in users or not users:
+                applied = self.get(applied_key(machine.user)) or b""
+                if not applied.isdigit() or int(applied[:20]) < roster.generation:
+                    name = machine.place.name
+                    raise Blocked(
+                        f"{name} has not taken the change: start it with `corum member run "
+                        f"--home`, or if it is lost, run `corum member remove {name}`"
+                    )
+
+
+def _strike(users: Collection[str], roster: Roster, _: Secrets) -> None:
+    roster.dismiss(login for login in (*roster.machines, *roster.invited) if login.user in users)
+    for program in roster.programs.values():
+        if program.user in users:
+            roster.end(program)
+
+
+def connection(home: Home, roster: Roster) -> Options:
+    """Return the machine's login for all machines: voters first, and itself before them."""
+    own = derived.own_machine(home, roster)
+    machines = sorted(roster.machines, key=lambda one: (not one.has_voted, one is not own))
+    urls = [machine.place.client_url for machine in machines]
+    layout.bypass_proxy(urls)
+    return home.connection().replace(endpoints=urls)
+
+
+@contextmanager
+def manager_of(home: Home, report: Report) -> Generator[Manager]:
+    """Connect for a command that only a voter may give. Raises Refused, OSError."""
+    if not home.has(layout.SETTINGS):
+        raise home.unused()
+    roster = derived.own_roster(home)
+    if derived.own_machine(home, roster).place.is_replica:
+        raise Refused("a replica cannot do this: run the command on a voter's machine")
+    with Client.from_options(connection(home, roster)) as client:
+        yield Manager(home, client, report)

@@ -1,0 +1,177 @@
+"""Replaces an authority in three steps, and checks each on every machine before the next.
+
+The roster records the step, so the command continues where it was interrupted, on any voter.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from corum import _transport
+from corum.client.options import Tls
+from corum.client.sockets import handshake, reason
+from corum.common.addresses import parse
+from corum.common.retry import Blocked
+from corum.daemon.blocking_http import ask_all
+from corum.home.admin.roster_client import Manager, retry, temporary_login
+from corum.home.files import revocations
+from corum.home.files.layout import Refused
+from corum.home.founding.admissions import member_at
+from corum.home.trust import certificates, keys
+from corum.home.trust.certificates import Authority
+from corum.home.trust.roster import SIDES, Roster, Secrets, Side, Trust
+
+PROBE_LIFE_S: Final = 3_600
+PROBE_MS: Final = 3_000
+STEPS: Final = {
+    1: "every machine trusts both authorities",
+    2: "every machine presents certificates of the new authority",
+    3: "every machine refuses the old authority",
+}
+
+
+class Rotation:
+    """Methods raise Refused, ClientError, OSError."""
+
+    def __init__(
+        self, manager: Manager, side: Side, report: Callable[[str], None], timeout_s: float
+    ) -> None:
+        self._manager = manager
+        self._side: Side = side
+        self._report = report
+        self._retry = partial(retry, report=report, timeout_s=timeout_s)
+
+    def run(self, supplied: Authority | None, *, force: bool) -> list[str]:
+        """Go on as far as possible. Return the programs that need new certificates first."""
+        manager = self._manager
+        before = self._retry(manager.roster)
+        if not before.trust[self._side].step:
+            self._retry(partial(self._require_all, before))
+            new = supplied or Authority.create(self._side, time.time())
+            self._retry(partial(manager.change, partial(self._begin, new)))
+            if supplied and self._side == "clients":
+                self._report(
+                    "The cluster knows no revocations of this CA, even if it has used it before. "
+                    f"If there are any, name their list as {revocations.VARIABLE} in each etcd.env."
+                )
+        elif supplied and supplied.chain != before.trust[self._side].newest:
+            raise Refused("a rotation to another authority is under way: finish it without --ca")
+        while step := (roster := self._retry(manager.roster)).trust[self._side].step:
+            self._retry(self._check)
+            self._report(f"Step {step} of 3: {STEPS[step]}.")
+            if step == 1 and not force and (waiting := self._waiting_programs(roster)):
+                return waiting
+            self._retry(partial(manager.change, partial(self._advance, step)))
+        return []
+
+    def _require_all(self, roster: Roster) -> None:
+        """Raise Blocked if a machine is down, and Refused if a member would be left behind."""
+        known = {machine.place.peer_url for machine in roster.machines}
+        known.update(roster.witness.urls if roster.witness else ())  # it uses their certificates
+        for member in self._manager.client.members():
+            if known.isdisjoint(member.peer_urls):
+                raise Refused(
+                    f"the member at {member.peer_urls[0]} has no home, so it would be cut off: "
+                    f"run `etcdctl member remove {member.member_id:x}`, and invite it"
+                )
+        self._manager.require_applied(roster)
+
+    def _begin(self, new: Authority, roster: Roster, secrets: Secrets) -> None:
+        trust = roster.trust[self._side]
+        if trust.step:
+            return
+        taken = [chain for side in SIDES for chain in roster.trust[side].trusted]
+        if certificates.public_key(new.chain) in map(certificates.public_key, taken):
+            raise Refused("the cluster already uses this authority's key: supply a new one")
+        if certificates.is_below(trust.current, new.chain):
+            raise Refused("this authority has signed the old one, which would stay valid")
+        for chain in set(taken) - {trust.current}:
+            require_apart(new.chain, chain)
+        if self._side == "clients":
+            revocations.require_unrevoked(new.chain, {issued.serial for issued in roster.revoked})
+        hosts = {host for machine in roster.machines for host in machine.place.hosts}
+        if roster.witness and self._side == "members":
+            hosts.update(parse(url).host for url in roster.witness.urls)
+        require_usable(new, hosts.union(roster.names if self._side == "clients" else ()))
+        roster.trust[self._side] = Trust(trust.current, secrets.keep(new), 1)
+        roster.dismiss(roster.invited)  # they name the old authority
+
+    def _advance(self, step: int, roster: Roster, _: Secrets) -> None:
+        trust = roster.trust[self._side]
+        if trust.step == step == 1:
+            roster.trust[self._side] = Trust(trust.other, trust.current, 2)
+        elif trust.step == step == 2:
+            trust.step = 3
+        elif trust.step == step:
+            roster.trust[self._side] = Trust(trust.current)
+
+    def _waiting_programs(self, roster: Roster) -> list[str]:
+        new = certificates.fingerprint(roster.trust["clients"].newest)
+        programs = roster.programs.items() if self._side == "clients" else ()
+        return [
+            name
+            for name, program in sorted(programs)
+            if program.user and all(one.authority != new for one in program.issued)
+        ]
+
+    def _check(self) -> None:
+        """Connect to each machine as this step must allow, and in the last as it must not."""
+        manager = self._manager
+        roster = manager.roster()
+        trust, secrets = roster.trust[self._side], manager.secrets(roster)
+        self._require_all(roster)
+        members = manager.client.members()
+        ca = certificates.anchors(trust.trusted if trust.step == 1 else [trust.current])
+        for place in (machine.place for machine in roster.machines):
+            url = place.peer_url if self._side == "members" else place.client_url
+            if not member_at(members, place):
+                raise Blocked(f"{place.name} is no member: start it, or `corum member remove` it")
+            if not _answers(url, ca, secrets.authority(trust.newest)):
+                raise Blocked(f"{place.name} does not answer with the new authority at {url}")
+            if trust.step == 3 and _answers(url, ca, secrets.authority(trust.other)):
+                raise Blocked(f"{place.name} still accepts the old authority at {url}")
+
+
+def _answers(url: str, ca: str, authority: Authority) -> bool:
+    key = keys.new_key()
+    chain = authority.issue("corum-probe", keys.public_of(key), time.time() + PROBE_LIFE_S)
+    with temporary_login(ca, chain, key) as tls:
+        dial = _transport.ClientTls(
+            ca_file=tls.ca_file, cert_file=tls.cert_file, key_file=tls.key_file
+        )
+        answers = list(ask_all([url], "/version", PROBE_MS, dial, None))
+    return any(answer.status == 200 for _, answer in answers)
+
+
+def require_apart(chain: str, other: str) -> None:
+    """Check that neither side's authority vouches for the other's. Raises Refused."""
+    pairs = (chain, other), (other, chain)
+    if any(certificates.is_below(*pair) for pair in pairs):
+        raise Refused(
+            "clients could act as members, or members as clients: give two authorities of which "
+            "neither has signed the other, or let corum make the members' authority"
+        )
+    if any(certificates.may_be_below(*pair) for pair in pairs):
+        raise Refused(
+            "one authority may be above the other: put all issuers up to the root into their files"
+        )
+
+
+def require_usable(authority: Authority, hosts: Iterable[str]) -> None:
+    """Check with a handshake on loopback that an authority may sign for these addresses.
+
+    An organisation's may have name constraints. Raises Refused.
+    """
+    key, names = keys.new_key(), sorted(hosts)
+    chain = authority.issue("corum-probe", keys.public_of(key), time.time() + PROBE_LIFE_S, names)
+    with temporary_login(authority.chain, chain, key) as tls, _transport.Transport() as transport:
+        server = _transport.ServerTls(cert_file=tls.cert_file or "", key_file=tls.key_file or "")
+        listener = transport.listen("https://127.0.0.1:0", tls=server, grpc=False)
+        try:
+            handshake(listener.address, Tls(ca_file=tls.ca_file, server_name=names[0])).close()
+        except OSError as error:
+            addresses = ", ".join(names)
+            raise Refused(f"this authority cannot sign for {addresses}: {reason(error)}") from None

@@ -1,0 +1,5 @@
+"""The files of one machine.
+
+`layout` names them, and `derived` writes those that follow from the roster. `env_files` reads the
+settings, `ignored_settings` finds those without effect, and `revocations` adds an operator's list.
+"""

@@ -1,0 +1,159 @@
+"""Admits and revokes existing certificates in a new cluster's files, before its member serves.
+
+A program such as Patroni gives up after one denial, so `corum access add` would come too late.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from corum.auth.permissions import READ, READWRITE, WRITE
+from corum.auth.store import ROOT, AuthStore
+from corum.client.requests import key_range, range_in_words
+from corum.common.values import value
+from corum.home.admin.access import require_common_name
+from corum.home.files import derived, layout, revocations
+from corum.home.files.layout import Home, Refused
+from corum.home.trust import certificates
+from corum.home.trust.roster import ADOPTED_ROLE, Issued, Program, Roster
+from corum.pb.codec.records import Permission
+
+REVOKED_MAX: Final = 2_000
+"""The roster holds them, and must fit into one request."""
+_SERIAL_BITS_MAX: Final = 159
+_ACCESS: Final = {READ: "read", WRITE: "write", READWRITE: "readwrite"}
+_IN_SETTINGS: Final = f"name the list as {revocations.VARIABLE} in each home's {layout.SETTINGS}"
+
+
+@value
+class FirstLogins:
+    admitted: Mapping[str, Sequence[str]]
+    """The prefixes of each common name. Without any, it may do what it could in the old cluster."""
+    revoked: frozenset[int]
+
+    @staticmethod
+    def parse(admissions: Sequence[str], lists: Sequence[Path], *, has_source: bool) -> FirstLogins:
+        """Read values of the form `CN[,CN...][=PREFIX]`, and revocation lists. Raises Refused."""
+        admitted: dict[str, list[str]] = {}
+        for text in admissions:
+            names, equals, prefix = text.partition("=")
+            if not prefix and (equals or not has_source):
+                raise Refused(f"say which keys {names} may use: --admit {names}=PREFIX")
+            if names.removeprefix("/") == "CN":
+                raise Refused(f"give only the common name itself: --admit {prefix}")
+            for name in map(str.strip, names.split(",")):
+                if name == ROOT and not prefix:  # always a user
+                    continue
+                require_common_name(name)
+                if name in admitted and bool(admitted[name]) != bool(prefix):
+                    raise Refused(f"--admit names {name} both with and without a prefix: choose")
+                admitted.setdefault(name, [])
+                if prefix:
+                    admitted[name].append(prefix)
+        revoked = revocations.serials_in(lists)
+        if len(revoked) > REVOKED_MAX:
+            raise Refused(f"over {REVOKED_MAX} certificates are revoked: instead, {_IN_SETTINGS}")
+        if any(serial <= 0 or serial.bit_length() > _SERIAL_BITS_MAX for serial in revoked):
+            raise Refused(f"a revoked serial number violates RFC 5280: instead, {_IN_SETTINGS}")
+        return FirstLogins(admitted, revoked)
+
+    @property
+    def digest(self) -> str:
+        """Tells a repeated command from another. It is empty if nothing was asked for."""
+        if not (self.admitted or self.revoked):
+            return ""
+        content = sorted(self.admitted.items()), sorted(self.revoked)
+        return hashlib.sha256(repr(content).encode()).hexdigest()
+
+    def apply(self, users: AuthStore, roster: Roster) -> None:
+        """Turn authentication on, with root, the founder and the programs. Raises Refused."""
+        if ROOT not in users.role_list():
+            users.role_add(ROOT)
+        for name in (ROOT, roster.machines[0].user):
+            _grant(users, name, ROOT)
+        for name, prefixes in self.admitted.items():
+            _admit(users, name, prefixes)
+            program = Program(name, 0, [], permissions_in(users, name))
+            roster.programs[_program_name(name, roster.programs)] = program
+        revoke(roster, self.revoked)
+        users.enable()
+
+    def require_in(self, home: Home) -> None:
+        """Refuse an existing cluster that lacks one of these."""
+        roster = derived.own_roster(home)
+        users = {program.user for program in roster.programs.values()}
+        for name in self.admitted:
+            if name not in users:
+                raise Refused(
+                    f"the cluster exists, but does not admit {name}: run `corum access add NAME "
+                    f"--common-name {name} --prefix PREFIX`"
+                )
+        if not self.revoked <= {issued.serial for issued in roster.revoked}:
+            raise Refused(f"the cluster exists, and lacks a revocation: instead, {_IN_SETTINGS}")
+
+
+NONE: Final = FirstLogins({}, frozenset())
+
+
+def revoke(roster: Roster, serials: Collection[int]) -> None:
+    """Refuse these certificates for as long as the clients' authority lasts. Raises Refused."""
+    chain = roster.trust["clients"].current
+    revocations.require_unrevoked(chain, serials)
+    end_s, authority = certificates.expiry_s(chain), certificates.fingerprint(chain)
+    new = set(serials) - {issued.serial for issued in roster.revoked}
+    roster.revoked += [Issued(serial, end_s, authority) for serial in sorted(new)]
+
+
+def permissions_in(users: AuthStore, name: str) -> list[str]:
+    """Like `access.permissions_of`, for a database that no member serves."""
+    found: list[str] = []
+    for role in users.user_get(name):
+        if role == ROOT:
+            found.append("admin")
+        elif role in users.role_list():
+            for permission in users.role_get(role):
+                access = _ACCESS.get(permission.kind, "nothing on")
+                found.append(f"{access} {range_in_words(*permission.bounds)}")
+    return found
+
+
+def _admit(users: AuthStore, name: str, prefixes: Sequence[str]) -> None:
+    """Give the user what `corum access add --common-name` would."""
+    role = ADOPTED_ROLE + name
+    if prefixes and role in users.role_list():  # the source was a home
+        users.role_delete(role)
+    if role not in users.role_list():
+        users.role_add(role)
+    _grant(users, name, role)
+    if prefixes:
+        for prefix in prefixes:
+            bounds = key_range(prefix, None, prefix=True, from_key=False)
+            users.role_grant_permission(role, Permission(READWRITE, *bounds))
+        if users.is_root(name):
+            users.user_revoke_role(name, ROOT)
+    elif not users.enabled:
+        users.user_grant_role(name, ROOT)
+    elif not permissions_in(users, name):
+        raise Refused(f"{name} had no permissions in the old cluster: give --admit {name}=PREFIX")
+
+
+def _grant(users: AuthStore, name: str, role: str) -> None:
+    if not users.has_user(name):
+        users.user_add(name, b"", no_password=True)
+    users.user_grant_role(name, role)
+
+
+def _program_name(common_name: str, taken: Collection[str]) -> str:
+    """Return a free name that `corum access` accepts."""
+    stem = re.sub(r"[^A-Za-z0-9._-]+", "-", common_name).strip("._-")
+    if stem in ("", ROOT) or stem.startswith("corum-"):
+        stem = "program"
+    name, number = stem[:40], 1
+    while name in taken:
+        number += 1
+        name = f"{stem[:34]}-{number}"
+    return name

@@ -1,0 +1,294 @@
+"""The steps of `corum init` and `corum join`.
+
+They reach the world only through a `Home`, a `Host` and a `Mailbox`. Each step works from what the
+earlier ones have left, so a command can be killed anywhere and repeated. No member starts before
+the settings exist, and they are written last.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from secrets import token_hex
+from typing import Final, Protocol
+
+import msgspec
+
+from corum.common.retry import Blocked
+from corum.common.values import MIB
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused, lines_of
+from corum.home.trust.certificates import Authority
+from corum.home.trust.roster import (
+    KEY,
+    MACHINE_USER,
+    SIDES,
+    Machine,
+    Place,
+    Roster,
+    Secrets,
+    Side,
+    Trust,
+    request_key,
+    signed,
+)
+from corum.membership import bootstrap
+
+INVITATION: Final = "corum-invitation-1:"
+INVITATION_BYTES_MAX: Final = MIB
+REFUSAL: Final = b"refused: "
+"""Begins the answer with which a steward replaces a request."""
+TAKEN: Final = b"taken"
+SPENT: Final = "this invitation was used, has expired or was replaced: run `corum invite` again"
+
+
+class Host(Protocol):
+    """The machine around a home."""
+
+    def now_s(self) -> float: ...
+
+    def claim(self, place: Place) -> None:
+        """Check that a new member can run at this place. Raises Refused."""
+        ...
+
+    def create_data(self, first: bootstrap.FirstList, roster: Roster) -> None:
+        """Write a founder's data, with authentication on, in place of any unfinished data.
+
+        Programs and revocations that come with the data are added to the roster.
+        """
+        ...
+
+    def has_data(self) -> bool:
+        """Whether a member has left data where the home's settings put it."""
+        ...
+
+    def set_data_aside(self) -> None: ...
+
+    def start_service(self) -> None: ...
+
+
+class Mailbox(Protocol):
+    """The keys of a cluster. Methods raise ClientError."""
+
+    def get(self, key: str) -> bytes | None: ...
+
+    def swap(self, key: str, old: bytes | None, new: bytes) -> bool:
+        """Store `new` if the key still holds `old`, and return whether it did."""
+        ...
+
+
+@dataclass
+class Backup:
+    store: str
+    variables: dict[str, str] = field(repr=False)
+    """The settings and credentials of S3."""
+
+    def record(self, roster: Roster, secrets: Secrets) -> None:
+        """Make this the cluster's backup. Each store gets a key of its own."""
+        if roster.store != self.store:
+            roster.store, secrets.backup_key = self.store, token_hex(32)
+        secrets.backup_variables = self.variables
+
+
+def new_machine(place: Place, public_keys: dict[str, str], *, has_voted: bool = False) -> Machine:
+    name = place.name.replace(".", "-")  # OpenSSL takes a common name with dots for a host name
+    return Machine(place, f"{MACHINE_USER}{name}-{token_hex(4)}", public_keys, has_voted)
+
+
+def init(
+    home: Home,
+    host: Host,
+    place: Place,
+    supplied: Mapping[Side, Authority],
+    backup: Backup | None = None,
+    names: Sequence[str] = (),
+    source: str = "",
+    logins: str = "",
+) -> None:
+    """Found a cluster in an unused home. Raises Refused, OSError.
+
+    `source` and `logins` identify what the host puts into the first data.
+    """
+    require_unused(home)
+    unfinished = f"corum init has not finished here\n{source}{logins}".encode(errors="replace")
+    if not home.has(layout.SETTINGS):
+        host.claim(place)
+        home.write(layout.FOUNDING, unfinished)
+        roster, secrets = first_roster(place, derived.make_keys(home), supplied, host.now_s())
+        roster.names, roster.has_moved_in = list(names), bool(source)
+        if backup:
+            backup.record(roster, secrets)
+        host.create_data(first_members(roster), roster)
+        complete(home, roster.sign_next(secrets), host.now_s())
+    roster = derived.own_roster(home)
+    wanted = place, backup.store if backup else "", list(names), unfinished
+    if (roster.machines[0].place, roster.store, roster.names, home.read(layout.FOUNDING)) != wanted:
+        raise Refused(f"`corum init` began in {home.path} with other options: repeat those")
+    host.start_service()
+    home.remove(layout.FOUNDING)
+
+
+def first_roster(
+    place: Place, public_keys: dict[str, str], supplied: Mapping[Side, Authority], now_s: float
+) -> tuple[Roster, Secrets]:
+    founder = new_machine(place, public_keys, has_voted=True)
+    roster, secrets = Roster(token_hex(8), {}, [founder]), Secrets()
+    for side in SIDES:
+        authority = supplied.get(side) or Authority.create(side, now_s)
+        roster.trust[side] = Trust(secrets.keep(authority))
+    return roster, secrets
+
+
+def first_members(roster: Roster) -> bootstrap.FirstList:
+    place = roster.machines[0].place
+    members = {place.name: [place.peer_url]}
+    return bootstrap.static(members, roster.cluster, place.name, [place.peer_url])
+
+
+def require_unused(home: Home) -> None:
+    """Raises Refused."""
+    is_used = any(map(home.has, (layout.SETTINGS, layout.ROSTER, layout.DATA)))
+    if is_used and not home.has(layout.FOUNDING):
+        raise Refused(
+            f"{home.path} has been used, and a new cluster needs an unused home. To start its "
+            "member, run `corum member run`. If its cluster has lost the quorum, run "
+            "`corum recover`. To repeat `corum init` from a tool, add --if-needed"
+        )
+
+
+def complete(home: Home, document: bytes, now_s: float) -> None:
+    with home.updating():
+        home.write(layout.ROSTER, document)
+    roster = derived.own_roster(home)
+    derived.install(home, roster, now_s)
+    place = derived.own_machine(home, roster).place
+    if home.has(layout.SETTINGS):
+        derived.move_settings(home, roster, place)
+    else:
+        home.write(layout.SETTINGS, lines_of(derived.settings(home, roster, place)))
+
+
+def require_same_cluster(home: Home, cluster: str) -> None:
+    if home.has(layout.ROSTER):
+        is_foreign = derived.own_roster(home).cluster != cluster
+    else:
+        is_foreign = any(map(home.has, (layout.SETTINGS, layout.DATA, layout.FOUNDING)))
+    if is_foreign:
+        raise Refused(f"{home.path} belongs to another cluster: move it aside, or give --home")
+
+
+@dataclass
+class Invitation:
+    """The output of `corum invite`, and the input of `corum join`."""
+
+    cluster: str
+    place: Place
+    user: str
+    expires_s: float
+    endpoints: list[str]
+    signers: list[str]
+    ca: str
+    certificate: str
+    key: str = field(repr=False)
+
+    def encode(self) -> str:
+        packed = zlib.compress(json.dumps(asdict(self)).encode())
+        return INVITATION + urlsafe_b64encode(packed).decode()
+
+    @staticmethod
+    def decode(text: str) -> Invitation:
+        """Raises Refused."""
+        if not text.strip().startswith(INVITATION):
+            raise Refused("this is not an invitation: give the output of `corum invite`")
+        with suppress(ValueError, RecursionError, msgspec.DecodeError, zlib.error):
+            packed = urlsafe_b64decode(text.strip().removeprefix(INVITATION))
+            stream = zlib.decompressobj()
+            content = stream.decompress(packed, INVITATION_BYTES_MAX)
+            if stream.eof:
+                return msgspec.json.decode(content, type=Invitation)
+        raise Refused("the invitation is incomplete or damaged: copy all of it")
+
+
+class Join:
+    """Makes a home for an invited machine. Its member then joins as any member without data does.
+
+    Call `attempt` until it returns. The cluster's clock decides whether the invitation has expired.
+    """
+
+    def __init__(self, home: Home, host: Host, invitation: Invitation, mailbox: Mailbox) -> None:
+        """Raises Refused, OSError."""
+        self._home = home
+        self._host = host
+        self._invitation = invitation
+        self._mailbox = mailbox
+        require_same_cluster(home, invitation.cluster)
+        self._before = derived.own_roster(home).at(invitation.place) if self._is_used() else None
+        if not self._is_used():
+            host.claim(invitation.place)
+        self._keys = derived.make_keys(home)
+        self._asked = False
+
+    def _is_used(self) -> bool:
+        """Whether the home is set up for the invited place. A removed machine may get another."""
+        if not self._home.has(layout.SETTINGS):
+            return False
+        own, place = self._home.settings(), self._invitation.place
+        is_replica = own.get("ETCD_READ_REPLICA") == "true"
+        if is_replica != place.is_replica:
+            raise Refused(
+                f"{self._home.path} is the home of a {'replica' if is_replica else 'voter'}: move "
+                "it aside, or give --home"
+            )
+        return (own.get("ETCD_NAME"), own.get(derived.PEER_URL)) == (place.name, place.peer_url)
+
+    def attempt(self) -> None:
+        """Finish the home if the cluster has admitted it. Raises Blocked, Refused, ClientError."""
+        home = self._home
+        document = home.read(layout.ROSTER)
+        if document is None or not self._admitted(derived.own_roster(home)):
+            document = self._fetch()
+        machine = self._admitted(Roster.decode(document))
+        assert machine is not None
+        # Under another user the machine was removed, and its member with it.
+        if self._host.has_data() and (self._before is None or self._before.user != machine.user):
+            self._host.claim(machine.place)
+            self._host.set_data_aside()
+        complete(home, document, self._host.now_s())
+        self._host.start_service()
+
+    def _admitted(self, roster: Roster) -> Machine | None:
+        machine = roster.at(self._invitation.place)
+        is_own = machine and (machine.invitation, machine.keys) == (
+            self._invitation.user,
+            self._keys,
+        )
+        return machine if is_own else None
+
+    def _fetch(self) -> bytes:
+        invitation, mailbox = self._invitation, self._mailbox
+        document = mailbox.get(KEY) or b""
+        try:
+            roster = Roster.decode(document, invitation.signers)
+        except ValueError as error:
+            raise Blocked(str(error)) from None
+        if self._admitted(roster):
+            return document
+        if not any(one.user == invitation.user and not one.is_used for one in roster.invited):
+            raise Refused(SPENT)
+        for other in (machine.place for machine in roster.machines if machine.keys == self._keys):
+            if other != invitation.place:
+                raise Refused(
+                    f"{self._home.path} is the home of {other.name} at {other.client_url}: give "
+                    f"--home, or to move it here, first run `corum member remove {other.name}`"
+                )
+        key = request_key(invitation.user)
+        found = mailbox.get(key)
+        if self._asked and found and found.startswith(REFUSAL):
+            raise Refused(found.removeprefix(REFUSAL).decode(errors="replace"))
+        if not self._asked or found is None:
+            self._asked = mailbox.swap(key, found, signed("keys", self._keys, invitation.key))
+        raise Blocked("no voter has answered: they must run with `corum member run --home`")

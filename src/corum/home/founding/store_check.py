@@ -1,0 +1,121 @@
+"""Checks a home's backup store. As a program, it probes the store as the service does."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import nullcontext, suppress
+from pathlib import Path
+from typing import Final
+
+from corum.apps.backup.log import Log
+from corum.common.files import make_directories
+from corum.common.retry import Blocked
+from corum.home.files import layout
+from corum.home.files.layout import Home, Refused
+from corum.home.founding.init_and_join import Backup
+from corum.home.runtime.service import Service
+from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.frames import read_key
+from corum.stores.store import open_store
+
+PROBE: Final = "corum-probe"
+_PRIVATE: Final = ("/tmp", "/var/tmp")
+
+
+def backup_at(location: str) -> Backup:
+    """Return the settings of a store as this process reaches it."""
+    if location.startswith("s3://"):
+        return Backup(location, s3_variables())
+    if location and "://" not in location:
+        location = os.path.abspath(location)
+    return Backup(location, {})
+
+
+def checked_backup(home: Home, location: str, current: str = "") -> Backup:
+    """Check that a store can be written, and is empty unless it is the `current` one.
+
+    Raises Refused, OSError.
+    """
+    backup = backup_at(location)
+    location = backup.store
+    is_bucket = location.startswith("s3://")
+    if location and "://" not in location:
+        if Path(location).is_relative_to(home.path):
+            raise Refused(f"{location} would be lost with this home: choose another disk, or S3")
+        _require_lasting(home, location)
+        make_store(home, location)
+    try:
+        store = open_store(location)
+        if location != current and next(store.names("log"), None):
+            raise Refused(
+                f"{location} holds a backup: choose an empty store, or to restore that one, run "
+                "`corum recover`"
+            )
+        with nullcontext() if is_bucket or not home.path.exists() else home.as_owner():
+            store.write(PROBE, [b""])
+            store.delete([PROBE])
+    except BackupError as error:
+        raise Refused(str(error)) from None
+    return backup
+
+
+def make_store(home: Home, location: str) -> None:
+    """Create a store's missing directory for the user of the service. Raises OSError."""
+    path = Path(location)
+    if location and "://" not in location and not path.exists():
+        make_directories(path.parent, 0o755)
+        make_directories(path)
+        if os.geteuid() == 0 and home.path.exists():
+            owner = home.path.stat()
+            os.chown(path, owner.st_uid, owner.st_gid)
+        Service(home).give(path)  # the home may not be the service's yet
+
+
+def _require_lasting(home: Home, location: str) -> None:
+    is_temporary = any(map(Path(location).resolve().is_relative_to, _PRIVATE))
+    if "://" not in location and is_temporary and Service(home).shows("PrivateTmp") == "yes":
+        raise Refused(
+            f"the service has a {location} of its own, which is deleted when it stops: choose a "
+            "directory outside /tmp and /var/tmp, or S3"
+        )
+
+
+def s3_variables() -> dict[str, str]:
+    """Return the shell's settings with absolute paths: the agent runs in another directory."""
+    return {
+        name: os.path.abspath(text) if text and name.endswith(("_BUNDLE", "_FILE")) else text
+        for name, text in os.environ.items()
+        if name.startswith("AWS_")
+    }
+
+
+def read_back(home: Home, location: str) -> None:
+    """Read the store's newest snapshot to its end, with the home's key. Raises Blocked."""
+    try:
+        log = Log(open_store(location), read_key(home.path / layout.BACKUP_KEY))
+        if (newest := log.newest()) is None:
+            raise Blocked(f"{location} has no snapshot yet")
+        log.check(newest.snapshot.name)
+    except BackupError as error:
+        raise Blocked(f"the backup cannot be read back: {error}") from None
+
+
+def _probe(home: Home) -> str | None:
+    """Return why this process cannot read and write the home's store."""
+    try:
+        variables = home.variables(layout.BACKUP_SETTINGS)
+        os.environ.update(variables)
+        _require_lasting(home, location := variables["CORUM_BACKUP_STORE"])
+        store = open_store(location, create=True)
+        Log(store, read_key(home.path / layout.BACKUP_KEY)).newest()
+        store.create(PROBE, [b""])
+        with suppress(StoreUnavailable):  # an agent may lack the permission to delete
+            store.delete([PROBE])
+    except (BackupError, Refused, OSError) as error:
+        return str(error)
+    return None
+
+
+if __name__ == "__main__":
+    sys.exit(_probe(Home(Path(sys.argv[1]))))

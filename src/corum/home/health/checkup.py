@@ -1,0 +1,79 @@
+"""Adds a home's promises to the findings of `corum doctor`."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+
+from corum import Client
+from corum.apps.doctor.facts import HOME_BREACHES, Cluster
+from corum.apps.doctor.findings import Finding
+from corum.apps.doctor.rules import worst_first
+from corum.common.plain_text import printable
+from corum.home.admin.roster_client import connection
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home
+from corum.home.health import promises
+
+
+def with_roster(cluster: Cluster, home: Home) -> Cluster:
+    """Add what the home knows to doctor's facts. Raises Refused, OSError."""
+    if cluster.witness:
+        from corum.home.witnessing.bucket import with_trial_of_bucket
+
+        cluster = with_trial_of_bucket(cluster, home)
+    places = [machine.place for machine in derived.own_roster(home).machines]
+    return replace(cluster, kind="home", machines={place.peer_url: place.name for place in places})
+
+
+def examine(found: Sequence[Finding], home: Home, cluster: Cluster) -> list[Finding]:
+    """Return doctor's findings with those of the promises. Raises Refused, OSError."""
+    roster = derived.own_roster(home)
+    login = connection(home, roster)
+    serving = [answer.endpoint for answer in cluster.serving if answer.endpoint in login.endpoints]
+    with Client.from_options(login.replace(endpoints=serving or login.endpoints)) as client:
+        site = promises.Site(home, roster, client if cluster.serving else None, time.time())
+        return merged(found, promises.evaluate(site))
+
+
+def merged(found: Sequence[Finding], outcomes: Sequence[promises.Outcome]) -> list[Finding]:
+    """Name each problem once."""
+    # Doctor sees that an agent fails, but the promise on its machine knows why.
+    explained = {(new.topic, new.member) for outcome in outcomes for new in outcome.findings}
+    kept = [
+        old for old in found if old.topic != "witness" or (old.topic, old.member) not in explained
+    ]
+    named = {(old.topic, old.member.partition(" at ")[0]) for old in kept if old.severity != "note"}
+    for outcome in outcomes:
+        kept += [
+            new for new in outcome.findings if not (new.member and (new.topic, new.member) in named)
+        ]
+        if outcome.unchecked:
+            meaning = "That promise may be broken."
+            kept.append(Finding("note", "promises", "", outcome.unchecked, meaning, ()))
+    return worst_first(kept)
+
+
+def without_home(found: list[Finding], cluster: Cluster, *, has_endpoints: bool) -> list[Finding]:
+    """Say so if doctor has not checked the promises of what is, or may be, a home's cluster."""
+    steps = ("# On a voter's machine: sudo corum doctor",)
+    is_closed = layout.DEFAULT.is_dir() and not os.access(layout.DEFAULT, os.X_OK)
+    if is_closed and not has_endpoints and not cluster.statuses:
+        fact = f"this user may not read {layout.DEFAULT}, and no member answers without its files"
+        meaning = "The cluster was not examined, and may be healthy."
+        return [Finding("critical", "login", "", fact, meaning, ("sudo corum doctor",))]
+    pages = [answer.metrics for answer in cluster.answers if HOME_BREACHES in answer.metrics]
+    if not pages:
+        return found
+    fact = "could not check the promises of this cluster of `corum init`"
+    own = [Finding("note", "promises", "", fact, "That needs a home's files.", steps)]
+    for severity in ("critical", "warning"):
+        counts = (
+            page.where("severity", severity).by_label(HOME_BREACHES, "promise") for page in pages
+        )
+        if names := sorted({name for count in counts for name in count if count[name]}):
+            fact = f"the members report problems with: {printable(', '.join(names))}"
+            own.append(Finding(severity, "promises", "", fact, "They check each minute.", steps))
+    return worst_first([*found, *own])

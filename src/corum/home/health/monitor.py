@@ -1,0 +1,146 @@
+"""Evaluates the promises beside the steward, for the member's metrics and log."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from threading import Lock
+from typing import Final
+
+from corum import Client
+from corum.client.errors import ClientError
+from corum.common.files import write_file
+from corum.common.retry import Blocked
+from corum.common.witnesses import STATE_METRIC
+from corum.home.admin.roster_client import Manager, connection
+from corum.home.files import derived, layout
+from corum.home.files.layout import Home, Refused
+from corum.home.health import promises
+from corum.home.health.comparing import Comparer
+from corum.home.health.promises import Outcome, Site
+from corum.home.health.saving import Reporter
+from corum.home.trust.roster import FORMAT
+from corum.telemetry import logs
+from corum.telemetry.prometheus import Registry
+
+LOOK_S: Final = 2.0
+CHECK_S: Final = 60.0
+QUIET_S: Final = 30.0
+"""Joins and restarts cause shorter breaches, which are not worth a log line."""
+_FAILURES: Final = (Blocked, Refused, ClientError, OSError, ValueError)
+
+_log = logs.get("steward")
+
+
+class HomeMetrics:
+    """`corum_home_*`. The member serves them from a file."""
+
+    def __init__(self) -> None:
+        self.registry = r = Registry()
+        p = "corum_home_"
+        self._breaches = r.gauges(
+            p + "promise_breaches", "Findings against a promise of a home.", "promise", "severity"
+        )
+        self._unchecked = r.gauges(
+            p + "promise_unchecked", "1 if a promise's check could not run.", "promise"
+        )
+        self._checked = r.gauge(p + "checked_timestamp_seconds", "Time of the last checks.")
+        r.gauge(p + "roster_format_max", "Newest format of the roster that it can read.").set(
+            FORMAT
+        )
+        self._is_tiebreaker = r.gauge(p + "is_tiebreaker", "1 if this machine is a tiebreaker.")
+        self.witness = r.gauges(
+            STATE_METRIC, "1 for the state of the witness's agent.", "witness", "state"
+        )
+        self._expiry = r.gauges(
+            p + "certificate_expiry_timestamp_seconds",
+            "When the next certificate of an authority, a program or this machine ends.",
+            "kind",
+            "name",
+        )
+
+    def text(self, site: Site, outcomes: Sequence[Outcome]) -> str:
+        self._checked.set(int(site.now_s))
+        for outcome in outcomes:
+            name = outcome.promise.name
+            self._unchecked.labels(name).set(int(bool(outcome.obstacle)))
+            for severity in ("warning", "critical"):
+                count = sum(finding.severity == severity for finding in outcome.findings)
+                self._breaches.labels(name, severity).set(count)
+        with suppress(*_FAILURES):  # the certificates then count as unchecked
+            self._is_tiebreaker.set(int(site.own.place.name in site.roster.tiebreakers))
+            for expiry in promises.expiries(site.home, site.roster, site.now_s):
+                self._expiry.labels(expiry.kind, expiry.name).set(expiry.time_s)
+        return self.registry.text()
+
+
+class Monitor:
+    def __init__(self, home: Home, comparer: Comparer) -> None:
+        self._home = home
+        self._comparer = comparer
+        self._reporter = Reporter()
+        self._due_s: dict[str, float] = {}
+        """When to log each current breach."""
+        self._lock = Lock()
+        self._checked: tuple[Site, Sequence[Outcome]] | None = None
+        self._witness = 0, ""
+
+    def note_witness(self, member_id: int, state: str) -> None:
+        """Publish the agent's state at once, from any thread: a check may wait for the bucket."""
+        if (member_id, state) != self._witness:
+            self._witness = member_id, state
+            with suppress(OSError):
+                self._publish()
+
+    def _publish(self) -> None:
+        with self._lock:
+            metrics, (member_id, state) = HomeMetrics(), self._witness
+            if member_id:
+                metrics.witness.labels(f"{member_id:x}", state).set(1)
+            text = metrics.text(*self._checked) if self._checked else metrics.registry.text()
+            # `Home.write` may change the process's user for a moment, also for the other threads.
+            write_file(self._home.path / layout.METRICS, [text.encode()])
+
+    def run(self) -> None:
+        """Check each minute, and more often while things settle after a change of the roster."""
+        seen_ns, changed_s, next_s = 0, 0.0, 0.0
+        while True:
+            time.sleep(LOOK_S)
+            now_s = time.monotonic()
+            try:
+                if (written_ns := os.stat(self._home.file(layout.ROSTER)).st_mtime_ns) != seen_ns:
+                    seen_ns, changed_s, next_s = written_ns, now_s, now_s
+                if now_s >= next_s:
+                    next_s = now_s + CHECK_S
+                    if not self._check():
+                        next_s = now_s + min(CHECK_S, (now_s - changed_s) / 3)
+            except _FAILURES as error:
+                self._report({f"the promises cannot be checked: {error}": "run corum doctor"})
+
+    def _check(self) -> bool:
+        """Return whether nothing was found."""
+        home, roster = self._home, derived.own_roster(self._home)
+        with Client.from_options(connection(home, roster)) as client:
+            serving = None
+            with suppress(*_FAILURES):
+                client.members()
+                serving = client
+                self._reporter.update(Manager(home, client), roster)
+            site = Site(home, roster, serving, time.time(), self._comparer.last)
+            outcomes = promises.evaluate(site)
+        self._checked = site, outcomes
+        self._publish()
+        breaches = (breach for outcome in outcomes for breach in outcome.breaches)
+        self._report({breach.summary: " ".join(breach.next_steps) for breach in breaches})
+        return not any(outcome.findings or outcome.obstacle for outcome in outcomes)
+
+    def _report(self, remedies: dict[str, str]) -> None:
+        """Log each breach once, if it lasts."""
+        now_s = time.monotonic()
+        self._due_s = {text: self._due_s.get(text, now_s + QUIET_S) for text in remedies}
+        for text, remedy in remedies.items():
+            if now_s >= self._due_s[text]:
+                self._due_s[text] = float("inf")
+                _log.warn("a promise of this cluster is broken", reason=text, remedy=remedy)

@@ -1,0 +1,380 @@
+"""The one list of what a home promises. Doctor, the metrics and every command evaluate it.
+
+A check yields a finding for each breach, and raises an error if it cannot run.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Callable, Iterator
+from itertools import product
+from math import ceil
+from typing import Final, Literal
+
+from corum import Client
+from corum.apps.doctor.difference_rules import differences
+from corum.apps.doctor.facts import Cluster
+from corum.apps.doctor.findings import (
+    CERTIFICATE_CRITICAL_DAYS,
+    CERTIFICATE_WARNING_DAYS,
+    Finding,
+    Shell,
+)
+from corum.apps.doctor.pages import read_page
+from corum.client.errors import ClientError
+from corum.client.sockets import connect_error
+from corum.common.plain_text import printable
+from corum.common.retry import Blocked
+from corum.common.values import NS_PER_S, value
+from corum.home.admin import access
+from corum.home.admin.roster_client import Manager
+from corum.home.files import derived, env_files, layout
+from corum.home.files.ignored_settings import idle_lines
+from corum.home.files.layout import Home, Refused
+from corum.home.founding.admissions import member_at
+from corum.home.health import saving
+from corum.home.runtime.service import Service
+from corum.home.trust import certificates
+from corum.home.trust.certificates import DAY_S
+from corum.home.trust.roster import Machine, Place, Program, Roster
+
+REPORT_S: Final = 60
+"""The time that voters get to report on the store after a change of the roster."""
+
+
+@value
+class Site:
+    """A cluster as one of its machines sees it."""
+
+    home: Home
+    roster: Roster
+    client: Client | None
+    """None if no member serves."""
+    now_s: float
+    compared: Cluster | None = None
+    """The monitor's last comparison. Doctor makes its own, and other commands wait for none."""
+
+    @property
+    def own(self) -> Machine:
+        return derived.own_machine(self.home, self.roster)
+
+    def cluster(self, *, as_root: bool = False) -> Client:
+        """Raises Blocked."""
+        if self.client is None:
+            raise Blocked("no member serves this machine")
+        if as_root and not self.own.has_voted:
+            raise Blocked("only a voter's machine can check it")
+        return self.client
+
+
+@value
+class Promise:
+    name: str
+    claim: str
+    check: Callable[[Site], Iterator[Finding]]
+
+
+@value
+class Outcome:
+    promise: Promise
+    findings: list[Finding]
+    obstacle: str
+    """Why the check could not run to its end, or ""."""
+
+    @property
+    def breaches(self) -> list[Finding]:
+        return [finding for finding in self.findings if finding.severity != "note"]
+
+    @property
+    def unchecked(self) -> str:
+        return self.obstacle and f"could not check that {self.promise.claim}: {self.obstacle}"
+
+
+def evaluate(site: Site) -> list[Outcome]:
+    outcomes: list[Outcome] = []
+    for promise in PROMISES:
+        findings, obstacle = list[Finding](), ""
+        try:
+            for finding in promise.check(site):
+                findings.append(finding)
+        except (Blocked, Refused, ClientError, OSError, ValueError) as error:
+            obstacle = str(error) or type(error).__name__
+        outcomes.append(Outcome(promise, findings, obstacle))
+    return outcomes
+
+
+def _authentication(site: Site) -> Iterator[Finding]:
+    auth = site.cluster().auth
+    if not auth.is_enabled():
+        add_root = [] if "root" in auth.users() else ["etcdctl user add root --no-password"]
+        yield Finding(
+            "critical", "authentication", "", "authentication is off",
+            "Every program with a certificate may read and write all keys.",
+            (_login(site), *add_root, "etcdctl user grant-role root root", "etcdctl auth enable"),
+        )  # fmt: skip
+
+
+def _login(site: Site) -> str:
+    return f"set -a; . {shlex.quote(site.home.file(layout.LOGIN))}; set +a"
+
+
+def _users(site: Site) -> Iterator[Finding]:
+    """Users that the roster has never named are the administrator's own."""
+    client, roster = site.cluster(as_root=True), site.roster
+    users, marked = set(client.auth.users()), Manager(site.home, client).marked_users()
+    for user in marked:
+        yield Finding(
+            "warning", "users", "", f"the certificates of {printable(user)} are not revoked yet",
+            "Its user is deleted, so it can use no key, but it can still connect.",
+            ("# End the alarm NOSPACE, as corum doctor says. The voters then revoke them.",),
+        )  # fmt: skip
+    for machine in roster.machines:
+        if machine.user not in (*users, *marked):
+            yield Finding(
+                "warning", "users", machine.place.name, "has no user",
+                "It cannot renew its files, save the backup or rejoin.",
+                ("# A voter's steward adds it within a minute. If not, read that voter's log.",),
+            )  # fmt: skip
+    current = {program.user for program in roster.programs.values()}
+    for name, program in sorted(roster.programs.items()):
+        if program.user and program.user not in marked:
+            yield from _permissions(client, name, program)
+        earlier = {access.user_of(name, life + 1) for life in range(program.lives)} - current
+        for ended in sorted(earlier & users):
+            yield Finding(
+                "warning", "users", "", f"the removed user {ended} exists again",
+                "Its certificates stay revoked, but any other with that name has its permissions.",
+                (_login(site), f"etcdctl user delete {ended}"),
+            )  # fmt: skip
+
+
+def _permissions(client: Client, name: str, program: Program) -> Iterator[Finding]:
+    found, given = access.permissions_of(client, program.user), program.permissions
+    add = f"corum access add {name} --common-name {shlex.quote(program.user)}"
+    cause = "A recovery to an earlier time does that, or etcdctl."
+    cause += f" It was given: {printable(', '.join(given))}." if given else ""
+    if not found:
+        yield Finding(
+            "critical", "users", "", f"the program {name} has lost its user or its permissions",
+            f"Its calls are refused. {cause}",
+            (f"{add} --prefix PREFIX", f"# If it is not needed: corum access remove {name}"),
+        )  # fmt: skip
+    elif given is not None and set(found) != set(given):
+        yield Finding(
+            "warning", "users", "",
+            f"the permissions of the program {name} have changed to: {printable(', '.join(found))}",
+            cause,
+            ("# If it has got another role: etcdctl user revoke-role USER ROLE",
+             f"{add} --prefix PREFIX", f"# To keep the change: {add}"),
+        )  # fmt: skip
+
+
+def _backup(site: Site) -> Iterator[Finding]:
+    roster = site.roster
+    if not roster.store:
+        return
+    use = f"corum backup use {shlex.quote(roster.store)}"
+    secrets = derived.own_secrets(site.home, roster)
+    if secrets and any(map(secrets.backup_variables.get, ("AWS_SESSION_TOKEN", "AWS_TOKEN"))):
+        yield Finding(
+            "warning", "backup", "", "the store's credentials are temporary (AWS_SESSION_TOKEN)",
+            "The backup stops when they expire, often within hours.",
+            ("# In a shell with lasting keys, or with none if the machines have a role:", use),
+        )  # fmt: skip
+    manager, silent = Manager(site.home, site.cluster(as_root=True)), list[str]()
+    for name, report in saving.reports(manager, roster).items():
+        if report is None:
+            silent.append(name)
+        elif report.problem:
+            yield Finding(
+                "warning", "backup", name, f"cannot save the backup: {printable(report.problem)}",
+                "While no voter can, new writes are not saved.",
+                ("# Correct that on its machine. For new credentials, or another store:", use),
+            )  # fmt: skip
+    if silent:
+        fact = f"no report from {', '.join(silent)}"
+        if abs(site.now_s - roster.signed_ns / NS_PER_S) > REPORT_S:
+            raise Blocked(f"{fact}: start or upgrade corum there, or remove a machine that is gone")
+        meaning = "Each voter reports whether it can save, from release 0.6.0 on."
+        yield Finding("note", "backup", "", f"{fact} yet", meaning, ())
+
+
+@value
+class Expiry:
+    kind: Literal["authority", "machine", "program"]
+    name: str
+    time_s: float
+    has_successor: bool = False
+
+
+def expiries(home: Home, roster: Roster, now_s: float) -> Iterator[Expiry]:
+    """Yield the next end of a certificate for each authority and program, and for this machine.
+
+    Raises Refused, OSError, ValueError.
+    """
+    for side, trust in roster.trust.items():
+        yield Expiry("authority", side, certificates.chain_expiry_s(trust.current))
+    trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
+    for name, program in sorted(roster.programs.items()):
+        if program.issued:
+            ends_s = [issued.expires_s for issued in program.issued if issued.authority in trusted]
+            last_s = max(ends_s, default=0)
+            next_s = min((end_s for end_s in ends_s if end_s > now_s), default=last_s)
+            yield Expiry("program", name, next_s, last_s > now_s + access.EXPIRING_S)
+    chains = [(home.read(f"tls/{name}.crt") or b"").decode() for name in derived.SIGNERS]
+    own = derived.own_machine(home, roster).place.name
+    yield Expiry("machine", own, min(map(certificates.expiry_s, chains)))
+
+
+def _certificates(site: Site) -> Iterator[Finding]:
+    roster = site.roster
+    for side, trust in roster.trust.items():
+        if trust.step:
+            yield Finding(
+                "warning", "certificate", "",
+                f"the rotation of the {side}' authority is in step {trust.step} of 3",
+                "Until it is finished, certificates of the old authority may be accepted.",
+                (f"corum authority rotate {side}",),
+            )  # fmt: skip
+    pairs = product(roster.trust["clients"].trusted, roster.trust["members"].trusted)
+    if any(certificates.is_below(*pair) for pair in pairs):
+        yield Finding(
+            "critical", "certificate", "", "the members' authority has signed the clients'",
+            "Every program's certificate opens the peer port, which gives all data.",
+            ("corum authority rotate members",),
+        )  # fmt: skip
+    for name, program in sorted(roster.programs.items()):
+        if program.user and not program.issued:
+            yield Finding(
+                "note", "certificate", "", f"the program {name} has certificates of its own",
+                "Their expiry is not checked.", (f"# For one that is: corum access add {name}",),
+            )  # fmt: skip
+    for expiry in expiries(site.home, roster, site.now_s):
+        if (days := (expiry.time_s - site.now_s) / DAY_S) < CERTIFICATE_WARNING_DAYS:
+            yield _expiring(expiry, days)
+
+
+def _expiring(expiry: Expiry, days: float) -> Finding:
+    name, member = expiry.name, ""
+    if expiry.kind == "authority":
+        subject = f"the {name}' authority, or one above it,"
+        steps = [f"corum authority rotate {name}"]
+    elif expiry.kind == "machine":
+        member, subject = name, "has a certificate that"
+        steps = ["# Its steward renews it: start the member, and look for `steward` in its log."]
+    elif expiry.has_successor:
+        subject = f"an earlier certificate of the program {name}"
+        steps = [f"# Once it uses the newer one: corum access remove {name} --expiring"]
+    else:
+        subject = f"the certificate of the program {name}"
+        steps = [f"corum access add {name}", f"# If it is not needed: corum access remove {name}"]
+    end = f"expires within {ceil(days)} days" if days > 0 else "is no longer valid"
+    is_urgent = days < CERTIFICATE_CRITICAL_DAYS and not expiry.has_successor
+    return Finding(
+        "critical" if is_urgent else "warning", "certificate", member, f"{subject} {end}",
+        "New connections that depend on an expired certificate fail.", tuple(steps),
+    )  # fmt: skip
+
+
+def _members(site: Site) -> Iterator[Finding]:
+    members, own = site.cluster().members(), site.own.place
+    others: dict[int, Place] = {}
+    invited = {one.place for one in site.roster.invited if not one.is_used}
+    for place in (machine.place for machine in site.roster.machines):
+        member = member_at(members, place)
+        if member is None and place in invited:
+            yield Finding(
+                "note", "members", place.name, "is invited again, and has not joined yet",
+                "Its old keys can log in until then.", ("# On that machine: corum join -",),
+            )  # fmt: skip
+        elif member is None:  # a recovery drops the other members, but not their machines
+            yield Finding(
+                "warning", "members", place.name, "has keys of this cluster, but is no member",
+                "Its disk can still log in, and no authority can be rotated without it.",
+                ("# After a join or a recovery, start it. Otherwise stop it, and invite it again.",
+                 f"# If it is gone for good: corum member remove {place.name}"),
+            )  # fmt: skip
+        elif not member.client_urls or (member.is_learner and not place.is_replica):
+            error = connect_error(place.peer_url)
+            yield Finding(
+                "warning", "members", place.name,
+                f"has joined, but does not {'serve' if place.is_replica else 'vote'}"
+                + (f" ({place.peer_url}: {error})" if error else ""),
+                "It still catches up, or the other members cannot reach it.",
+                (f"# Open ports {place.port} and {place.port + 1} of {place.host} to the members, "
+                 "and read its log.",),
+            )  # fmt: skip
+        elif place != own:
+            others[member.member_id] = place
+    if others:
+        yield from _unconnected(site, others)
+
+
+def _unconnected(site: Site, others: dict[int, Place]) -> Iterator[Finding]:
+    own = site.own.place
+    page = read_page(own.client_url, site.home.connection().tls, own.metrics_port)
+    if page.metrics is None:
+        raise Blocked(f"the member {own.name} does not answer: {Service(site.home).advice()}")
+    for member_id, place in others.items():
+        if member_id not in page.active_peers:
+            yield Finding(
+                "warning", "reachability", place.name, f"is not connected to {own.name}",
+                "It is down, or the network separates them.",
+                (f"# Start it. If it is gone for good: corum member remove {place.name}",),
+            )  # fmt: skip
+
+
+def _witness(site: Site) -> Iterator[Finding]:
+    if site.roster.witness:
+        from corum.home.witnessing.promise import check
+
+        yield from check(site.home, site.roster, site.roster.witness, site.client)
+
+
+def _data(site: Site) -> Iterator[Finding]:
+    if site.compared:
+        yield from differences(site.compared, Shell({}, ["ETCDCTL_ENDPOINTS"]))
+        comparison = site.compared.comparison
+        if comparison.obstacle:
+            raise Blocked(comparison.obstacle)
+        if comparison.spared:
+            raise Blocked(f"a hash may stall the writes of {', '.join(comparison.spared)}")
+    site.cluster(as_root=True)
+
+
+def _settings(site: Site) -> Iterator[Finding]:
+    path, lines = site.home.file(layout.SETTINGS), list[int]()
+    text = os.fsdecode(site.home.read(layout.SETTINGS) or b"")
+    try:
+        env_files.parse(text, lines)
+    except ValueError as error:
+        yield Finding(
+            "critical", "settings", site.own.place.name, f"cannot read {path}:{error}",
+            "Its next start fails.", ("# Correct that line.",),
+        )  # fmt: skip
+    idle = list(idle_lines(text))
+    for found in idle:
+        yield Finding(
+            "warning" if found.is_mistake else "note", "settings", site.own.place.name,
+            f"sets {found.name} in {path}:{found.number}, which has no effect",
+            "The member runs as it would without that line.", (f"# {found.advice}",),
+        )  # fmt: skip
+    for line in sorted(set(lines) - {found.number for found in idle}):
+        yield Finding(
+            "warning", "settings", site.own.place.name, f"has shell syntax in {path}:{line}",
+            "The value is taken literally, or ignored after `export`.", (f"# {env_files.ADVICE}",),
+        )  # fmt: skip
+
+
+AUTHENTICATION: Final = Promise("authentication", "authentication is on", _authentication)
+PROMISES: Final = (
+    AUTHENTICATION,
+    Promise("users", "the users are those of the roster", _users),
+    Promise("backup", "each voter can save the backup", _backup),
+    Promise("certificates", "the certificates are valid", _certificates),
+    Promise("members", "every machine votes, or serves as a replica", _members),
+    Promise("witness", "this machine can use the witness, if there is one", _witness),
+    Promise("data", "all members have the same data", _data),
+    Promise("settings", "this machine's settings are understood", _settings),
+)

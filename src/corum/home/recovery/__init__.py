@@ -1,0 +1,1 @@
+"""`recovering` runs `corum recover` on a home, and `recovered_roster` decides its roster."""

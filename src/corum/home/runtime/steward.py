@@ -1,0 +1,282 @@
+"""Keeps a home in step with the cluster's roster, and its certificates fresh.
+
+On a voter it also answers the other machines' requests. Several stewards may do that at once.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from corum import Client, errors
+from corum.client import Watch
+from corum.client.errors import ClientError
+from corum.client.options import Options
+from corum.client.sockets import connect_error
+from corum.common.retry import Blocked
+from corum.home.admin import access
+from corum.home.admin.roster_client import (
+    ClientMailbox,
+    Manager,
+    as_root,
+    connection,
+    remember,
+    verified,
+)
+from corum.home.files import derived, layout, revocations
+from corum.home.files.layout import Home, Refused
+from corum.home.founding import admissions
+from corum.home.founding.init_and_join import REFUSAL, TAKEN
+from corum.home.trust.roster import (
+    KEY,
+    PREFIX,
+    Invited,
+    Machine,
+    Roster,
+    Secrets,
+    applied_key,
+    opened,
+    request_key,
+)
+from corum.telemetry import logs
+
+ROUND_S: Final = 0.5
+IDLE_S: Final = 5.0
+"""The time between rounds while a watch reports no change. A lost login shows only in a round."""
+RECHECK_S: Final = 60.0
+"""How far the clock may move before everything is checked again, though no key has changed."""
+QUIET_S: Final = 15.0
+"""Starts and elections cause shorter failures, which are not worth a log line."""
+REMIND_S: Final = 600.0
+REPAIR_LOGIN_S: Final = 300.0
+
+_log = logs.get("steward")
+
+
+def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s: float) -> None:
+    """Answer the requests among the `stored` keys, and bring roster and users up to date.
+
+    Raises Blocked, Refused, ClientError.
+    """
+    # A home that joins again has applied earlier rosters, and needs its invitation to read this.
+    current = b"%d" % roster.generation
+    done = {m.invitation for m in roster.machines if stored.get(applied_key(m.user)) == current}
+    for asker in (*roster.invited, *roster.machines):
+        request = stored.get(request_key(asker.user), TAKEN)
+        if request != TAKEN and not request.startswith(REFUSAL):
+            if isinstance(asker, Invited):
+                _admit(manager, asker.user, request, now_s)
+            else:
+                _change_members(manager, asker, request)
+    members = manager.client.members()
+    with suppress(errors.NO_SPACE):
+        manager.finish_removals()
+        access.record_permissions(manager)
+    manager.change(lambda new, secrets: admissions.tend(new, secrets, members, done, now_s))
+    manager.match_users()
+
+
+def _admit(manager: Manager, user: str, request: bytes, now_s: float) -> None:
+    members = manager.client.members()
+
+    def edit(roster: Roster, secrets: Secrets) -> None:
+        for invited in roster.invited:
+            if invited.user == user and not invited.is_used and now_s < invited.expires_s:
+                is_up = not connect_error(invited.place.peer_url)
+                admissions.admit(roster, invited, request, members, is_up=is_up)
+                admissions.tend(roster, secrets, members, (), now_s)
+                _log.info("admitting a machine", name=invited.place.name)
+
+    try:
+        manager.change(edit)
+    except Refused as error:
+        manager.swap(request_key(user), request, REFUSAL + str(error).encode())
+
+
+def _change_members(manager: Manager, machine: Machine, request: bytes) -> None:
+    """Remove the stopped member at the machine's own peer URL, or add a learner there."""
+    key, client, place = request_key(machine.user), manager.client, machine.place
+    if not manager.swap(key, request, TAKEN):  # a request acts at most once
+        return
+    try:
+        asked = opened("rejoin", request, [machine.keys["peer"]])
+        old = admissions.member_at(client.members(), place)
+        if asked.get("remove") != (old.member_id if old else 0):
+            raise Blocked(f"the request is not for the member at {place.peer_url}")
+        if old is None:
+            added = client.add_member([place.peer_url], learner=True).member_id
+            _log.info("added a learner", name=place.name, member_id=f"{added:x}")
+        elif connect_error(place.client_url):
+            client.remove_member(old.member_id)
+            _log.info("removed a member that rejoins", name=place.name)
+        else:
+            raise Blocked(f"a member still runs at {place.client_url}")
+    except (ValueError, Blocked, ClientError) as error:
+        manager.swap(key, TAKEN, REFUSAL + str(error).encode())
+
+
+class Steward:
+    """Call `round` and `wait` again and again."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._clients: dict[tuple[str, ...], Client] = {}
+        self._revocations = revocations.Joiner(home)
+        self._checked_s = 0.0
+        self._document: bytes | None = None
+        """The home's roster as it was last installed. Commands write that file too."""
+        self._roster: Roster | None = None
+        self._machine: Machine | None = None
+        self._seen: list[object] | None = None
+        """The cluster as it was in the last round that found nothing left to do."""
+        self._changes: Callable[[], Watch] | None = None
+        """Watches the keys that the last round has read, unless it waits for something else."""
+
+    def close(self) -> None:
+        while self._clients:
+            self._clients.popitem()[1].close()
+
+    def round(self) -> None:
+        """Raises Blocked, Refused, ClientError, OSError."""
+        try:
+            self._round(time.time())
+        except BaseException:
+            self._seen = None
+            self.close()
+            raise
+
+    def wait(self) -> None:
+        """Return when the next round is due."""
+        earliest_s = time.monotonic() + ROUND_S
+        if self._seen is not None and self._changes:
+            with suppress(ClientError, TimeoutError), self._changes() as changes:
+                changes.receive(IDLE_S)
+        time.sleep(max(0, earliest_s - time.monotonic()))
+
+    def _revisions(self, client: Client, key: str, *, prefix: bool) -> list[object]:
+        found = client.range(key, prefix=prefix, keys_only=True)
+        after = found.header.revision + 1
+        self._changes = partial(client.watch, key, prefix=prefix, revision=after)
+        return [(one.key, one.mod_revision) for one in found]
+
+    def _round(self, now_s: float) -> None:
+        is_changed = self._home.read(layout.ROSTER) != self._document
+        if is_changed or self._seen is None or abs(now_s - self._checked_s) > RECHECK_S:
+            self._checked_s, self._seen = now_s, None
+            self._install(now_s)
+        self._join_revocations()
+        roster, machine = self._roster, self._machine
+        assert roster is not None
+        assert machine is not None
+        everyone = connection(self._home, roster)
+        # Only a member that serves proves that this home is not an outdated copy.
+        if machine.has_voted and (self._seen or not connect_error(machine.place.client_url)):
+            own = everyone.replace(endpoints=[machine.place.client_url])
+            try:
+                return self._keep(Manager(self._home, self._client(own)), roster, machine, now_s)
+            except errors.AUTH_PERMISSION_DENIED:
+                return self._repair_login(own, roster, machine)
+            except ClientError:
+                self._follow(self._client(everyone), roster, machine)
+                raise
+        return self._follow(self._client(everyone), roster, machine)
+
+    def _install(self, now_s: float) -> None:
+        self._document = self._home.read(layout.ROSTER)
+        self._roster = roster = derived.own_roster(self._home)
+        self._machine = derived.own_machine(self._home, roster)
+        for name in derived.install(self._home, roster, now_s):
+            _log.info("renewed a certificate", path=self._home.file(f"tls/{name}.crt"))
+        self._join_revocations()
+
+    def _join_revocations(self) -> None:
+        try:
+            self._revocations.refresh()
+        except Refused as error:
+            _log.warn("the last readable revocation list stays in force", error=str(error))
+
+    def _client(self, options: Options) -> Client:
+        if options.endpoints not in self._clients:
+            self._clients[options.endpoints] = Client.from_options(options)
+        return self._clients[options.endpoints]
+
+    def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
+        state = self._revisions(client, KEY, prefix=False)
+        if state != self._seen:
+            stored = ClientMailbox(client).get(KEY)
+            if stored is None or verified(stored, roster) is None:
+                raise Blocked(f"{KEY} is missing or not authentic. If that lasts, invite again")
+            if not self._adopt(stored):
+                self._confirm(client, roster, machine)
+                self._seen = None if machine.has_voted else state
+
+    def _keep(self, manager: Manager, roster: Roster, machine: Machine, now_s: float) -> None:
+        client = manager.client
+        state = self._revisions(client, PREFIX, prefix=True)
+        if not all(one.has_voted or one.place.is_replica for one in roster.machines):
+            state += client.members()  # a new voter shows only there
+            self._changes = None
+        if state == self._seen:
+            return
+        self._seen = None
+        found = client.range(PREFIX, prefix=True)
+        stored = {one.key.decode(errors="replace"): one.value for one in found}
+        if verified(stored.get(KEY), roster) is None:
+            self._publish(manager, stored.get(KEY))
+        elif not self._adopt(stored[KEY]):
+            attend(manager, roster, stored, now_s)
+            self._confirm(client, roster, machine)
+            self._seen = state
+
+    def _publish(self, manager: Manager, stored: bytes | None) -> None:
+        if manager.swap(KEY, stored, self._home.read(layout.ROSTER) or b""):
+            _log.info("stored this machine's roster in the cluster, which had no valid one")
+
+    def _adopt(self, document: bytes) -> bool:
+        """Store a verified roster, and return whether it is new."""
+        if document == self._document:
+            return False
+        if self._roster and Roster.decode(document).generation == self._roster.generation:
+            remedy = "check the last change with `corum doctor` and `corum access list`"
+            _log.warn("another machine's change of the roster has replaced one", remedy=remedy)
+        remember(self._home, document)
+        self._seen = None
+        self._install(time.time())
+        return True
+
+    def _confirm(self, client: Client, roster: Roster, machine: Machine) -> None:
+        key, generation = applied_key(machine.user), b"%d" % roster.generation
+        if ClientMailbox(client).get(key) != generation:
+            client.put(key, generation)
+
+    def _repair_login(self, own: Options, roster: Roster, machine: Machine) -> None:
+        """Make the machines' users again: a restore or an administrator has deleted this one."""
+        _log.warn("this machine's login is refused; repairing it as root", user=machine.user)
+        with (
+            as_root(self._home, REPAIR_LOGIN_S) as root,
+            Client.from_options(own.replace(tls=root.tls)) as client,
+        ):
+            manager = Manager(self._home, client)
+            stored = manager.get(KEY)
+            if stored is None or verified(stored, roster) is None:
+                self._publish(manager, stored)
+            else:
+                self._adopt(stored)
+            manager.match_users()
+
+
+def main(home: Home) -> None:
+    """Make rounds for ever."""
+    steward, report_s = Steward(home), time.monotonic() + QUIET_S
+    while True:
+        try:
+            steward.round()
+            report_s = time.monotonic() + QUIET_S
+        except (Blocked, Refused, ClientError, OSError) as error:
+            if time.monotonic() > report_s:
+                _log.warn("cannot keep this home in step with the cluster", error=str(error))
+                report_s = time.monotonic() + REMIND_S
+        steward.wait()

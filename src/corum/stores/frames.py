@@ -1,0 +1,160 @@
+"""The envelope of every backup file: blocks that are compressed, and checksummed or encrypted.
+
+Encryption is AES-256-GCM in the STREAM construction (Hoang et al., 2015) with one key per file.
+Each frame is bound to its file and position, and an empty block marks the end, so renamed,
+reordered and truncated files are detected.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import zlib
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, count
+from pathlib import Path
+from struct import Struct
+from typing import IO, Final
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+from corum.common.textfiles import pasted
+from corum.common.values import KIB, MIB
+from corum.stores.errors import BackupError, Damaged, WrongKey
+
+FORMAT: Final = 2
+BLOCK_BYTES: Final = MIB
+KEY_BYTES_MAX: Final = 64 << 20
+KEY_BYTES_MIN: Final = 32
+
+_MAGIC: Final = b"corumbak"
+_PREAMBLE: Final = Struct(">8sH8s16s")  # magic, format, key id, salt
+_NO_KEY: Final = bytes(8)
+_FRAME_BYTES_MAX: Final = 256 * MIB
+_SAMPLE_BYTES: Final = 16 * KIB
+_RAW, _ZLIB = b"\0", b"\1"
+
+
+class EditedKey(bytes):
+    """A key whose file also holds an editor's additions, such as a byte-order mark."""
+
+    whole_file: bytes
+    """The key of a store that release 0.5.0 or an earlier one has written with this file."""
+
+
+def key_file_content(path: Path) -> bytes:
+    """Raises BackupError, OSError."""
+    with path.open("rb") as file:
+        content = file.read(KEY_BYTES_MAX + 1)
+    if len(content) > KEY_BYTES_MAX:
+        raise BackupError(f"{path} is too large for a key: give the backup's key file")
+    return content
+
+
+def read_key(path: Path) -> bytes:
+    """Return the secret in a key file, which is text or random bytes.
+
+    Raises BackupError, OSError.
+    """
+    data = key_file_content(path)
+    key = whole = data.strip() if data.isascii() else data
+    text = pasted(data)
+    if text.isascii() and len(text) >= KEY_BYTES_MIN and text.encode() != whole:
+        key = EditedKey(text.encode())
+        key.whole_file = whole
+    if len(key) < KEY_BYTES_MIN:
+        raise BackupError(
+            f"{path} has fewer than {KEY_BYTES_MIN} bytes: make a key with `openssl rand -hex 32`"
+        )
+    return key
+
+
+def encode(name: str, key: bytes | None, blocks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the bytes of the file `name` that holds `blocks`."""
+    salt = secrets.token_bytes(16)
+    preamble = _PREAMBLE.pack(_MAGIC, FORMAT, _key_id(key), salt)
+    yield preamble + zlib.crc32(preamble).to_bytes(4)
+    seal = _Seal(name, key, salt)
+    for index, block in enumerate(chain(filter(None, blocks), [b""])):
+        frame = seal.close(index, _compressed(block))
+        yield len(frame).to_bytes(4) + frame
+
+
+def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
+    """Verify and yield the blocks of a file.
+
+    Raises Damaged, or BackupError for a wrong key or an unknown format.
+    """
+
+    def read(size: int) -> bytes:
+        data = file.read(min(size, _FRAME_BYTES_MAX))
+        if len(data) != size:
+            raise Damaged(name, "is damaged: it ends too early")
+        return data
+
+    preamble = read(_PREAMBLE.size)
+    magic, version, key_id, salt = _PREAMBLE.unpack(preamble)
+    if magic != _MAGIC or read(4) != zlib.crc32(preamble).to_bytes(4):
+        raise Damaged(name, "is damaged: it does not begin like a backup file")
+    if version > FORMAT:
+        raise BackupError(f"{name} has backup format {version}: use a newer release of corum")
+    if key_id != _key_id(key):
+        if key_id == _NO_KEY:
+            raise BackupError(f"{name} is not encrypted: leave out --key-file, or use a new store")
+        raise WrongKey(f"{name} is encrypted: give the --key-file that it was written with")
+    seal = _Seal(name, key, salt)
+    for index in count():
+        data = seal.open(index, read(int.from_bytes(read(4))))
+        if data == _RAW:
+            break
+        yield zlib.decompress(data[1:]) if data[:1] == _ZLIB else data[1:]
+    if file.read(1):
+        raise Damaged(name, "is damaged: it has bytes after its end")
+
+
+class _Seal:
+    """Encrypts or checksums the frames of one file."""
+
+    def __init__(self, name: str, key: bytes | None, salt: bytes) -> None:
+        self._name = name
+        self._context = salt + name.encode()
+        self._cipher = AESGCM(_derived(key, salt, name.encode())) if key else None
+
+    def close(self, index: int, data: bytes) -> bytes:
+        if self._cipher:
+            return self._cipher.encrypt(index.to_bytes(12), data, None)
+        return data + self._checksum(index, data)
+
+    def open(self, index: int, frame: bytes) -> bytes:
+        if self._cipher:
+            try:
+                return self._cipher.decrypt(index.to_bytes(12), frame, None)
+            except InvalidTag:
+                pass
+        elif self._checksum(index, data := frame[:-32]) == frame[-32:]:
+            return data
+        raise Damaged(self._name, f"is damaged: frame {index} has a wrong checksum")
+
+    def _checksum(self, index: int, data: bytes) -> bytes:
+        digest = hashlib.sha256(self._context + index.to_bytes(12))
+        digest.update(data)
+        return digest.digest()
+
+
+def _derived(key: bytes, salt: bytes | None, purpose: bytes) -> bytes:
+    return HKDF(SHA256(), 32, salt, purpose).derive(key)
+
+
+def _key_id(key: bytes | None) -> bytes:
+    return _derived(key, None, b"key id")[:8] if key else _NO_KEY
+
+
+def _compressed(block: bytes) -> bytes:
+    """Compress a block if a sample of it compresses well: zlib is slow on incompressible data."""
+    sample = block[-_SAMPLE_BYTES:]
+    if 2 * len(zlib.compress(sample, 1)) > len(sample):
+        return _RAW + block
+    return _ZLIB + zlib.compress(block, 1)

@@ -1,0 +1,173 @@
+"""The interface to a backup's storage, and its implementation on a directory."""
+
+from __future__ import annotations
+
+import errno
+import os
+import secrets
+import time
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+from typing import IO, Final, Protocol
+
+from corum.common import system
+from corum.common.files import make_directories, sync_directory
+from corum.stores.errors import BackupError, Damaged, StoreUnavailable
+
+_PART: Final = ".corum-part"
+_PART_AGE_MAX_S: Final = 600
+_NO_HARD_LINKS: Final = (errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EMLINK)
+
+
+class Store(Protocol):
+    """Stores named files atomically. Every method may raise StoreUnavailable."""
+
+    overwrite_interval_s: float
+    """The time that should pass before the same file is written again."""
+
+    def open(self, name: str) -> AbstractContextManager[IO[bytes]]:
+        """Open a file for reading. Raises Damaged if it is missing."""
+        ...
+
+    def modified_ns(self, name: str) -> int | None:
+        """Return when a file was written, by the store's clock; None if it is missing."""
+        ...
+
+    def exists(self, name: str) -> bool:
+        return self.modified_ns(name) is not None
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        """Write a file durably unless it exists, and return whether it was written.
+
+        If a request was repeated after a lost response, the existing file may be the caller's own.
+        """
+        ...
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        """Write or replace a file of any size durably."""
+        ...
+
+    def names(self, folder: str, after: str = "") -> Iterator[str]:
+        """Yield the files below `folder` whose names sort after `after`, in order."""
+        ...
+
+    def delete(self, names: Sequence[str]) -> None: ...
+
+
+def open_store(location: str, *, create: bool = False, timeout_s: float | None = None) -> Store:
+    """Return the store at a path or at s3://bucket/prefix. Raises BackupError.
+
+    With `timeout_s`, a request to S3 fails after that time, and is not repeated.
+    """
+    if location.startswith("s3://"):
+        try:
+            from corum.stores.s3 import S3
+        except ModuleNotFoundError:
+            raise BackupError("S3 needs the package obstore: pip install 'corum[backup]'") from None
+        return S3(location, timeout_s)
+    if "://" in location or not location:
+        raise BackupError(f"{location!r} is not a store: give a directory or s3://bucket/prefix")
+    path = Path(location)
+    if create:
+        with _translated(path):
+            make_directories(path)
+    if not path.is_dir():
+        raise BackupError(f"{location} is not a directory")
+    return Directory(path)
+
+
+class Directory(Store):
+    """A store on a file system that has hard links."""
+
+    overwrite_interval_s = 0.0
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def open(self, name: str) -> IO[bytes]:
+        with _translated(self._root):
+            try:
+                return (self._root / name).open("rb")
+            except FileNotFoundError:
+                self._root.stat()
+                raise Damaged(name) from None
+
+    def modified_ns(self, name: str) -> int | None:
+        with _translated(self._root), suppress(FileNotFoundError):
+            return (self._root / name).stat().st_mtime_ns
+        return None
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        with self._staged(name, chunks) as part:
+            try:
+                os.link(part, self._root / name)
+            except FileExistsError:
+                return False
+            except OSError as error:
+                if error.errno in _NO_HARD_LINKS:
+                    raise BackupError(
+                        f"{self._root} refuses hard links ({error.strerror}): put the store on "
+                        "another file system, or in S3"
+                    ) from None
+                raise
+        return True
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        with self._staged(name, chunks) as part:
+            part.replace(self._root / name)
+
+    def names(self, folder: str, after: str = "") -> Iterator[str]:
+        with _translated(self._root), suppress(FileNotFoundError):
+            with os.scandir(self._root / folder) as entries:
+                found = sorted((f"{folder}/{entry.name}", entry.is_dir()) for entry in entries)
+            for name, is_folder in found:
+                if is_folder and name >= after[: len(name)]:
+                    yield from self.names(name, after)
+                elif not is_folder and name > after:
+                    yield name
+
+    def delete(self, names: Sequence[str]) -> None:
+        paths = [self._root / name for name in names]
+        with _translated(self._root):
+            for path in paths:
+                path.unlink(missing_ok=True)
+        for folder in {path.parent for path in paths} - {self._root}:
+            with suppress(OSError):  # not empty
+                folder.rmdir()
+
+    @contextmanager
+    def _staged(self, name: str, chunks: Iterable[bytes]) -> Generator[Path]:
+        """Yield a synced temporary file, which the caller gives its final name."""
+        part = self._root / f".{secrets.token_hex(8)}{_PART}"
+        with _translated(self._root):
+            self._delete_abandoned_parts()
+            try:
+                with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                    file.writelines(chunks)
+                    file.flush()
+                    system.sync(file.fileno())
+                folder = self._root
+                for step in name.split("/")[:-1]:
+                    folder /= step
+                    with suppress(FileExistsError):
+                        folder.mkdir(mode=0o700)
+                        sync_directory(folder.parent)
+                yield part
+                sync_directory(folder)
+            finally:
+                part.unlink(missing_ok=True)
+
+    def _delete_abandoned_parts(self) -> None:
+        for part in self._root.glob(f".*{_PART}"):
+            with suppress(FileNotFoundError):
+                if time.time() - part.stat().st_mtime > _PART_AGE_MAX_S:
+                    part.unlink()
+
+
+@contextmanager
+def _translated(root: Path) -> Generator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise StoreUnavailable(f"{root}: {error.strerror or error}") from error
