@@ -185,7 +185,7 @@ def _print_report(cluster: Cluster, findings: list[Finding], as_json: bool) -> N
             "members": len(cluster.members),
             "answered": sum(answer.status is not None for answer in cluster.answers),
             "verdict": judged and asdict(judged),
-            "findings": [asdict(finding) for finding in findings],
+            "findings": [finding.as_json() for finding in findings],
             "details": dict(details(cluster)),
         }
         click.echo(json.dumps(found, indent=2))
@@ -200,7 +200,9 @@ def _print_report(cluster: Cluster, findings: list[Finding], as_json: bool) -> N
 
 def _print_swap(report: Report, as_json: bool) -> NoReturn:
     if as_json:
-        click.echo(json.dumps({"version": BUILD_VERSION, **asdict(report)}, indent=2))
+        findings = [finding.as_json() for finding in report.findings]
+        found = {"version": BUILD_VERSION, **asdict(report), "findings": findings}
+        click.echo(json.dumps(found, indent=2))
         _exit(report.findings)
     for subject, text in report.details.items():
         click.echo(f"  {subject}: {text}")

@@ -14,7 +14,7 @@ from corum.apps.doctor import facts, rules
 from corum.apps.doctor.comparison import Hashing
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import Answer, Cluster
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.findings import Finding, Shell, Topic
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
@@ -30,7 +30,7 @@ from corum.moving.trial_start import finding, on_host, without_secrets
 from corum.wal import DataDir
 from corum.wal.replay import ids_in
 
-_BARS: Final = ("split", "alarm", "damage", "disk", "lag")
+_BARS: Final[tuple[Topic, ...]] = ("split", "alarm", "damage", "disk", "lag")
 """The topics of doctor's usual critical findings that forbid stopping a member."""
 _CLOCK_TICK_S: Final = 0.011
 _NOT_SEEN: Final = {

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from corum import config as configuration
-from corum.apps.doctor.findings import Finding, Severity
+from corum.apps.doctor.findings import Finding, Severity, Topic
 from corum.config import FLAGS, Config, ConfigError, commandline, images
 from corum.config.aliases import ALIASES, IGNORED
 from corum.config.kinds import BOOL
@@ -32,7 +32,7 @@ _SECRET: Final = re.compile(r"""(?is)(?:(?<=password)|(?<=discovery.user))\\?["'
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*@")
 
 
-def finding(severity: Severity, topic: str, fact: str, meaning: str, *steps: str) -> Finding:
+def finding(severity: Severity, topic: Topic, fact: str, meaning: str, *steps: str) -> Finding:
     return Finding(severity, topic, "", fact, meaning, steps)
 
 
@@ -142,7 +142,7 @@ def _build_member(config: Config) -> list[Finding]:
     alone.members = {config.name: (PEER_URL,)}
     alone.initial_cluster_state, alone.audit_log = "new", ""
     with TemporaryDirectory() as scratch:  # for the certificates of --auto-tls
-        topic = "TLS"
+        topic: Topic = "TLS"
         try:
             client, peer = tls.prepare(config, scratch, note)
             topic = "settings"

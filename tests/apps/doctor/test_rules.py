@@ -98,7 +98,7 @@ def test_dead_replicas_are_named_warnings() -> None:
     dead = [Answer(f"m{n}:2379", None, (), Page(), "connection refused") for n in (4, 5)]
     members = (*map(member, (1, 2, 3)), member(4, learner=True), member(5, learner=True))
     found = findings(answer(1), answer(2), answer(3), *dead, members=members)
-    assert [(one.severity, one.member) for one in found] == [
+    assert [(one.severity, one.subject) for one in found] == [
         ("warning", "m4 at m4:2379"),
         ("warning", "m5 at m5:2379"),
     ]
@@ -178,7 +178,7 @@ def test_a_former_members_address_is_a_warning_while_all_members_answer() -> Non
     assert found.severity == "warning"
     assert "No member advertises" in found.meaning
     unsure = findings(answer(1), answer(2), former)  # it may be another address of m3
-    assert [one.severity for one in unsure if one.member == "m4:2379"] == ["critical"]
+    assert [one.severity for one in unsure if one.subject == "m4:2379"] == ["critical"]
 
 
 def test_differing_limits_of_learners_are_reported() -> None:
@@ -247,7 +247,7 @@ def test_a_half_finished_change_of_authority_is_reported(tmp_path: Path) -> None
         signatures = [signature("peer port", n, read_file(f), trusted) for n, f in issued.items()]
         members, answers = tuple(map(member, (1, 2, 3))), tuple(map(answer, (1, 2, 3)))
         cluster = Cluster(members, answers, signatures=tuple(signatures))
-        return [(one.severity, one.member) for one in examine(cluster, Shell({}, ()))]
+        return [(one.severity, one.subject) for one in examine(cluster, Shell({}, ()))]
 
     assert found(new) == [("critical", "m2")]
     assert found(old, new) == found() == [("note", "")]

@@ -89,15 +89,15 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             )  # fmt: skip
         elif answer.status is None:
             member = member_at(cluster, answer.endpoint)
-            name = f"{cluster.name(member.member_id)} at " if member else ""
+            name = cluster.name(member.member_id) if member else ""
             is_learner = member is not None and member.is_learner
             yield Finding(
-                "warning" if is_learner else "critical", "reachability", name + answer.endpoint,
+                "warning" if is_learner else "critical", "reachability", name,
                 f"does not answer: {answer.error}",
                 "It is a read replica or a learner, so the quorum does not need it."
                 if is_learner else
                 "The member is down, cannot be reached from here, or refuses this certificate.",
-                _reach(cluster, answer, member),
+                _reach(cluster, answer, member), answer.endpoint,
             )  # fmt: skip
 
 

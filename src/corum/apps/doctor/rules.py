@@ -12,7 +12,7 @@ from corum.apps.doctor import member_rules as members
 from corum.apps.doctor import quorum_rules as quorum
 from corum.apps.doctor import space_rules as space
 from corum.apps.doctor.facts import Cluster
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.findings import Finding, Shell, Topic
 from corum.apps.doctor.observations import all_observed
 from corum.common.verdict import Verdict, verdict_of
 
@@ -29,6 +29,7 @@ FOR_ONE_CLUSTER: Final = (
     *(machines.idle_flags, machines.blind),
 )
 """Rules skipped after a split brain, when their advice could be applied to the wrong cluster."""
+_WITHOUT_VERDICT: Final[set[Topic]] = {"split", "login", "timeout", "difference"}
 
 
 def examine(cluster: Cluster, shell: Shell) -> list[Finding]:
@@ -58,7 +59,7 @@ def _advised_once(findings: list[Finding]) -> list[Finding]:
 def verdict(cluster: Cluster, findings: list[Finding]) -> Verdict | None:
     """Return the verdict that the console shows too, unless it would mislead."""
     topics = {finding.topic for finding in findings}
-    if not cluster.members or topics & {"split", "login", "timeout", "difference"}:
+    if not cluster.members or topics & _WITHOUT_VERDICT:
         return None
     if not cluster.serving and any(answer.is_slow for answer in cluster.answers):
         return None  # the verdict would count a slow member as lost

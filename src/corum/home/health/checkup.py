@@ -45,7 +45,7 @@ def merged(found: Sequence[Finding], outcomes: Sequence[promises.Outcome]) -> li
     kept = [
         old for old in found if old.topic != "witness" or (old.topic, old.member) not in explained
     ]
-    named = {(old.topic, old.member.partition(" at ")[0]) for old in kept if old.severity != "note"}
+    named = {(old.topic, old.member) for old in kept if old.severity != "note"}
     for outcome in outcomes:
         kept += [
             new for new in outcome.findings if not (new.member and (new.topic, new.member) in named)
