@@ -15,7 +15,7 @@ from corum.client.errors import ClientError
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived
 from corum.repair.sources import Backups
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from support import buckets
 from support.homes import Machines, free_ports, ok, refused, run
 from support.releases import released
@@ -262,7 +262,7 @@ def test_a_machine_that_was_removed_while_it_was_off_can_recover(two: Machines) 
     ok("member", "remove", "m2", *two.at("m1"))
     put(two, "m1", "/after")
     backups = Backups(buckets.STORE, Path(two.home("m1").file("backup.key")))
-    until(lambda: backups.newest_value(b"/after"), every_s=1, tolerating=(BackupError,))
+    until(lambda: backups.newest_value(b"/after"), every_s=1, tolerating=(StoreError,))
     two.kill("m1")
     ok("recover", "--yes", *two.at("m2"))
     two.start("m2")

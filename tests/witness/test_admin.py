@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from corum.pb.codec.raft_values import Entry
-from corum.stores.errors import BackupError, Damaged, StoreUnavailable, WrongKey
+from corum.stores.errors import Damaged, StoreError, StoreUnavailable, WrongKey
 from corum.witness import admin, journal, packs, rules
 from corum.witness.bucket import open_bucket
 from corum.witness.settings import Location
@@ -49,7 +49,7 @@ def test_a_server_that_checks_first_and_writes_later_is_refused(bucket: Bucket) 
         return 412 if exists else 0
 
     bucket.has_conditions, bucket.before = False, check_without_lock
-    with pytest.raises(BackupError, match="could create the same object"):
+    with pytest.raises(StoreError, match="could create the same object"):
         admin.check_store(STORE)
     assert not list(bucket.files.names("witness"))
 
@@ -57,12 +57,12 @@ def test_a_server_that_checks_first_and_writes_later_is_refused(bucket: Bucket) 
 @pytest.mark.slow
 def test_a_server_with_outdated_listings_is_refused(bucket: Bucket) -> None:
     bucket.files.names = lambda *_: iter(())
-    with pytest.raises(BackupError, match="listing"):
+    with pytest.raises(StoreError, match="listing"):
         admin.check_store(STORE)
 
 
 def test_a_directory_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(BackupError, match="is a directory"):
+    with pytest.raises(StoreError, match="is a directory"):
         admin.check_store(str(tmp_path))
 
 
@@ -70,7 +70,7 @@ def test_records_are_encrypted(location: Location) -> None:
     assert b"secret" not in file_of(location, 2).read_bytes()
     with pytest.raises(WrongKey):
         admin.read_journal(replace(location, key=b"k" * 32))
-    with pytest.raises(BackupError, match="needs the backup's key"):
+    with pytest.raises(StoreError, match="needs the backup's key"):
         admin.create_journal(replace(location, key=b"", witness=3))
 
 
@@ -87,7 +87,7 @@ def test_a_record_is_valid_only_in_its_place(
 
 def test_a_newer_format_is_refused(location: Location, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("corum.witness.bucket.FORMAT", 0)
-    with pytest.raises(BackupError, match="newer release"):
+    with pytest.raises(StoreError, match="newer release"):
         admin.read_journal(location)
 
 
@@ -101,7 +101,7 @@ def test_a_log_gets_the_entries_that_it_may_lack(
 
 
 def test_a_log_that_ends_before_the_entries_gets_none(location: Location) -> None:
-    with pytest.raises(BackupError, match="follow entry 10"):
+    with pytest.raises(StoreError, match="follow entry 10"):
         list(admin.entries_after(location, 2, 9))
 
 
@@ -110,7 +110,7 @@ def test_a_deleted_journal_stays_closed(location: Location) -> None:
     admin.delete_journal(location)
     with pytest.raises(journal.JournalMissing):
         admin.read_journal(location)
-    with pytest.raises(BackupError, match="already holds"):
+    with pytest.raises(StoreError, match="already holds"):
         admin.create_journal(location)
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.times import describe_time, format_time, parse_period, parse_time
 from corum.cli.connection import cluster_options, connection_of, home_backup, reads_home
@@ -19,7 +20,7 @@ from corum.cli.progress import progress_bar
 from corum.common.files import write_file
 from corum.common.gotext import format_duration
 from corum.common.values import NS_PER_S
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged, StoreError
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Mapping
@@ -127,7 +128,7 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
             _fail_if_damaged(log, [error])
     except BrokenPipeError:
         raise  # click ends quietly
-    except (BackupError, OSError) as error:
+    except (StoreError, OSError) as error:
         raise click.ClickException(str(error)) from None
 
 

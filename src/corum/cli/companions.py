@@ -75,12 +75,12 @@ class _Companions:
 
         from corum.cli.backup import run
         from corum.home.runtime.clones import require_original
-        from corum.stores.errors import BackupError
+        from corum.stores.errors import StoreError
 
         try:
             require_original(self._home)
             run.main(command.arguments, "corum backup run", standalone_mode=False)
-        except (Refused, BackupError) as error:
+        except (Refused, StoreError) as error:
             _log.error("the backup agent cannot work", error=str(error))
         except ClickException as error:
             _log.error("the backup agent cannot work", error=error.format_message())

@@ -63,14 +63,14 @@ def recover(flags: tuple[str, ...], **options: Any) -> None:
     from corum.daemon.tls import TlsError
     from corum.home.recovery.recovering import recover_home
     from corum.membership.bootstrap import BootstrapError
-    from corum.stores.errors import BackupError
+    from corum.stores.errors import StoreError
     from corum.telemetry import logs
 
     home = current_home() or (Home(layout.DEFAULT) if options["address"] else None)
     if home and flags:
         raise click.UsageError(f"the settings are in {home.file(layout.SETTINGS)}: give no more")
     logs.configure(level="warn")
-    with plain_errors(Blocked, BackupError, TlsError, BootstrapError):
+    with plain_errors(Blocked, StoreError, TlsError, BootstrapError):
         given, terminal = _given(options, home), _Terminal(options["dry_run"], options["yes"])
         try:
             if home:

@@ -30,9 +30,9 @@ def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
     can use it. No member restarts. After an interruption, run the command again.
     """
     from corum.home.witnessing import commands
-    from corum.stores.errors import BackupError
+    from corum.stores.errors import StoreError
 
-    with plain_errors(BackupError), managing(home) as manager:
+    with plain_errors(StoreError), managing(home) as manager:
         if changed := commands.add(manager, port, if_needed=if_needed):
             click.echo("The witness votes. The cluster survives the loss of either machine.")
         else:

@@ -32,7 +32,7 @@ from corum.repair.sources import Backups, Source, read_directory, read_member, r
 from corum.repair.survey import Survey
 from corum.repair.users import changes, users_in
 from corum.server.core.ports import NodeConfig
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.telemetry.logger import no_log
 from corum.wal import DataDir, DataDirLocked
 from corum.wal.replay import ids_in
@@ -57,7 +57,7 @@ class Outside:
 
 
 class Machine:
-    """Methods raise Blocked, BackupError, OSError. Call `close`."""
+    """Methods raise Blocked, StoreError, OSError. Call `close`."""
 
     def __init__(
         self,
@@ -142,7 +142,7 @@ class Machine:
         if self._backups:
             try:
                 self._points = self._backups.sources()
-            except (BackupError, OSError) as error:
+            except (StoreError, OSError) as error:
                 return str(error)
         return ""
 

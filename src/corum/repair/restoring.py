@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from corum.apps.backup import points
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.times import format_time, is_relative
 from corum.apps.threads import in_thread
 from corum.common.retry import Blocked
@@ -31,7 +32,7 @@ from corum.repair.network import Network
 from corum.repair.recovery import carry_out
 from corum.repair.sources import Backups, Unusable
 from corum.repair.survey import BACKUP
-from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.telemetry.logger import Logger
 
 COMPARE_S: Final = 5.0
@@ -100,7 +101,7 @@ class Restoring:
         try:
             end = in_thread(self._backups.end).result(COMPARE_S)
             own = disk.copy
-        except (BackupError, OSError):  # which includes the timeout
+        except (StoreError, OSError):  # which includes the timeout
             return "this member has data that may be newer than the backup"
         if newer := _newer(own, end):
             return newer
@@ -196,7 +197,7 @@ def _translated() -> Generator[None]:
     """Wait for a store that is unavailable, and exit at any other error of the backup."""
     try:
         yield
-    except (BackupError, Unusable) as error:
+    except (StoreError, Unusable) as error:
         if isinstance(error, StoreUnavailable) or isinstance(error.__cause__, StoreUnavailable):
             raise Blocked(str(error)) from None
         raise BootstrapError(f"cannot restore: {error}") from None

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.apps.backup import intact, points
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Header, Log
 from corum.apps.backup.restore import V2_KEYS, restored
 from corum.backend.incoming import convert
@@ -38,7 +39,7 @@ from corum.repair.replay import Replayer
 from corum.repair.salvage import salvage
 from corum.repair.survey import BACKUP
 from corum.server.core.ports import NodeConfig
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged, StoreError
 from corum.stores.frames import read_key
 from corum.stores.store import open_store
 from corum.v2store.store import Store as V2Store
@@ -80,7 +81,7 @@ def reading(name: str) -> Generator[None]:
     except DataDirLocked as error:
         raise Unusable(f"{error}: stop it, or use a snapshot of it") from error
     # Go's database has no checksums, so its damage shows only when a row is decoded.
-    except (*UNREADABLE, AssertionError, IndexError, BackupError, restore.Refused) as error:
+    except (*UNREADABLE, AssertionError, IndexError, StoreError, restore.Refused) as error:
         raise Unusable(f"the data of {name} cannot be used: {error}") from error
 
 
@@ -264,7 +265,7 @@ def read_member(member: Copy, network: Network, scratch: Path) -> Content:
 
 @value
 class Backups:
-    """A backup store. Methods raise BackupError, OSError.
+    """A backup store. Methods raise StoreError, OSError.
 
     Where the end of a timeline is damaged, the newest intact point takes its place. Lost files at
     the very end show at once, but other damage only to `find_damage`.

@@ -23,7 +23,7 @@ from corum.repair.machine import Outside
 from corum.repair.sources import Content, Source, read_files
 from corum.repair.survey import Survey
 from corum.server.core.ports import NodeConfig
-from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.wal import DataDir
 from corum.witness import admin, rules
 from corum.witness.settings import Location
@@ -37,7 +37,7 @@ class Journal(Outside):
         self._writes: dict[tuple[rules.Rank, rules.Rank], int] = {}
         """The number of writes between two entries. Each survey needs it."""
         self._summary: admin.Summary | None = None
-        self._error: BackupError | None = None
+        self._error: StoreError | None = None
         self._was_unavailable = False
         self._reviewed: admin.Summary | None = None
         """The journal as it was when the operator was asked."""
@@ -45,7 +45,7 @@ class Journal(Outside):
     def sources(self, seen: Survey, data: DataDir, config: NodeConfig) -> Sequence[Source]:
         try:
             self._summary, self._error = admin.read_journal(self._location), None
-        except BackupError as error:
+        except StoreError as error:
             self._summary, self._error = None, error
         local = seen.local
         if seen.live or not self._continues(local):
@@ -54,7 +54,7 @@ class Journal(Outside):
         log = self._summary.log
         try:
             writes = local.unapplied + self._writes_after(log, (local.term, local.index))
-        except BackupError as error:
+        except StoreError as error:
             self._summary, self._error = None, error
             return []
         term, index = log.rank
@@ -136,7 +136,7 @@ class Journal(Outside):
     def fence(self) -> None:
         reason = "`corum recover` has replaced its cluster"
         if self._reviewed is None:  # the operator has agreed to do without it
-            with suppress(BackupError):
+            with suppress(StoreError):
                 if self._was_unavailable and admin.read_journal(self._location):
                     raise Blocked("the witness's bucket is back. Nothing was lost: run this again")
                 admin.close_journal(self._location, reason)

@@ -1,4 +1,4 @@
-"""The envelope of every backup file: blocks that are compressed, and checksummed or encrypted.
+"""The envelope of every stored file: blocks that are compressed, and checksummed or encrypted.
 
 Encryption is AES-256-GCM in the STREAM construction (Hoang et al., 2015) with one key per file.
 Each frame is bound to its file and position, and an empty block marks the end, so renamed,
@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from corum.common.textfiles import pasted
 from corum.common.values import KIB, MIB
-from corum.stores.errors import BackupError, Damaged, WrongKey
+from corum.stores.errors import Damaged, StoreError, WrongKey
 
 FORMAT: Final = 2
 BLOCK_BYTES: Final = MIB
@@ -46,18 +46,18 @@ class EditedKey(bytes):
 
 
 def key_file_content(path: Path) -> bytes:
-    """Raises BackupError, OSError."""
+    """Raises StoreError, OSError."""
     with path.open("rb") as file:
         content = file.read(KEY_BYTES_MAX + 1)
     if len(content) > KEY_BYTES_MAX:
-        raise BackupError(f"{path} is too large for a key: give the backup's key file")
+        raise StoreError(f"{path} is too large for a key: give the store's key file")
     return content
 
 
 def read_key(path: Path) -> bytes:
     """Return the secret in a key file, which is text or random bytes.
 
-    Raises BackupError, OSError.
+    Raises StoreError, OSError.
     """
     data = key_file_content(path)
     key = whole = data.strip() if data.isascii() else data
@@ -66,7 +66,7 @@ def read_key(path: Path) -> bytes:
         key = EditedKey(text.encode())
         key.whole_file = whole
     if len(key) < KEY_BYTES_MIN:
-        raise BackupError(
+        raise StoreError(
             f"{path} has fewer than {KEY_BYTES_MIN} bytes: make a key with `openssl rand -hex 32`"
         )
     return key
@@ -86,7 +86,7 @@ def encode(name: str, key: bytes | None, blocks: Iterable[bytes]) -> Iterator[by
 def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
     """Verify and yield the blocks of a file.
 
-    Raises Damaged, or BackupError for a wrong key or an unknown format.
+    Raises Damaged, or StoreError for a wrong key or an unknown format.
     """
 
     def read(size: int) -> bytes:
@@ -98,13 +98,17 @@ def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
     preamble = read(_PREAMBLE.size)
     magic, version, key_id, salt = _PREAMBLE.unpack(preamble)
     if magic != _MAGIC or read(4) != zlib.crc32(preamble).to_bytes(4):
-        raise Damaged(name, "is damaged: it does not begin like a backup file")
+        raise Damaged(name, "is damaged: it does not begin like a file of corum")
     if version > FORMAT:
-        raise BackupError(f"{name} has backup format {version}: use a newer release of corum")
+        raise StoreError(f"{name} has format {version}: use a newer release of corum")
     if key_id != _key_id(key):
         if key_id == _NO_KEY:
-            raise BackupError(f"{name} is not encrypted: leave out --key-file, or use a new store")
-        raise WrongKey(f"{name} is encrypted: give the --key-file that it was written with")
+            raise StoreError(f"{name} is not encrypted: leave out --key-file, or use a new store")
+        if not key:
+            raise WrongKey(f"{name} is encrypted: give the --key-file that it was written with")
+        raise WrongKey(
+            f"wrong key: {name} is encrypted with another one. Give that with --key-file"
+        )
     seal = _Seal(name, key, salt)
     for index in count():
         data = seal.open(index, read(int.from_bytes(read(4))))

@@ -18,7 +18,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
 from corum.common.values import MIB, NS_PER_S
-from corum.stores.errors import BackupError, Damaged, StoreUnavailable
+from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 from corum.stores.variables import S3_ENDPOINT_VARIABLES
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class S3:
         self._url, self._timeout_s = url, timeout_s
         bucket, _, prefix = url.removeprefix("s3://").partition("/")
         if not bucket:
-            raise BackupError(f"{url} names no bucket: write s3://bucket/prefix")
+            raise StoreError(f"{url} names no bucket: write s3://bucket/prefix")
         self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
         self._retries = _RETRIES_MAX if timeout_s is None else 0
         self._name, self._has_checksums = bucket, False
@@ -139,7 +139,7 @@ class S3:
             return False
         except BaseError as error:
             if "NotImplemented" in str(error):
-                raise BackupError(
+                raise StoreError(
                     "the S3 server refuses If-None-Match: upgrade it, or use a directory"
                 ) from None
             raise
@@ -198,7 +198,7 @@ class S3:
             # The library panics if a setting cannot be put into a request.
             if "Panic" not in type(error).__name__:
                 raise
-            raise BackupError(
+            raise StoreError(
                 f"{self._url}: no request can be made ({error}). Look for spaces, quotes and line "
                 "ends in the bucket's name and in the AWS_* variables"
             ) from None
@@ -209,14 +209,14 @@ def _client_options() -> ClientConfig:
     for name in S3_ENDPOINT_VARIABLES:
         endpoint = os.environ.get(name)
         if endpoint is not None and not re.fullmatch(r"https?://[^\s/]\S*", endpoint):
-            raise BackupError(f"{name}={endpoint!r} is not a URL such as https://s3.example.com")
+            raise StoreError(f"{name}={endpoint!r} is not a URL such as https://s3.example.com")
         if endpoint and endpoint.startswith("http://"):
             options["allow_http"] = True
     if bundle := os.environ.get("AWS_CA_BUNDLE"):
         try:
             options["root_certificate"] = Path(bundle).read_bytes()
         except OSError as error:
-            raise BackupError(f"AWS_CA_BUNDLE={bundle}: {error.strerror}") from None
+            raise StoreError(f"AWS_CA_BUNDLE={bundle}: {error.strerror}") from None
     return options
 
 

@@ -1,4 +1,4 @@
-"""The interface to a backup's storage, and its implementation on a directory."""
+"""The interface to a store, and its implementation on a directory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import IO, Final, Protocol
 
 from corum.common import system
 from corum.common.files import make_directories, sync_directory
-from corum.stores.errors import BackupError, Damaged, StoreUnavailable
+from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 
 _PART: Final = ".corum-part"
 _PART_AGE_MAX_S: Final = 600
@@ -56,7 +56,7 @@ class Store(Protocol):
 
 
 def open_store(location: str, *, create: bool = False, timeout_s: float | None = None) -> Store:
-    """Return the store at a path or at s3://bucket/prefix. Raises BackupError.
+    """Return the store at a path or at s3://bucket/prefix. Raises StoreError.
 
     With `timeout_s`, a request to S3 fails after that time, and is not repeated.
     """
@@ -64,16 +64,16 @@ def open_store(location: str, *, create: bool = False, timeout_s: float | None =
         try:
             from corum.stores.s3 import S3
         except ModuleNotFoundError:
-            raise BackupError("S3 needs the package obstore: pip install 'corum[backup]'") from None
+            raise StoreError("S3 needs the package obstore: pip install 'corum[backup]'") from None
         return S3(location, timeout_s)
     if "://" in location or not location:
-        raise BackupError(f"{location!r} is not a store: give a directory or s3://bucket/prefix")
+        raise StoreError(f"{location!r} is not a store: give a directory or s3://bucket/prefix")
     path = Path(location)
     if create:
         with _translated(path):
             make_directories(path)
     if not path.is_dir():
-        raise BackupError(f"{location} is not a directory")
+        raise StoreError(f"{location} is not a directory")
     return Directory(path)
 
 
@@ -106,7 +106,7 @@ class Directory(Store):
                 return False
             except OSError as error:
                 if error.errno in _NO_HARD_LINKS:
-                    raise BackupError(
+                    raise StoreError(
                         f"{self._root} refuses hard links ({error.strerror}): put the store on "
                         "another file system, or in S3"
                     ) from None

@@ -1,4 +1,4 @@
-"""What commands do with a witness. All functions block, and raise BackupError."""
+"""What commands do with a witness. All functions block, and raise StoreError."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from corum.daemon.blocking_http import ask_all
 from corum.membership.copies import Copy
 from corum.membership.lineage import STANDING_PATH
 from corum.pb.codec.raft_values import Entry
-from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.stores.store import Store, open_store
 from corum.witness import journal, packs, rules
 from corum.witness.bucket import open_bucket
 from corum.witness.journal import CLOSED, RECORDS, Closing, JournalMissing, Record
-from corum.witness.requests import Delete, Job, Names
+from corum.witness.requests import Delete, Job, Names, WitnessError
 from corum.witness.settings import STATUS_PATH, Location, Settings, Status
 
 RACES: Final = 20
@@ -46,7 +46,7 @@ class Summary:
 def check_store(store: str) -> None:
     """Refuse a store on which two agents could both write the same record, or miss one."""
     if not store.startswith("s3://"):
-        raise BackupError(
+        raise WitnessError(
             f"a witness needs a backup store in S3, and {store} is a directory: network file "
             "systems cache their listings"
         )
@@ -55,14 +55,14 @@ def check_store(store: str) -> None:
     try:
         fault = _fault_of(opened, folder, names)
     except BaseException:
-        with suppress(BackupError):
+        with suppress(StoreError):
             opened.delete(names)
         raise
     opened.delete(names)
     if not fault and any(opened.names(folder)):
         fault = "it lists objects that were deleted"
     if fault:
-        raise BackupError(
+        raise WitnessError(
             f"the S3 server of {store} is not safe for a witness: {fault}. Upgrade it, use "
             "another, or add a third machine instead"
         )
@@ -93,7 +93,7 @@ def create_journal(location: Location) -> None:
     """Begin the journal of a witness whose id no agent has used yet."""
     bucket = open_bucket(location)
     if bucket.perform(Names(RECORDS)):
-        raise BackupError(f"{location} already holds a journal")
+        raise WitnessError(f"{location} already holds a journal")
     bucket.perform(journal.create_record(Record(1, rules.State(), {})))
 
 
@@ -149,7 +149,7 @@ def entries_after(location: Location, term: int, index: int) -> Iterator[Entry]:
         return
     reached = rules.shared_index(log, (term, index))
     if reached is None:
-        raise BackupError(f"the witness's entries follow entry {log.base}, which this log lacks")
+        raise WitnessError(f"the witness's entries follow entry {log.base}, which this log lacks")
     while reached < log.last:
         entries = bucket.run(packs.read_from(log, reached + 1))
         reached += len(entries)

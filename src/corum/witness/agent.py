@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from corum.common.values import NS_PER_S
 from corum.pb.codec.raft_values import NO_MEMBER, Message, MessageType
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.witness.context import Context
 from corum.witness.following import Following
 from corum.witness.journal import JournalClosed, Overtaken, Record
@@ -122,7 +122,7 @@ class Agent:
             self.stopped = str(error)
         except Overtaken:
             self._check_at_ns = max(self._check_at_ns, clock.now_ns + clock.election_ns)
-        except BackupError as error:
+        except StoreError as error:
             self._journal_problem = str(error)
             self._retry_at_ns = clock.now_ns + clock.tick_ns
             self._check_at_ns = clock.now_ns + RECHECK_TIMEOUTS * clock.election_ns
@@ -159,7 +159,7 @@ class Agent:
         self._note_at_ns = self._clock.now_ns + self._clock.election_ns
         try:
             yield from self._context.stamps.save(self._context.journal.seen)
-        except BackupError as error:
+        except StoreError as error:
             self._note_problem = str(error)
         else:
             self._note_problem = ""

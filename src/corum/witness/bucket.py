@@ -13,9 +13,18 @@ from typing import Final, TypeVar, assert_never
 from corum.pb.codec.raft import decode_message, encode_message
 from corum.pb.codec.raft_values import Message, MessageType
 from corum.stores import frames
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged
 from corum.stores.store import Store, open_store
-from corum.witness.requests import BucketRequest, Content, Create, Delete, Job, Names, Read
+from corum.witness.requests import (
+    BucketRequest,
+    Content,
+    Create,
+    Delete,
+    Job,
+    Names,
+    Read,
+    WitnessError,
+)
 from corum.witness.settings import Location
 
 T = TypeVar("T")
@@ -24,14 +33,14 @@ FORMAT: Final = 1
 
 
 def open_bucket(location: Location, timeout_s: float | None = None) -> Bucket:
-    """Raises BackupError."""
+    """Raises StoreError."""
     if not location.key:
-        raise BackupError("the witness needs the backup's key, which this machine does not have")
+        raise WitnessError("the witness needs the backup's key, which this machine does not have")
     return Bucket(open_store(location.store, timeout_s=timeout_s), location)
 
 
 class Bucket:
-    """A journal's folder. Its methods block, and raise BackupError."""
+    """A journal's folder. Its methods block, and raise StoreError."""
 
     def __init__(self, store: Store, location: Location) -> None:
         self._store = store
@@ -78,6 +87,6 @@ class Bucket:
         with opened as file:
             version, *blocks = frames.decode(name, self._key, file)
         if int(version) > FORMAT:
-            raise BackupError(f"{name} has format {int(version)}: use a newer release of corum")
+            raise WitnessError(f"{name} has format {int(version)}: use a newer release of corum")
         head, entries = blocks
         return Content(head, decode_message(entries).entries)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from corum.pb.codec.raft_values import Entry, Message, MessageType
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.witness.activity import Clock
 from corum.witness.packs import read_from
 from corum.witness.requests import Job
@@ -82,7 +82,7 @@ class HandBack:
         index = self._index
         try:
             entries = yield from read_from(self._log, index + 1)
-        except BackupError:
+        except StoreError:
             self.is_over = True  # the member's next campaign continues, or reports the error
         else:
             self._entries = entries[self._index - index :]

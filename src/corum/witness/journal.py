@@ -16,8 +16,8 @@ from typing import Final, NoReturn, TypeVar
 import msgspec
 
 from corum.pb.codec.raft_values import NO_MEMBER, Entry
-from corum.stores.errors import BackupError, Damaged
-from corum.witness.requests import Content, Create, Job, Names, Read
+from corum.stores.errors import Damaged
+from corum.witness.requests import Content, Create, Job, Names, Read, WitnessError
 from corum.witness.rules import State
 from corum.witness.stamps import NO_STAMP, Stamps
 
@@ -48,19 +48,19 @@ class Closing(msgspec.Struct, frozen=True):
     """Whether the entries are those of the cluster, and not perhaps a clone's."""
 
 
-class JournalMissing(BackupError):
+class JournalMissing(WitnessError):
     """The witness has forgotten its votes, so its journal must never be created again."""
 
     def __init__(self) -> None:
         super().__init__(f"the witness's journal is missing from the bucket; {REMEDY}")
 
 
-class JournalClosed(BackupError):
+class JournalClosed(WitnessError):
     def __init__(self, reason: str) -> None:
         super().__init__(f"the witness's journal is closed ({reason}); {REMEDY}")
 
 
-class Overtaken(BackupError):
+class Overtaken(WitnessError):
     """Another agent has written in the meantime."""
 
 
@@ -95,7 +95,7 @@ def is_continuous(numbers: Sequence[int]) -> bool:
 
 
 class Journal:
-    """One agent's access to the journal. Its jobs run one at a time, and raise BackupError."""
+    """One agent's access to the journal. Its jobs run one at a time, and raise StoreError."""
 
     def __init__(self, stamps: Stamps, kept: int) -> None:
         self.record: Record | None = None
@@ -143,7 +143,7 @@ class Journal:
         if not self._stamps.recognise(record.stamps.get(self._member, NO_STAMP)):
             if record.state.holder not in (NO_MEMBER, self._member):
                 # No copy of this machine serves, and closing would stop the machine that does.
-                raise BackupError(f"{CLONED.format(self._member)}; once both serve, {REMEDY}")
+                raise WitnessError(f"{CLONED.format(self._member)}; once both serve, {REMEDY}")
             yield from self.close(CLONED.format(self._member))
         self.record, self.seen = record, record.number
 

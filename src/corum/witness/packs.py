@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from corum.common.values import MIB, value
 from corum.pb.codec.raft_values import Entry
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.witness.journal import KEPT, RECORDS, Record, numbers_in, record_name
-from corum.witness.requests import Content, Create, Delete, Job, Names, Read
+from corum.witness.requests import Content, Create, Delete, Job, Names, Read, WitnessError
 from corum.witness.rules import IN_PACK, Log, Part, size_of
 
 PACKS: Final = "packs"
@@ -40,7 +40,7 @@ class Limits:
     kept_records: int = KEPT
 
 
-class EntryMissing(BackupError):
+class EntryMissing(WitnessError):
     def __init__(self, index: int) -> None:
         super().__init__(
             f"the bucket has lost the witness's entry {index}, so recent writes may have only one "
@@ -194,10 +194,10 @@ class Upkeep:
                 self._sweep_number = record.number + limits.swept_records
                 yield from _sweep(record, limits.kept_records)
                 self.problem = ""
-        except BackupError as error:
+        except StoreError as error:
             self.problem = str(error)
         try:
             if parts:
                 self._pack = yield from _merge(log, parts, self._cache)
-        except BackupError as error:
+        except StoreError as error:
             self.problem = str(error)

@@ -14,12 +14,12 @@ from corum import _transport
 from corum.common.files import write_file
 from corum.common.hardware import hardware_id
 from corum.common.values import KIB, NS_PER_MS
-from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.telemetry import logs
 from corum.witness.bucket import Bucket, open_bucket
 from corum.witness.link import SNAPSHOT_PATH, Link
 from corum.witness.packs import Limits
-from corum.witness.requests import BucketRequest, Create, Done, Names, Read, SaveNote
+from corum.witness.requests import BucketRequest, Create, Done, Names, Read, SaveNote, WitnessError
 from corum.witness.rules import size_of
 from corum.witness.settings import Settings
 
@@ -102,7 +102,7 @@ class _Machine:
     def _work(self, request: BucketRequest | SaveNote, done: Done) -> None:
         try:
             outcome = partial(done, self._perform(request))
-        except BackupError as error:
+        except StoreError as error:
             outcome = partial(done, error)
         except BaseException as error:
             outcome = partial(_fail, error)
@@ -114,7 +114,7 @@ class _Machine:
             try:
                 return write_file(settings.note, [request.data])
             except OSError as error:
-                raise BackupError(f"cannot write {settings.note}: {error.strerror}") from None
+                raise WitnessError(f"cannot write {settings.note}: {error.strerror}") from None
         quick = self._bucket(SMALL_TIMEOUTS * settings.election_ms / 1_000)
         if _is_small(request):
             return quick.perform(request)

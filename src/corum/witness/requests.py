@@ -1,6 +1,6 @@
 """The agent's requests to the outside, as values.
 
-A *job* is a generator that yields requests. It is resumed with each result, or with a BackupError.
+A *job* is a generator that yields requests. It is resumed with each result, or with a StoreError.
 A request that has failed may still take effect at any later time. Names are relative to the
 journal's folder.
 """
@@ -12,9 +12,13 @@ from typing import Any, TypeAlias, TypeVar
 
 from corum.common.values import value
 from corum.pb.codec.raft_values import Entry
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 
 T = TypeVar("T")
+
+
+class WitnessError(StoreError):
+    """A job or a command of the witness cannot go on."""
 
 
 @value
@@ -98,7 +102,7 @@ class Lane:
         job = self._job
         assert job is not None
         try:
-            request = job.throw(result) if isinstance(result, BackupError) else job.send(result)
+            request = job.throw(result) if isinstance(result, StoreError) else job.send(result)
         except StopIteration:
             self._job = None
         else:

@@ -16,6 +16,7 @@ import pytest
 from corum import Client
 from corum.apps.backup import points
 from corum.apps.backup.agent import Agent
+from corum.apps.backup.errors import BackupError, Superseded
 from corum.apps.backup.log import Log, log_name
 from corum.apps.backup.member import COMPACTED, RESTORED, Member
 from corum.apps.backup.restore import UNKNOWN_TTL_S
@@ -23,7 +24,6 @@ from corum.apps.backup.times import format_time
 from corum.client.options import Options
 from corum.client.requests import delete, put
 from corum.common.values import MIB, NS_PER_S
-from corum.stores.errors import BackupError, Superseded
 from corum.stores.store import Directory
 from support import servers
 from support.backups import QUICK, agent_thread, cluster_keys, command, restore, wait_saved

@@ -8,7 +8,7 @@ import pytest
 
 from corum.apps.backup.log import Log
 from corum.stores import frames
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged, StoreError
 from corum.stores.store import Directory
 
 KEY = b"k" * 32
@@ -37,13 +37,13 @@ def test_any_modification_of_a_file_is_detected(key: bytes | None) -> None:
 
 @pytest.mark.parametrize(("written", "given"), [(KEY, None), (None, KEY), (KEY, b"x" * 32)])
 def test_a_wrong_key_is_not_reported_as_damage(written: bytes | None, given: bytes | None) -> None:
-    with pytest.raises(BackupError, match="--key-file"):
+    with pytest.raises(StoreError, match="--key-file"):
         decoded(b"".join(frames.encode("file", written, BLOCKS)), given)
 
 
 def test_a_later_format_is_refused() -> None:
     preamble = b"corumbak\0\3" + bytes(24)
-    with pytest.raises(BackupError, match="format 3"):
+    with pytest.raises(StoreError, match="format 3"):
         decoded(preamble + zlib.crc32(preamble).to_bytes(4), None)
 
 
@@ -51,7 +51,7 @@ def test_a_key_file_needs_a_minimum_length_and_may_have_any_line_ending(tmp_path
     (path := tmp_path / "key").write_bytes(KEY + b"\r\n")
     assert frames.read_key(path) == KEY
     path.write_bytes(b"password")
-    with pytest.raises(BackupError, match="openssl rand"):
+    with pytest.raises(StoreError, match="openssl rand"):
         frames.read_key(path)
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from corum import Client
 from corum.apps.backup import points
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Log, log_name
 from corum.backend import schema
 from corum.backend.bbolt import commit
@@ -19,7 +20,6 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import NS_PER_S
 from corum.daemon.received_databases import consistent_index
 from corum.membership.lineage import Lineage
-from corum.stores.errors import BackupError
 from corum.stores.store import Directory
 from corum.wal import DataDir
 from support.backups import add_snapshot, agent_thread, cluster_keys, command, restore, wait_saved

@@ -17,7 +17,7 @@ from corum.apps.backup import points
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.recorder import Recorder
 from corum.common.values import MIB
-from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.stores.store import Directory, open_store
 from support import buckets
 from support.backups import agent_thread, cluster_keys, command, restore, wait_saved
@@ -148,7 +148,7 @@ def test_a_store_without_exclusive_creation_is_refused_before_a_snapshot(
     bucket.before = lambda verb, _: 501 if verb == "PUT" and how == "refuses" else 0
     monkeypatch.setattr(os, "link", refuse_link)
     log = Log(Directory(store) if how == "hard links" else open_store(buckets.STORE))
-    with pytest.raises(BackupError, match=how), agent_thread(log, server.endpoint):
+    with pytest.raises(StoreError, match=how), agent_thread(log, server.endpoint):
         pass
     assert not list(store.iterdir())
 
@@ -167,7 +167,7 @@ def test_a_malformed_setting_ends_the_agent(
 ) -> None:
     monkeypatch.setenv(name, text)
     with (
-        pytest.raises(BackupError, match="AWS_"),
+        pytest.raises(StoreError, match="AWS_"),
         agent_thread(Log(open_store(buckets.STORE)), server.endpoint),
     ):
         pass

@@ -12,6 +12,13 @@ from itertools import cycle
 from threading import Event
 
 from corum.apps.backup import points, retention
+from corum.apps.backup.errors import (
+    BackupError,
+    HistoryBroken,
+    MemberFailed,
+    Superseded,
+    WatchStalled,
+)
 from corum.apps.backup.log import Header, Log, Timeline, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
@@ -22,15 +29,7 @@ from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
 from corum.client.options import RECV_MAX_BYTES, Options
 from corum.common.gotext import format_duration
 from corum.errors import AUTH_FAILED, USER_EMPTY
-from corum.stores.errors import (
-    BackupError,
-    Damaged,
-    HistoryBroken,
-    MemberFailed,
-    StoreUnavailable,
-    Superseded,
-    WatchStalled,
-)
+from corum.stores.errors import Damaged, StoreUnavailable
 from corum.telemetry import logs
 
 
@@ -52,7 +51,7 @@ class Agent:
         self._is_probed = False
 
     def run(self) -> None:
-        """Save changes until `stopped` is set. Raises BackupError if only an operator can help."""
+        """Save changes until `stopped` is set. Raises StoreError if only an operator can help."""
         for endpoint in cycle(self._endpoints):
             try:
                 # A fragment is as large as the member's --max-request-bytes.

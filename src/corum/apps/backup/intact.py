@@ -16,13 +16,14 @@ from dataclasses import replace
 from typing import Final
 
 from corum.apps.backup import points
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Header, Log, Snapshot
 from corum.apps.backup.points import Point, Span
 from corum.apps.backup.snapshots import describe_saved, sequence_in
 from corum.apps.backup.times import format_time
 from corum.common import progress
 from corum.common.values import value
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged
 
 _NAMED_MAX: Final = 3
 

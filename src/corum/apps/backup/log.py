@@ -19,9 +19,10 @@ from dataclasses import asdict
 from itertools import chain, islice
 from typing import Final, TypeVar
 
+from corum.apps.backup.errors import BackupError, Superseded
 from corum.common.values import value
 from corum.stores import frames
-from corum.stores.errors import BackupError, Damaged, StoreUnavailable, Superseded, WrongKey
+from corum.stores.errors import Damaged, StoreUnavailable, WrongKey
 from corum.stores.store import Store
 
 T = TypeVar("T")
@@ -130,7 +131,7 @@ def read_ahead(read: Callable[[T], R], files: Iterable[T]) -> Iterator[Future[R]
 
 
 class Log:
-    """Reads and writes the files of one store. Methods raise BackupError."""
+    """Reads and writes the files of one store. Methods raise StoreError."""
 
     def __init__(self, store: Store, key: bytes | None = None) -> None:
         self.store = store

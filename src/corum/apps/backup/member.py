@@ -12,6 +12,7 @@ from collections.abc import Generator, Iterator
 from contextlib import suppress
 from typing import Final
 
+from corum.apps.backup.errors import HistoryBroken, MemberFailed
 from corum.apps.backup.log import Header
 from corum.apps.backup.users import Users, served_users, state_of
 from corum.client import Download, Session, methods
@@ -21,7 +22,6 @@ from corum.client.options import KEEPALIVE_MIN_S, Options
 from corum.common.values import MIB, value
 from corum.pb import kv, rpc
 from corum.pb.codec.client import watch_fields
-from corum.stores.errors import HistoryBroken, MemberFailed
 
 COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"

@@ -8,10 +8,11 @@ from itertools import pairwise
 from typing import Final
 
 from corum.apps.backup import records
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.times import ROUNDING_NS, format_time
 from corum.common.values import NS_PER_S, value
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged
 
 NO_LIMIT: Final = 2**63 - 1
 QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
@@ -56,7 +57,7 @@ class Point:
 
 
 def spans(log: Log) -> list[Span]:
-    """Return all timelines, oldest first. Raises BackupError if there is none."""
+    """Return all timelines, oldest first. Raises StoreError if there is none."""
     end = log.end()
     if not end:
         raise BackupError("the store holds no backup: check its name, or start `corum backup run`")
@@ -73,7 +74,7 @@ def spans(log: Log) -> list[Span]:
 
 
 def chosen_spans(log: Log, timeline: int | None) -> list[Span]:
-    """Return the timeline with that number, or else all. Raises BackupError."""
+    """Return the timeline with that number, or else all. Raises StoreError."""
     every = spans(log)
     chosen = [span for span in every if timeline in (None, span.last.timeline.number)]
     if not chosen:
@@ -98,7 +99,7 @@ def find(
     timeline: int | None = None,
     is_strict: bool = False,
 ) -> Point:
-    """Return the requested point, by default the newest. Raises BackupError.
+    """Return the requested point, by default the newest. Raises StoreError.
 
     A restore warns about a time that is up to `QUIET_NS` past what is known; `is_strict` refuses.
     """

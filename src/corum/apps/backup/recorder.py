@@ -9,6 +9,7 @@ from dataclasses import replace
 from threading import Event
 from typing import Final
 
+from corum.apps.backup.errors import HistoryBroken, MemberFailed, WatchStalled
 from corum.apps.backup.log import Header, Log
 from corum.apps.backup.member import COMPACTED, RESTORED, ChangeStream, Member
 from corum.apps.backup.metrics import Metrics
@@ -20,7 +21,6 @@ from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.pb import kv
-from corum.stores.errors import HistoryBroken, MemberFailed, WatchStalled
 from corum.telemetry import logs
 
 _WAIT_S: Final = 0.05
@@ -84,7 +84,7 @@ class Recorder:
         self._saved_at_s = self._heard_at_s = time.monotonic()
 
     def run(self, stopped: Event) -> None:
-        """Record until `stopped` is set. Raises BackupError, ClientError, OSError."""
+        """Record until `stopped` is set. Raises StoreError, ClientError, OSError."""
         polling = in_thread(self._poller.run)
         save_at_s = 0.0
         try:

@@ -10,6 +10,7 @@ from tempfile import TemporaryFile
 from typing import IO, Final
 
 from corum.apps.backup import completeness, points, records
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.key_table import KeyTable
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.points import Point
@@ -23,7 +24,7 @@ from corum.common import progress
 from corum.common.values import LeaseId
 from corum.mvcc.revision import main_of, stored_key
 from corum.pb.codec.records import decode_lease, encode_lease
-from corum.stores.errors import BackupError, Damaged
+from corum.stores.errors import Damaged
 
 UNKNOWN_TTL_S: Final = 60
 """The TTL given to a lease that ended before the agent could look it up."""
@@ -36,7 +37,7 @@ _RELEASE_PAGES: Final = 64
 
 @contextmanager
 def restored(log: Log, point: Point) -> Generator[State]:
-    """Yield the state at `point`. Raises BackupError, OSError."""
+    """Yield the state at `point`. Raises StoreError, OSError."""
     try:
         with closing(KeyTable()) as table:
             state = State(log, point, table)

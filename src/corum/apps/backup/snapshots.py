@@ -16,6 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final
 
+from corum.apps.backup.errors import MemberFailed
 from corum.apps.backup.log import Log, Snapshot
 from corum.apps.backup.member import Member
 from corum.apps.backup.records import fingerprint
@@ -28,7 +29,7 @@ from corum.client.errors import ClientError
 from corum.common.values import value
 from corum.membership.lineage import Lineage
 from corum.mvcc.revision import main_of
-from corum.stores.errors import MemberFailed, StoreUnavailable
+from corum.stores.errors import StoreUnavailable
 from corum.stores.frames import BLOCK_BYTES
 from corum.telemetry import logs
 
@@ -96,7 +97,7 @@ def save_snapshot(
 
 
 def describe_saved(log: Log, name: str, time_ns: int) -> Snapshot:
-    """Describe a saved snapshot whose header is lost. Raises BackupError, OSError."""
+    """Describe a saved snapshot whose header is lost. Raises StoreError, OSError."""
     with TemporaryFile() as file:
         file.writelines(log.read(name))
         size_bytes = file.tell()

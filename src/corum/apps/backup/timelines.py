@@ -19,18 +19,18 @@ from threading import Event
 from typing import Final
 
 from corum.apps.backup import points, retention
+from corum.apps.backup.errors import BackupError, Superseded
 from corum.apps.backup.log import Header, Log, Snapshot, Timeline
 from corum.apps.backup.member import Member
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import Copy, downloaded, save_snapshot
 from corum.common.addresses import BadAddress, parse
-from corum.stores.errors import BackupError, Superseded
 
 _PAUSE_MAX_S: Final = 60.0
 
 
 class Timelines:
-    """Methods raise BackupError, ClientError and OSError."""
+    """Methods raise StoreError, ClientError and OSError."""
 
     def __init__(
         self, log: Log, endpoints: tuple[str, ...], settings: Settings, stopped: Event
@@ -141,7 +141,7 @@ class Timelines:
     def _is_loss(self, member: Member, last: Header, timeline: Timeline, copy: Copy) -> bool:
         """Whether the cluster's data was replaced by anything but a restore or a recovery.
 
-        Raises BackupError if that is another cluster, and nobody has allowed it.
+        Raises StoreError if that is another cluster, and nobody has allowed it.
         """
         is_other = timeline.cluster_id != last.timeline.cluster_id
         if is_other and int(last.timeline.cluster_id, 16) in copy.replaces:

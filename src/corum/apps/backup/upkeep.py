@@ -19,7 +19,7 @@ from corum.apps.backup.users import Users
 from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.common.values import NS_PER_S
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.telemetry import logs
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ def _outcome(job: Future[T], what: str, metrics: Metrics) -> T | None:
     """Return the result of a finished job, or report its failure."""
     try:
         return job.result()
-    except (BackupError, ClientError, OSError) as error:
+    except (StoreError, ClientError, OSError) as error:
         metrics.errors.add()
         logs.get().warn(f"{what} failed and will be retried", error=str(error))
         return None

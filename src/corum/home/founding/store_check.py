@@ -15,7 +15,7 @@ from corum.home.files import layout
 from corum.home.files.layout import Home, Refused
 from corum.home.founding.init_and_join import Backup
 from corum.home.runtime.service import Service
-from corum.stores.errors import BackupError, StoreUnavailable
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.stores.frames import read_key
 from corum.stores.store import open_store
 
@@ -55,7 +55,7 @@ def checked_backup(home: Home, location: str, current: str = "") -> Backup:
         with nullcontext() if is_bucket or not home.path.exists() else home.as_owner():
             store.write(PROBE, [b""])
             store.delete([PROBE])
-    except BackupError as error:
+    except StoreError as error:
         raise Refused(str(error)) from None
     return backup
 
@@ -97,7 +97,7 @@ def read_back(home: Home, location: str) -> None:
         if (newest := log.newest()) is None:
             raise Blocked(f"{location} has no snapshot yet")
         log.check(newest.snapshot.name)
-    except BackupError as error:
+    except StoreError as error:
         raise Blocked(f"the backup cannot be read back: {error}") from None
 
 
@@ -112,7 +112,7 @@ def _probe(home: Home) -> str | None:
         store.create(PROBE, [b""])
         with suppress(StoreUnavailable):  # an agent may lack the permission to delete
             store.delete([PROBE])
-    except (BackupError, Refused, OSError) as error:
+    except (StoreError, Refused, OSError) as error:
         return str(error)
     return None
 

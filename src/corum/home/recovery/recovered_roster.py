@@ -33,7 +33,7 @@ from corum.mvcc.store import Store
 from corum.pb import kv
 from corum.repair.machine import Outside
 from corum.repair.sources import Backups
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.stores.frames import key_file_content
 
 REBUILT_AHEAD: Final = 1_000
@@ -60,7 +60,7 @@ class Given:
 class Change:
     """Makes this machine vote at the given place, and save to the given store.
 
-    Methods raise Refused, BackupError, OSError.
+    Methods raise Refused, StoreError, OSError.
     """
 
     def __init__(self, home: Home, given: Given) -> None:
@@ -156,7 +156,7 @@ class Change:
     def _consider_backup(self) -> None:
         """This may read a whole snapshot."""
         if self._given.backups and not self._has_read_backup:
-            with suppress(BackupError, OSError):  # the table shows that the backup is unreadable
+            with suppress(StoreError, OSError):  # the table shows that the backup is unreadable
                 self.consider(self._given.backups.newest_value(KEY.encode()))
                 self._has_read_backup = True
 
@@ -262,7 +262,7 @@ class Change:
         roster.store = store or roster.store
         if backups and self.store:
             secrets.backup_variables = s3_variables() if "://" in store else {}
-            with suppress(BackupError, OSError):  # an earlier store has a key of its own
+            with suppress(StoreError, OSError):  # an earlier store has a key of its own
                 if backups.key_file and backups.end():
                     secrets.backup_key = pasted(key_file_content(backups.key_file))
         rebuild(home, roster, secrets, self._place, time.time())

@@ -36,7 +36,7 @@ _ROSTER_USERS: Final = (INVITED_USER, MACHINE_USER)
 
 
 def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
-    """Like `recovery.recover`. Raises Blocked, Refused, BackupError, ConfigError, OSError."""
+    """Like `recovery.recover`. Raises Blocked, Refused, StoreError, ConfigError, OSError."""
     with operator.watching():
         change = Change(home, given)
     with ExitStack() as stack:

@@ -39,7 +39,7 @@ class _Record:
 
 
 def require_original(home: Home) -> None:
-    """Return if the backup agent may start. Raises Refused, BackupError, OSError."""
+    """Return if the backup agent may start. Raises Refused, StoreError, OSError."""
     present = hardware_id()
     record = _Record(present)
     with suppress(msgspec.DecodeError, ValueError):

@@ -25,7 +25,7 @@ from corum.daemon.settings import settings_of
 from corum.home.files import derived, layout
 from corum.home.files.layout import Home, Refused
 from corum.home.trust.roster import Roster, Secrets, Witness
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.telemetry import logs
 from corum.witness import admin, process
 from corum.witness.settings import Location, Settings, Status
@@ -114,7 +114,7 @@ def _stop_when_due(home: Home, duty: Duty, stop: Event) -> None:
 def _close_after_recovery(settings: Settings, stop: Event) -> None:
     """Close a journal that a recovery could not reach: it gives the other machine a quorum."""
     while not stop.wait(CLOSE_S):
-        with suppress(BackupError, OSError):
+        with suppress(StoreError, OSError):
             if admin.close_if_replaced(settings):
                 return
 

@@ -11,7 +11,7 @@ from corum.apps.doctor.facts import Cluster
 from corum.home.files import derived
 from corum.home.files.layout import Home
 from corum.home.witnessing.agent import duty_of
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.witness import admin
 
 
@@ -23,7 +23,7 @@ def with_trial_of_bucket(cluster: Cluster, home: Home) -> Cluster:
     try:
         with s3_settings(duty.variables):
             closed = admin.read_journal(duty.location).closed
-    except BackupError as error:
+    except StoreError as error:
         return replace(cluster, journal_problem=str(error))
     return replace(cluster, journal_problem=closed and f"its journal is closed: {closed}")
 

@@ -1,4 +1,4 @@
-"""`corum witness add` and `remove`. Functions raise Refused, BackupError, ClientError, OSError.
+"""`corum witness add` and `remove`. Functions raise Refused, StoreError, ClientError, OSError.
 
 A witness is added as a learner, gets its journal, enters the roster, and is promoted once both
 agents work. An interrupted attempt is discarded, so no id ever gets a second journal.
@@ -30,7 +30,7 @@ from corum.home.trust.roster import LOOPBACK_IPS, Place, Roster, Secrets, Witnes
 from corum.home.witnessing import placement, promise
 from corum.home.witnessing.agent import location_of
 from corum.home.witnessing.bucket import s3_settings
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.witness import admin
 from corum.witness.journal import JournalMissing
 
@@ -72,7 +72,7 @@ def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
             admin.create_journal(location_of(witness, secrets))
             manager.repeat(partial(manager.change, partial(_record, witness)))
             manager.repeat(partial(_require_agents, manager, member_id))
-        except (Refused, BackupError, ClientError):
+        except (Refused, StoreError, ClientError):
             _discard(manager, witness)
             raise
     manager.repeat(partial(_promote, manager, member_id))
@@ -253,7 +253,7 @@ def _discard(manager: Manager, witness: Witness) -> None:
     manager.repeat(partial(_remove_member, manager, witness.member))
     try:
         _end_journal(manager, witness)
-    except BackupError as error:
+    except StoreError as error:
         folder = f"{witness.store.rstrip('/')}/witness/{witness.cluster:x}-{witness.member:x}/"
         manager.report(f"Warning: {error}. The journal is left in {folder}, which you may delete.")
     manager.repeat(partial(manager.change, forget))

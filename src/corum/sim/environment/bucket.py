@@ -12,7 +12,7 @@ from typing import IO, Final
 
 from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.sim.environment.world import World
-from corum.stores.errors import BackupError, Damaged, StoreUnavailable
+from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 from corum.stores.store import Store
 from corum.witness.bucket import Bucket
 from corum.witness.requests import BucketRequest, Create, Done
@@ -139,7 +139,7 @@ class SimBucket:
     def _apply(self, request: BucketRequest) -> object:
         try:
             result = self.direct.perform(request)
-        except BackupError as error:
+        except StoreError as error:
             return error
         if isinstance(request, Create) and result:
             self._created(request)

@@ -16,7 +16,7 @@ from corum.sim.environment.bucket import SimBucket
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine, url_of
 from corum.sim.environment.wire import PeerWire, SimChannel
-from corum.stores.errors import BackupError
+from corum.stores.errors import StoreError
 from corum.witness import journal
 from corum.witness.link import Link
 from corum.witness.packs import Limits
@@ -137,7 +137,7 @@ class SimAgent:
 
         def save(data: bytes) -> None:
             if machine.disk.is_full:
-                finish(BackupError("no space for the note"))
+                finish(StoreError("no space for the note"))
             else:
                 self.note = data
                 finish(None)
