@@ -26,11 +26,19 @@ def companions(member: int) -> dict[int, str]:
     return found
 
 
+def supervisor(member: int) -> int | None:
+    """Return its id, unless a probe of the store runs too."""
+    found = [pid for pid, name in companions(member).items() if name != "sh"]
+    return found[0] if len(found) == 1 else None
+
+
 def test_the_companions_survive_bad_settings_and_a_kill(tmp_path: Path) -> None:
     with Machines(tmp_path) as machines:
         machines.found("m1", "--backup", tmp_path / "store")
         machines.settle("m1")
         member, agent = machines.processes["m1"], f"127.0.0.1:{machines.ports['m1'] + 3}"
+        until(lambda: not connect_error(agent), every_s=0.2)
+        python = until(lambda: supervisor(member.pid))
         settings = (tmp_path / "m1/etcd.env").read_bytes()
         machines.home("m1").write("etcd.env", settings + b"CORUM_BACKUP_ARGS=--mistyped\n")
         until(lambda: "--mistyped" in machines.log("m1"))
@@ -39,7 +47,7 @@ def test_the_companions_survive_bad_settings_and_a_kill(tmp_path: Path) -> None:
             until(lambda: client.get("_corum/roster"), complaint="the steward has stopped too")
         machines.home("m1").write("etcd.env", settings)
         until(lambda: not connect_error(agent), every_s=0.2)
-        [python] = [pid for pid, name in companions(member.pid).items() if name != "sh"]
+        assert python in companions(member.pid), "new flags need no new process"
         os.kill(python, signal.SIGKILL)
         until(lambda: "ended with status 137" in machines.log("m1"))
         until(lambda: not connect_error(agent), every_s=0.2)

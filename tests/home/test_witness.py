@@ -122,7 +122,7 @@ def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
 
 def test_a_cluster_without_one_imports_nothing_of_it() -> None:
     modules = (
-        "corum.cli.corum, corum.cli.companions, corum.home.runtime.clones, "
+        "corum.cli.corum, corum.home.runtime.supervisor, corum.home.runtime.backup_agent, "
         "corum.home.recovery.recovering"
     )
     code = f"import sys, {modules}; assert 'corum.witness' not in sys.modules"

@@ -5,32 +5,29 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import signal
 import time
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from corum.apps.backup.errors import BackupError
-from corum.apps.backup.settings import Settings
-from corum.apps.backup.times import describe_time, format_time, parse_period, parse_time
+from corum.apps.backup.flags import agent_options, settings_of
+from corum.apps.backup.times import describe_time, format_time, parse_time
 from corum.cli.connection import cluster_options, connection_of, home_backup, reads_home
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
-from corum.common.gotext import format_duration
-from corum.common.values import NS_PER_S
 from corum.stores.errors import Damaged, StoreError
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Mapping
 
-    from corum.apps.backup.agent import Agent
     from corum.apps.backup.log import Header, Log
 
 REVISION: Final = click.IntRange(1, 2**63 - 2)
 STORE_VARIABLE: Final = "CORUM_BACKUP_STORE"
-_STOP_TIMEOUT_S: Final = 10
 _S3_GROUPS: Final = (("AWS_ACCESS_KEY", "AWS_SECRET", "AWS_SESSION", "AWS_TOKEN"), "AWS_ENDPOINT")
 """The prefixes of the variables that make a login, and an endpoint."""
 
@@ -43,27 +40,6 @@ key_file_option = click.option(
 timeline_option = click.option(
     "--timeline", type=int, metavar="N", help="timeline of the store; see `corum backup list`"
 )
-
-
-class _Duration(click.ParamType):  # pyright: ignore[reportMissingTypeArgument] - click 8.1
-    """Parses a duration into seconds. Of a typed one, it prints what it has understood."""
-
-    name = "duration"
-
-    def convert(
-        self, value: str, param: click.Parameter | None, ctx: click.Context | None
-    ) -> float:
-        try:
-            if (nanoseconds := parse_period(value)) <= 0:
-                raise ValueError("it is zero")
-        except ValueError as error:
-            self.fail(f"{value!r} is not a duration such as 500ms, 30m, 6h or 7d ({error})")
-        if param and value not in (param.default, understood := format_duration(nanoseconds)):
-            click.echo(f"{param.opts[0]} {value!r} means {understood}.", err=True)
-        return nanoseconds / NS_PER_S
-
-
-duration: Final = _Duration()
 
 
 def moment(text: str) -> int:
@@ -158,69 +134,21 @@ def backup() -> None:
 
 @backup.command(context_settings={"show_default": True})
 @click.argument("store")
-@click.option("--interval", type=duration, default="1s", help="time between writes to the store")
-@click.option(
-    "--snapshot-interval", type=duration, default="6h", help="time between full snapshots"
-)
-@click.option(
-    "--retention",
-    type=duration,
-    help="how far back restores can go; the store remembers it  [default: as before, at least 7d]",
-)
-@click.option(
-    "--forget-timeline",
-    type=int,
-    multiple=True,
-    metavar="N",
-    help="let the end of this replaced timeline expire",
-)
-@click.option("--skip-v2", is_flag=True, help="do not save v2 keys")
-@click.option("--metrics-addr", metavar="HOST:PORT", help="serve /metrics and /health here")
-@click.option("--new-cluster", is_flag=True, help="continue the store of another cluster")
+@agent_options
 @key_file_option
 @cluster_options
 def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: Any) -> None:
     """Keep a snapshot and every later change in STORE, until stopped."""
-    import asyncio
-
     from corum.apps.backup.agent import Agent
+    from corum.apps.backup.serving import serve
 
-    settings = Settings(
-        interval_s=options["interval"],
-        snapshot_interval_s=options["snapshot_interval"],
-        retention_s=options["retention"],
-        forgotten_timelines=options["forget_timeline"],
-        skips_v2=options["skip_v2"],
-        accepts_new_cluster=options["new_cluster"],
-    )
+    settings = settings_of(options)
     connection = connection_of(options)
     with opened_log(store, key_file, create=True) as log:
         try:
-            asyncio.run(_run_until_signal(Agent(log, connection, settings), metrics_addr))
+            serve(Agent(log, connection, settings), metrics_addr, (signal.SIGINT, signal.SIGTERM))
         except ValueError as error:
             raise click.ClickException(str(error)) from None
-
-
-async def _run_until_signal(agent: Agent, metrics_addr: str | None) -> None:
-    import asyncio
-    import signal
-
-    from corum.apps.http_server import HttpPort
-    from corum.apps.threads import in_thread
-
-    signalled = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, signalled.set)
-    with closing(HttpPort()) as port:
-        if metrics_addr:
-            port.listen(metrics_addr, agent.metrics.answer)
-        running = asyncio.wrap_future(in_thread(agent.run))
-        running.add_done_callback(lambda _: signalled.set())
-        await signalled.wait()
-        agent.stopped.set()
-        await asyncio.wait([running], timeout=_STOP_TIMEOUT_S)
-        if running.done():
-            running.result()
 
 
 @backup.command("list")

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from corum.cli.backup import duration
+from corum.apps.backup.flags import duration
 from corum.cli.repeating import prints_json, repeatable
 from corum.client.errors import ClientError
 from corum.common.textfiles import pasted

@@ -14,7 +14,7 @@ from corum.home.admin.roster_client import Manager
 from corum.home.files import derived, layout
 from corum.home.health.confirming import await_backup
 from corum.home.recovery.recovered_roster import Change, Given
-from corum.home.runtime.companions import agent_command
+from corum.home.runtime.backup_agent import agent_settings
 from corum.home.trust.roster import MACHINE_USER
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
@@ -65,7 +65,7 @@ def test_the_recovered_cluster_saves_to_the_store_that_was_given(
     words = ("--from=backup", "--store", store, "--key-file", lost / "m1/backup.key", "--yes")
     said = ok("recover", *machines.at(name), *(machines.place(name) * (name == "new")), *words)
     assert f"will save its backup to {store}" in said
-    assert agent_command(home).arguments[0] == str(store)
+    assert agent_settings(home).store == str(store)
     for file in ("tls/clients-ca.key", "tls/members-ca.key", "backup.key"):
         assert home.read(file) == (lost / "m1" / file).read_bytes()
 
@@ -74,10 +74,10 @@ def test_a_copied_home_saves_to_the_same_store_only_once_its_original_is_gone(
     machines: Machines, lost: Path
 ) -> None:
     with pytest.raises(layout.Refused, match="must not save to the same store"):
-        agent_command(machines.home("m1"))
+        agent_settings(machines.home("m1"))
     renamed = (lost / "m1").rename(lost / "renamed")
     try:
-        assert agent_command(machines.home("m1")).arguments[0] == str(lost / "store")
+        assert agent_settings(machines.home("m1")).store == str(lost / "store")
     finally:
         renamed.rename(lost / "m1")
 

@@ -1,6 +1,6 @@
 """A home at work.
 
-`running` starts the member, usually as a systemd `service`. `companions` run beside the member: the
-backup agent, and the `steward`, which on a voter admits other machines. `tiebreaker` hands the
-leadership back, and `clones` guards the backup's store.
+`running` starts the member, usually as a systemd `service`. Beside the member, `companions` starts
+the `supervisor`, which runs the `backup_agent` and the `steward`. A voter's steward admits other
+machines. `tiebreaker` hands the leadership back, and `clones` guards the backup's store.
 """

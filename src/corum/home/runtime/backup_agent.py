@@ -1,0 +1,128 @@
+"""A home's backup agent: its settings, and how it is started and stopped."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import field
+from pathlib import Path
+from threading import Event, Lock
+from typing import Any, Final
+
+import click
+
+from corum.apps.backup.agent import Agent
+from corum.apps.backup.flags import agent_options, settings_of
+from corum.apps.backup.log import Log
+from corum.apps.backup.serving import STOP_TIMEOUT_S, serve
+from corum.apps.backup.settings import Settings
+from corum.client.options import FLAGS, Options
+from corum.common.values import value
+from corum.home.files import layout
+from corum.home.files.layout import Home, Refused
+from corum.home.runtime.clones import require_original
+from corum.home.runtime.companions import RESTART_S
+from corum.stores.errors import StoreError
+from corum.stores.frames import read_key
+from corum.stores.store import open_store
+from corum.telemetry import logs
+
+_OVERRIDES: Final = ("--key-file", "--user", "--password", "--cacert", "--cert", "--key", "--home")
+
+_log = logs.get("steward")
+
+
+@value
+class AgentSettings:
+    store: str
+    key_file: Path
+    metrics_address: str
+    login: dict[str, str] = field(repr=False)
+    """The ETCDCTL_* variables."""
+    saving: Settings
+    variables: dict[str, str] = field(repr=False)
+    """The store's endpoint and credentials, which its library reads from the environment."""
+
+
+def agent_settings(home: Home) -> AgentSettings:
+    """The agent reads from this member. If that fails, another voter's agent takes over.
+
+    Raises Refused, OSError, KeyError, and ValueError for wrong flags.
+    """
+    if (original := home.original()) and _store_of(original) == _store_of(home):
+        raise Refused(
+            f"{home.path} is a copy of {original.path}, and must not save to the same store. If it "
+            f"replaces that home, rename {original.path}"
+        )
+    member, backup = home.variables(layout.SETTINGS), home.variables(layout.BACKUP_SETTINGS)
+    # The authorities vouch for the cluster, whose id changes with a recovery.
+    flags = _parse(["--new-cluster", *shlex.split(member.get("CORUM_BACKUP_ARGS", ""))])
+    if flags["home"]:
+        login = Home(Path(flags["home"])).variables(layout.LOGIN)
+    else:
+        login = home.variables(layout.LOGIN)
+        login["ETCDCTL_ENDPOINTS"] = member["ETCD_ADVERTISE_CLIENT_URLS"]
+    login |= {f"ETCDCTL_{name.upper()}": str(flags[name]) for name in FLAGS if flags.get(name)}
+    return AgentSettings(
+        store=backup["CORUM_BACKUP_STORE"],
+        key_file=Path(flags["key_file"] or backup["CORUM_BACKUP_KEY_FILE"]),
+        metrics_address=flags["metrics_addr"] or backup["CORUM_BACKUP_METRICS"],
+        login=login,
+        saving=settings_of(flags),
+        variables={name: backup[name] for name in backup if not name.startswith("CORUM_BACKUP")},
+    )
+
+
+def _parse(words: list[str]) -> dict[str, Any]:
+    """Read the flags of `corum backup run`. Raises ValueError."""
+    parser = agent_options(click.Command("CORUM_BACKUP_ARGS", add_help_option=False))
+    parser.params += [click.Option([flag]) for flag in _OVERRIDES]
+    parser.params.append(click.Option(["--endpoints", "--endpoint"]))
+    parser.params.append(click.Option(["--insecure-skip-tls-verify"], is_flag=True))
+    try:
+        return parser.make_context(parser.name, words).params
+    except click.ClickException as error:
+        raise ValueError(f"CORUM_BACKUP_ARGS: {error.format_message()}") from None
+
+
+def _store_of(home: Home) -> set[str]:
+    found = home.variables(layout.BACKUP_SETTINGS) if home.has(layout.BACKUP_SETTINGS) else {}
+    return {
+        found[name] for name in found if name.startswith(("CORUM_BACKUP_STORE", "AWS_ENDPOINT"))
+    }
+
+
+class BackupAgent:
+    """Call `run` on one thread, and `stop` on another."""
+
+    def __init__(self, home: Home, settings: AgentSettings) -> None:
+        self.settings = settings
+        self._home = home
+        self._agent: Agent | None = None
+        self._stopped = Event()
+        self._saving = Lock()
+
+    def run(self) -> None:
+        while not self._stopped.is_set():
+            try:
+                self._save()
+            except (Refused, StoreError, OSError, ValueError) as error:
+                _log.error("the backup agent cannot work", error=str(error))
+            self._stopped.wait(RESTART_S)
+
+    def _save(self) -> None:
+        settings = self.settings
+        require_original(self._home)
+        log = Log(open_store(settings.store, create=True), read_key(settings.key_file))
+        with self._saving:
+            self._agent = Agent(log, Options.from_environment(settings.login), settings.saving)
+            if not self._stopped.is_set():
+                serve(self._agent, settings.metrics_address)
+
+    def stop(self) -> bool:
+        """Let the agent save its last changes. Return False if the store hangs."""
+        self._stopped.set()
+        if self._agent:
+            self._agent.stopped.set()
+        if has_ended := self._saving.acquire(timeout=STOP_TIMEOUT_S):
+            self._saving.release()
+        return has_ended
