@@ -418,3 +418,14 @@ def test_a_watcher_whose_history_is_damaged_is_cancelled(
     hub.create(1, b"a", start_revision=2)
     (answer,) = answers([one for _ in range(10) for one in hub.sync_slice()])
     assert (answer.canceled, answer.events, hub.has_work) == (True, [], False)
+
+
+def test_new_events_come_under_their_own_revision_and_rise_on_a_stream(
+    store: FakeStore, hub: WatchHub
+) -> None:
+    """`etcdctl watch` gives the header's revision to its command, as that of the event."""
+    hub.create(1, b"a")
+    hub.create(1, b"b")
+    changes = [store.transact((key, b""))[0] for key in (b"a", b"b", b"a", b"other")]
+    responses = answers(hub.notify(store.revision, changes))
+    assert [(each.watch_id, each.revision) for each in responses] == [(1, 3), (0, 4)]

@@ -110,6 +110,9 @@ class Watching(RuleBasedStateMachine):
         watcher.got += events
         assert watcher.got == watcher.all(self.store)[: len(watcher.got)]
         assert response.revision >= events[-1][0]
+        if not response.fragment:
+            due = [e for e in watcher.all(self.store) if e[0] <= response.revision]
+            assert watcher.got == due, "the header claims events that have not arrived"
         stored = {(main, key): kv for main, key, kv in self.store.history}
         for event in response.events:
             if not event.deleted:

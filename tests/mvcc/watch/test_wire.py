@@ -7,11 +7,17 @@ from unittest.mock import Mock
 import pytest
 
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.watch.wire import FRAGMENT, NO_PUT, PREV_KV, EventBatch, size_of
-from corum.pb.codec.watches import FRAGMENT_FIELD, ID_FIELD_MAX
+from corum.mvcc.watch.wire import (
+    FRAGMENT,
+    FRAME_BYTES_MAX,
+    NO_PUT,
+    PREV_KV,
+    Body,
+    EventBatch,
+    size_of,
+)
 from support.watch_fakes import FakeStore, decode
 
-HEAD = b"head"
 EVENT_BYTES = 13
 ALL = range(6)
 
@@ -21,14 +27,14 @@ def batch_of(*, response_bytes: int = 1_000, room_bytes: int = 1_000) -> EventBa
     store = FakeStore()
     for keys in ("a", "bc", "d", "ef"):
         store.transact(*[(key.encode(), b"") for key in keys])
-    fragment_bytes = room_bytes + len(HEAD) + ID_FIELD_MAX + len(FRAGMENT_FIELD)
+    fragment_bytes = room_bytes + FRAME_BYTES_MAX
     limits = Thresholds(response_bytes=response_bytes)
-    return EventBatch(store.history, HEAD, store.kv_at, fragment_bytes, limits)
+    return EventBatch(store.history, store.kv_at, fragment_bytes, limits)
 
 
-def shapes(bodies: list[list[bytes]]) -> list[str]:
+def shapes(bodies: list[Body]) -> list[str]:
     """Return the keys of each response. A plus marks a fragment that is not the last."""
-    responses = [decode(b"".join(body)) for body in bodies]
+    responses = [decode(b"".join(body.parts)) for body in bodies]
     return [b"".join(e.key for e in one.events).decode() + "+" * one.fragment for one in responses]
 
 
@@ -66,10 +72,10 @@ def test_fragments_stay_below_the_limit_also_when_they_are_encoded_in_parts(
 ) -> None:
     batch = batch_of(room_bytes=room_bytes)
     assert shapes(batch.bodies(ALL, FRAGMENT)) == fragments
-    pieces = batch.encode_fragments(ALL, FRAGMENT)
+    pieces = Body(5, batch.encode_fragments(ALL, FRAGMENT))
     assert shapes(batch.bodies_of(pieces, FRAGMENT)) == fragments
     assert shapes(batch.bodies_of(pieces, 0)) == ["abcdef"]
-    assert batch.encode_fragments(ALL, NO_PUT) == batch.bodies_of([], FRAGMENT) == []
+    assert batch.encode_fragments(ALL, NO_PUT) == batch.bodies_of(Body(5, []), FRAGMENT) == []
 
 
 @pytest.mark.parametrize(
@@ -87,9 +93,18 @@ def test_a_previous_value_is_read_once_and_not_for_a_new_key() -> None:
     for value in (b"old", b"new"):
         store.transact((b"k", value))
     previous = Mock(wraps=store.kv_at)
-    batch = EventBatch(store.history, HEAD, previous, 1_000, Thresholds())
+    batch = EventBatch(store.history, previous, 1_000, Thresholds())
     (body,) = batch.bodies([0, 1], PREV_KV)
-    assert [event.prev for event in decode(b"".join(body)).events] == [None, store.history[0][2]]
-    assert batch.encode_fragments([0, 1], PREV_KV) == [b"".join(body)]
+    assert [event.prev for event in decode(b"".join(body.parts)).events] == [
+        None,
+        store.history[0][2],
+    ]
+    assert batch.encode_fragments([0, 1], PREV_KV) == [b"".join(body.parts)]
     previous.assert_called_once_with(b"k", 2)
-    assert batch.bodies([1], 0)[0][0] is batch.bodies([1], FRAGMENT)[0][0]
+    assert batch.bodies([1], 0)[0].parts[0] is batch.bodies([1], FRAGMENT)[0].parts[0]
+
+
+def test_each_response_has_the_revision_that_it_reaches_and_its_fragments_share_it() -> None:
+    batch = batch_of(response_bytes=1, room_bytes=1)
+    assert [body.revision for body in batch.bodies(ALL, 0)] == [2, 3, 4, 5]
+    assert [body.revision for body in batch.bodies(ALL, FRAGMENT, 9)] == [2, 3, 3, 4, 9, 9]

@@ -138,14 +138,14 @@ class CatchUp:
                 changes, position = self._watchers.store.changes_of(
                     long.revision, long.position, self._thresholds.slice_changes
                 )
-                long.add(changes, self._responses.batch(changes, self._watchers.revision), position)
+                long.add(changes, self._responses.batch(changes), position)
             except BackendCorrupt:
                 self._long = None
                 for watcher, _ in long.waiting:
                     if watcher.state == GATHERING:
                         self._responses.cancel_damaged(watcher, out)
             return
-        batch, total = self._responses.batch((), self._watchers.revision), 0
+        batch, total = self._responses.batch(()), 0
         for _ in range(min(len(long.waiting), self._thresholds.slice_watchers_max)):
             watcher, events = long.waiting.pop()
             if watcher.state != GATHERING:
@@ -156,8 +156,8 @@ class CatchUp:
             if watcher.stream.blocked or not long.is_read:
                 self._watchers.unsynced.push(watcher)  # `_next_unsynced` parks or cancels it
                 continue
-            if bodies := events.bodies(batch):
-                self._responses.deliver([watcher], batch.head, bodies, out)
+            if bodies := events.bodies(batch, long.revision):
+                self._responses.deliver([watcher], bodies, out)
                 watcher.quiet = False
                 self._responses.events_total += events.count
             self._advance(watcher, long.revision, out)
@@ -187,7 +187,7 @@ class CatchUp:
         scratch = RangeIndex()
         ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
         matched = scratch.match(changes)
-        batch = self._responses.batch(changes, self._watchers.revision)
+        batch = self._responses.batch(changes)
         encoded: dict[tuple[Group, int, int, int, int], Output] = {}  # equal watchers share bytes
         sent: dict[Stream, int] = {}
         total = 0
@@ -204,18 +204,20 @@ class CatchUp:
                 form = watcher.bits & FORM
                 try:
                     stop = batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
+                    if stop < len(hits):
+                        reached = changes[hits[stop]][0] - 1
                     same = (group, start, stop, form, watcher.id)
-                    bodies = [] if same in encoded else batch.bodies(hits[start:stop], form)
+                    bodies = (
+                        [] if same in encoded else batch.bodies(hits[start:stop], form, reached)
+                    )
                 except BackendCorrupt:  # a previous value
                     self._watchers.defer(watcher)  # only a queued watcher can be taken out
                     self._responses.cancel_damaged(watcher, out)
                     continue
-                if stop < len(hits):
-                    reached = changes[hits[stop]][0] - 1
                 responses = encoded.get(same)
                 if responses is None:
                     responses = encoded[same] = []
-                    self._responses.deliver([watcher], batch.head, bodies, responses)
+                    self._responses.deliver([watcher], bodies, responses)
                 if responses:
                     out += [(stream.id, response) for _, response in responses]
                     size = sum(len(response) for _, response in responses)

@@ -241,7 +241,7 @@ class WatchHub:
             matched = watchers.synced.match(changes)
             if matched:
                 self._bytes_left = self._thresholds.notify_bytes
-                self._notify_groups(matched, self._responses.batch(changes, revision), out)
+                self._notify_groups(matched, self._responses.batch(changes), out)
         watchers.revision = max(revision, watchers.revision)
         if len(watchers.future):
             watchers.wake_future()
@@ -337,13 +337,14 @@ class WatchHub:
     def _notify_groups(
         self, matched: dict[Group, list[int]], batch: EventBatch, out: Output
     ) -> None:
-        for group, hits in matched.items():
+        # In the order of their last events, so that the headers on a stream rise as etcd's do.
+        for group, hits in sorted(matched.items(), key=_last_hit):
             if self._watchers.unread:
                 self._shed_blocked(group)
             if group.plain:
                 bodies = batch.bodies(hits, 0)
                 self._shed_excess(group.plain, bodies)
-                self._responses.deliver(group.plain, batch.head, bodies, out)
+                self._responses.deliver(group.plain, bodies, out)
                 self._responses.events_total += len(hits) * len(group.plain)
             if group.special:
                 self._notify_special(group.special, hits, batch, out)
@@ -367,7 +368,7 @@ class WatchHub:
             kept = [watcher for watcher in members if watcher.state == SYNCED]
             for watcher in kept:
                 watcher.quiet = False
-            self._responses.deliver(kept, batch.head, bodies, out)
+            self._responses.deliver(kept, bodies, out)
             self._responses.events_total += len(hits) * len(kept)
 
     def _shed_blocked(self, group: Group) -> None:
@@ -382,3 +383,7 @@ class WatchHub:
         self._bytes_left -= size * min(fitting, len(watchers))
         for watcher in watchers[fitting:]:
             self._watchers.fall_behind(watcher, self._watchers.revision + 1)
+
+
+def _last_hit(match: tuple[Group, list[int]]) -> int:
+    return match[1][-1]

@@ -36,9 +36,9 @@ class Events:
             self.is_damaged = True
         self.count += len(hits)
 
-    def bodies(self, batch: EventBatch) -> list[Body]:
+    def bodies(self, batch: EventBatch, revision: int) -> list[Body]:
         """Return the bodies of the responses."""
-        return batch.bodies_of(self._pieces, self._form)
+        return batch.bodies_of(Body(revision, self._pieces), self._form)
 
 
 class RevisionInParts:

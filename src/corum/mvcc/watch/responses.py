@@ -43,17 +43,15 @@ class Responses:
         """Return a response without events."""
         return self._header(self._watchers.revision) + id_field + body
 
-    def batch(self, changes: Sequence[Change], revision: int) -> EventBatch:
-        """Prepare changes for responses whose header has `revision`."""
-        head, previous = self._header(revision), self._watchers.store.kv_at
-        return EventBatch(changes, head, previous, self._fragment_bytes, self._thresholds)
+    def batch(self, changes: Sequence[Change]) -> EventBatch:
+        previous = self._watchers.store.kv_at
+        return EventBatch(changes, previous, self._fragment_bytes, self._thresholds)
 
-    def deliver(
-        self, watchers: list[Watcher], head: bytes, bodies: list[Body], out: Output
-    ) -> None:
+    def deliver(self, watchers: list[Watcher], bodies: list[Body], out: Output) -> None:
         """Add `bodies` to `out` for each watcher. Watchers with the same id share a response."""
         for body in bodies:
-            parts = [head, b"", b"".join(body)] if len(watchers) > 1 else [head, b"", *body]
+            head, events = self._header(body.revision), body.parts
+            parts = [head, b"", b"".join(events)] if len(watchers) > 1 else [head, b"", *events]
             made: dict[bytes, bytes] = {}
             for watcher in watchers:
                 response = made.get(watcher.id_field)

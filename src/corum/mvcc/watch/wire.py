@@ -1,12 +1,17 @@
-"""Turns the changes of a batch into response bodies, encoding each event at most once per form."""
+"""Turns the changes of a batch into response bodies, encoding each event at most once per form.
+
+A response's header has a revision up to which its watcher then has all events, and never that of
+the store: programs resume after it.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.revision import Change
+from corum.pb.codec.headers import HEADER_BYTES_MAX
 from corum.pb.codec.key_values import was_created_at
 from corum.pb.codec.watches import FRAGMENT_FIELD, ID_FIELD_MAX, event_field
 
@@ -17,14 +22,24 @@ FRAGMENT: Final = 8
 PROGRESS: Final = 16  # wants periodic progress notifications; does not change the bytes
 FORM: Final = NO_PUT | NO_DELETE | PREV_KV | FRAGMENT
 
-Body: TypeAlias = list[bytes]
-"""The body of a response in parts, which are joined once, together with the head."""
+FRAME_BYTES_MAX: Final = HEADER_BYTES_MAX + ID_FIELD_MAX + len(FRAGMENT_FIELD)
+"""The size of a response without its events."""
+
+
+class Body:
+    """The revision for a response's header, and the parts that are joined once behind it."""
+
+    __slots__ = ("parts", "revision")
+
+    def __init__(self, revision: int, parts: list[bytes]) -> None:
+        self.revision = revision
+        self.parts = parts
 
 
 def size_of(bodies: list[Body]) -> int:
     size = 0
     for body in bodies:
-        for part in body:
+        for part in body.parts:
             size += len(part)
     return size
 
@@ -39,13 +54,11 @@ class EventBatch:
         "_previous",
         "_thresholds",
         "_with_previous",
-        "head",
     )
 
     def __init__(
         self,
         changes: Sequence[Change],
-        head: bytes,
         previous: Callable[[bytes, int], bytes | None],
         fragment_bytes: int,
         thresholds: Thresholds,
@@ -55,28 +68,29 @@ class EventBatch:
         `previous(key, revision)` returns the stored KeyValue at that revision. `fragment_bytes` is
         the longest response for watchers that asked for fragments.
         """
-        self.head = head
         self._thresholds = thresholds
         self._changes = changes
         self._previous = previous
-        self._fragment_bytes = fragment_bytes - len(head) - ID_FIELD_MAX - len(FRAGMENT_FIELD)
+        self._fragment_bytes = fragment_bytes - FRAME_BYTES_MAX
         self._plain: list[bytes | None] = [None] * len(changes)
         self._with_previous: dict[int, bytes] = {}
 
-    def bodies(self, hits: Sequence[int], form: int) -> list[Body]:
-        """Encode the response bodies for the changes at `hits`. Filters may leave none."""
+    def bodies(self, hits: Sequence[int], form: int, reached: int = 0) -> list[Body]:
+        """Encode the response bodies for the changes at `hits`. Filters may leave none.
+
+        Each has the revision of its last event. The last body has `reached`, if that is given.
+        """
         hits = self._wanted(hits, form)
+        if not hits:
+            return []
+        reached = reached or self._changes[hits[-1]][0]
         if len(hits) == 1:
-            return [[self._event(hits[0], form)]]
-        events = [self._event(at, form) for at in hits]
-        size = size_of([events])
-        if size <= self._thresholds.response_bytes:
-            if size == 0:
-                return []
-            if not form & FRAGMENT or size < self._fragment_bytes:
-                return [events]
+            return [Body(reached, [self._event(hits[0], form)])]
+        whole = Body(reached, [self._event(at, form) for at in hits])
+        if size_of([whole]) <= self._thresholds.response_bytes:
+            return self.bodies_of(whole, form)
         bodies: list[Body] = []
-        for run in self._runs(hits, events):
+        for run in self._runs(hits, whole):
             bodies += self.bodies_of(run, form)
         return bodies
 
@@ -95,14 +109,16 @@ class EventBatch:
         events = [self._event(at, form) for at in self._wanted(hits, form)]
         return [b"".join(part) for part in _packed(events, self._fragment_bytes)] if events else []
 
-    def bodies_of(self, events: list[bytes], form: int) -> list[Body]:
-        """Return one response body for the events, or its fragments."""
-        if not events:
+    def bodies_of(self, whole: Body, form: int) -> list[Body]:
+        """Return the body unless it is empty, or its fragments. These share its revision."""
+        if not whole.parts:
             return []
         if not form & FRAGMENT:
-            return [events]
-        fragments = _packed(events, self._fragment_bytes)
-        return [[FRAGMENT_FIELD, *fragment] for fragment in fragments[:-1]] + fragments[-1:]
+            return [whole]
+        fragments = _packed(whole.parts, self._fragment_bytes)
+        for fragment in fragments[:-1]:
+            fragment.insert(0, FRAGMENT_FIELD)
+        return [Body(whole.revision, fragment) for fragment in fragments]
 
     def _wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
         if not form & (NO_PUT | NO_DELETE):
@@ -130,24 +146,24 @@ class EventBatch:
             self._with_previous[at] = event
         return event
 
-    def _runs(self, hits: Sequence[int], events: list[bytes]) -> list[list[bytes]]:
+    def _runs(self, hits: Sequence[int], whole: Body) -> list[Body]:
         """Split the events into responses of bounded size, never within a revision."""
         if self._changes[hits[0]][0] == self._changes[hits[-1]][0]:
-            return [events]
-        runs: list[list[bytes]] = []
+            return [whole]
+        runs: list[Body] = []
         run: list[bytes] = []
         size = 0
         revision = -1
-        for at, event in zip(hits, events, strict=True):
+        for at, event in zip(hits, whole.parts, strict=True):
             main = self._changes[at][0]
             if main != revision and size >= self._thresholds.response_bytes:
-                runs.append(run)
+                runs.append(Body(revision, run))
                 run = []
                 size = 0
             revision = main
             run.append(event)
             size += len(event)
-        runs.append(run)
+        runs.append(Body(whole.revision, run))
         return runs
 
 

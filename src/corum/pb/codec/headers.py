@@ -9,6 +9,8 @@ from corum.pb.varints import optional_number, read_varint, sized, varint
 
 _HEADER: Final = tag_bytes.RANGE_RESPONSE_HEADER
 """Every response has its header in the same field."""
+HEADER_BYTES_MAX: Final = 2 + 4 * 11
+"""The field's tag and length, and four numbers with their tags."""
 
 
 class Headers:

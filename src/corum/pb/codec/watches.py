@@ -1,7 +1,7 @@
 """Encodes WatchResponses in parts, so that each event is encoded once for all its receivers.
 
-A response is `head + id_field(watch_id) + body`: the head is the same for all responses in a batch,
-and the body for all watchers with the same events and options (rpc §2).
+A response is `head + id_field(watch_id) + body`: head and body are the same for all watchers with
+the same events and options (rpc §2).
 """
 
 from __future__ import annotations

@@ -2,11 +2,15 @@
 
 A renewal is answered by the primary alone; on any other member it is forwarded to the leader. The
 renewals of a stream run at the same time, but are answered in order, as in etcd.
+
+An answer that reports a living lease has the revision at which its request arrived. By the time of
+the leader's reply, this member may have applied the lease's revocation.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import Final
 
 from corum import errors
@@ -32,11 +36,12 @@ the TTL from the answer's arrival."""
 class Renewal:
     """One request on a keep-alive stream; see `renewals.Asker`."""
 
-    __slots__ = ("lease", "renewed_ns", "service", "ttl_s")
+    __slots__ = ("lease", "renewed_ns", "revision", "service", "ttl_s")
 
-    def __init__(self, service: LeaseService, lease: LeaseId) -> None:
+    def __init__(self, service: LeaseService, lease: LeaseId, revision: int) -> None:
         self.service = service
         self.lease = lease
+        self.revision = revision
         self.ttl_s: int = UNDECIDED
         self.renewed_ns = 0
 
@@ -106,7 +111,7 @@ class LeaseService:
 
     def keep_alive(self, call: Rpc[rpc.LeaseKeepAliveRequest]) -> None:
         """Renew a lease. An unknown or expired lease gets TTL 0 rather than an error."""
-        renewal = Renewal(self, LeaseId(call.request.ID))
+        renewal = Renewal(self, LeaseId(call.request.ID), self._store.revision)
         if call.id not in self._renewing:
             self._renewing[call.id] = deque()
         self._renewing[call.id].append(renewal)
@@ -127,7 +132,7 @@ class LeaseService:
                 return
             waiting.popleft()
             answer.ID, answer.TTL = first.lease, first.ttl_s
-            header = self._headers.at(self._store.revision)
+            header = self._headers.at(first.revision)
             self._out.messages.append((call, header + answer.SerializeToString()))
         del self._renewing[call]
         if call in self._ended:
@@ -141,7 +146,7 @@ class LeaseService:
         """
         leases = [renewal.lease for renewal in waiting]
         waiting.clear()
-        waiting.extend([Renewal(self, lease) for lease in leases])
+        waiting.extend([Renewal(self, lease, self._store.revision) for lease in leases])
         try:
             for renewal in waiting:
                 self._leases.renew(renewal.lease, renewal, call)
@@ -156,13 +161,16 @@ class LeaseService:
 
     def time_to_live(self, call: Rpc[rpc.LeaseTimeToLiveRequest]) -> None:
         """Answer with the remaining and granted TTL. An unknown lease has TTL -1."""
-        self._leases.time_to_live(call.request, lambda result: self._answer_ttl(call.id, result))
+        answer = partial(self._answer_ttl, call.id, self._store.revision)
+        self._leases.time_to_live(call.request, answer)
 
-    def _answer_ttl(self, call: int, result: rpc.LeaseTimeToLiveResponse | BaseException) -> None:
+    def _answer_ttl(
+        self, call: int, arrival_revision: int, result: rpc.LeaseTimeToLiveResponse | BaseException
+    ) -> None:
         if isinstance(result, BaseException):
             self._out.error(call, result)
             return
-        header = self._headers.at(self._store.revision)
+        header = self._headers.at(arrival_revision if result.grantedTTL else self._store.revision)
         self._out.answers.append((call, header + result.SerializeToString()))
 
     def leases(self, call: Rpc[rpc.LeaseLeasesRequest]) -> None:
