@@ -57,6 +57,19 @@ class SharingRig:
         assert self.sharing.request(call, rpc.WatchRequest(cancel_request=cancel)) is None
         self.settle()
 
+    def ask_progress(self, call: int) -> None:
+        self.sharing.request(call, rpc.WatchRequest(progress_request={}))
+        self.hear(self.hub.progress(FEED))
+        self.settle()
+
+    def deliver_late(self) -> None:
+        self.is_slow = False
+        self.hear([])
+        self.settle()
+
+    def progress(self, call: int) -> list[int]:
+        return [each.revision for each in self.got[call] if not (each.events or each.created)]
+
     def write(self, *writes: tuple[bytes, bytes | None]) -> None:
         changes = self.store.transact(*writes)
         self.hear(self.hub.notify(self.store.revision, changes))
@@ -71,7 +84,9 @@ class SharingRig:
         for data in late:
             response = rpc.WatchResponse.FromString(data)
             broadcast = self.broadcasts.get(response.watch_id)
-            if broadcast is not None:
+            if response.watch_id == -1:
+                self.sharing.progressed(None, False, response.header.revision, data)
+            elif broadcast is not None:
                 self.sharing.received(broadcast, response, data)
 
     def settle(self) -> None:
@@ -91,6 +106,7 @@ class SharingRig:
                         start_revision=broadcast.next,
                         watch_id=broadcast.id,
                         prev_kv=asked.prev_kv,
+                        progress_notify=True,
                         no_put=rpc.WatchCreateRequest.NOPUT in asked.filters,
                     )
                 )
@@ -161,9 +177,7 @@ def test_each_watcher_gets_whole_revisions_from_its_own_start(rig: SharingRig) -
     rig.write((b"a", b"1"), (b"ab", b"1"))
     rig.create(11, b"a", b"c")
     rig.write((b"b", b"1"))
-    rig.is_slow = False
-    rig.hear([])
-    rig.settle()
+    rig.deliver_late()
     assert rig.events(10) == [(2, b"a"), (2, b"ab"), (3, b"b")]
     assert rig.events(11) == [(3, b"b")]
 
@@ -178,6 +192,50 @@ def test_long_history_is_split_between_revisions(
     responses = [{event.mod for event in each.events} for each in rig.got[10] if each.events]
     assert len(responses) > 1
     assert sum(map(len, responses)) == len(set().union(*responses)) == 6
+    assert [each.revision for each in rig.got[10] if each.events] == list(map(max, responses))
+
+
+def test_progress_does_not_pass_a_watcher_that_was_parked_meanwhile(rig: SharingRig) -> None:
+    rig.create(10, b"a")
+    rig.create(11, b"a")
+    rig.is_slow = True
+    rig.write((b"a", b"1"))
+    rig.ask_progress(10)
+    rig.sharing.blocked(10)
+    rig.deliver_late()
+    assert (rig.events(10), rig.progress(10)) == ([], [])
+    rig.sharing.unblocked(10)
+    rig.settle()
+    rig.ask_progress(10)
+    assert (rig.events(10), rig.progress(10)) == ([(2, b"a")], [2])
+
+
+def test_another_clients_progress_does_not_pass_a_new_watcher(rig: SharingRig) -> None:
+    rig.write((b"a", b"1"))
+    rig.create(10, b"b")
+    rig.is_slow = True
+    rig.ask_progress(10)
+    rig.create(11, b"a", start_revision=2)
+    rig.ask_progress(11)
+    rig.deliver_late()
+    assert [each.watch_id for each in rig.got[11]] == [0, 0, -1]
+    assert rig.progress(10) == rig.progress(11) == [2]
+
+
+def test_progress_does_not_set_a_future_watcher_back(rig: SharingRig) -> None:
+    rig.create(10, b"a")
+    rig.create(11, b"a", start_revision=9)
+    rig.ask_progress(11)
+    assert rig.progress(11) == []
+
+
+def test_a_later_watcher_of_a_quiet_key_gets_progress_notifications(rig: SharingRig) -> None:
+    rig.create(10, b"a", progress_notify=True)
+    rig.write((b"b", b"1"))
+    rig.create(11, b"a", progress_notify=True)
+    rig.hear(rig.hub.tick(1 << 60))
+    rig.settle()
+    assert rig.progress(10) == rig.progress(11) == [2]
 
 
 def test_a_slow_client_is_not_buffered_and_misses_nothing(rig: SharingRig) -> None:

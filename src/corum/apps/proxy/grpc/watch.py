@@ -40,7 +40,7 @@ class Feed:
     `asked` holds the broadcasts that the member has yet to confirm.
     """
 
-    __slots__ = ("_watches", "asked", "broadcasts", "call", "index", "key", "progress")
+    __slots__ = ("_watches", "asked", "broadcasts", "call", "index", "key")
 
     def __init__(self, watches: Watches, key: FeedKey) -> None:
         self._watches = watches
@@ -49,7 +49,6 @@ class Feed:
         self.index = 0
         self.broadcasts: dict[int, Broadcast] = {}
         self.asked: deque[Broadcast] = deque()
-        self.progress: list[Progress] = []
 
     @property
     def metadata(self) -> Metadata:
@@ -64,18 +63,6 @@ class Feed:
     def ended(self, code: int, text: str) -> None:
         """Handle the end of the upstream call."""
         self._watches.lost(self, code, text)
-
-
-class Progress:
-    """A client's progress request, sent to every feed that carries one of its watchers."""
-
-    __slots__ = ("client", "head", "revision", "waits")
-
-    def __init__(self, client: Client, waits: int) -> None:
-        self.client = client
-        self.waits = waits
-        self.revision = 0
-        self.head = b""
 
 
 class Watches:
@@ -181,7 +168,7 @@ class Watches:
         if response.created:
             broadcast = feed.asked.popleft()
         elif response.watch_id == -1:
-            self._progressed(feed, response.header.revision, message)
+            self._sharing.progressed(*feed.key, response.header.revision, message)
             return
         else:
             found = feed.broadcasts.get(response.watch_id)
@@ -218,9 +205,6 @@ class Watches:
         upstream.failed(feed.index)
         feed.call = 0
         feed.asked.clear()
-        for progress in feed.progress:  # its clients ask again
-            progress.waits = -1
-        feed.progress.clear()
         if feed.key[1] and text == errors.NO_LEADER().text:
             clients = {
                 each.stream.call
@@ -315,27 +299,7 @@ class Watches:
         return (key, end) if namespace is None else namespace.interval(key, end)
 
     def _ask_progress(self, client: Client) -> None:
-        """Request progress for a client, unless a watcher is parked or a feed is down."""
-        broadcasts = [watcher.broadcast for watcher in client.watchers.values()]
-        feeds = dict.fromkeys(
-            self._feed_of(broadcast) for broadcast in broadcasts if broadcast is not None
-        )
-        if None in broadcasts or any(not feed.call for feed in feeds):
-            return  # clients ask again
-        progress = Progress(client, len(feeds))
-        for feed in feeds:
-            feed.progress.append(progress)
+        """Request progress on a client's feed. If that is down, the client has to ask again."""
+        feed = self._feeds.get((client.token, client.needs_leader))
+        if feed is not None and feed.call:
             self._send(feed, rpc.WatchRequest(progress_request=rpc.WatchProgressRequest()))
-
-    def _progressed(self, feed: Feed, revision: int, message: bytes) -> None:
-        """Handle a feed's progress notification.
-
-        A client gets the lowest revision once all of its feeds have reported.
-        """
-        asked, feed.progress = feed.progress, []
-        for progress in asked:
-            if not progress.revision or revision < progress.revision:
-                progress.revision, progress.head = revision, message
-            progress.waits -= 1
-            if progress.waits == 0 and progress.client.call in self._sharing.streams:
-                self._sharing.responses.append((progress.client.call, progress.head))

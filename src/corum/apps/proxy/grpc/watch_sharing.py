@@ -21,12 +21,12 @@ batch.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
 from typing import Any, Final
 
 from corum.backend.thresholds import DEFAULT
 from corum.common.values import value
 from corum.mvcc.watch import COMPACTED, DUPLICATE_ID, EMPTY_RANGE
+from corum.pb.codec.headers import Headers
 from corum.pb.codec.watches import (
     EMPTY_HEAD,
     INVALID_ID,
@@ -62,12 +62,13 @@ class Spec:
 class Broadcast:
     """One upstream watch. `next` is the next revision that it delivers."""
 
-    __slots__ = ("ahead", "id", "level", "next", "spec", "target")
+    __slots__ = ("ahead", "id", "is_created", "level", "next", "spec", "target")
 
     def __init__(self, number: int, spec: Spec, start: int, target: int) -> None:
         self.id = number
         self.spec = spec
         self.next = start
+        self.is_created = False  # whether etcd has confirmed it
         # The upstream revision at the broadcast's start. Past it, the broadcast is up to date.
         self.target = target
         self.level: dict[Watcher, None] = {}  # watchers that need every event
@@ -76,6 +77,13 @@ class Broadcast:
     @property
     def watchers(self) -> list[Watcher]:
         return [*self.level, *self.ahead]
+
+    def advance(self, revision: int) -> None:
+        """Record that all events up to `revision` have been delivered."""
+        self.next = max(revision + 1, self.next)
+        for watcher in [each for each in self.ahead if each.next <= self.next]:
+            del self.ahead[watcher]
+            self.level[watcher] = None
 
 
 class Group:
@@ -117,6 +125,13 @@ class Watcher:
         self.next = 0
         self.broadcast: Broadcast | None = None
 
+    def is_at(self, revision: int) -> bool:
+        """Whether etcd's progress to `revision` covers this watcher, and does not set it back."""
+        broadcast = self.broadcast
+        if broadcast is None or not broadcast.is_created:
+            return False
+        return max(self.next, broadcast.next) <= revision + 1
+
 
 class Request:
     """A queued request. The requests of one stream are processed in order.
@@ -152,6 +167,7 @@ class Sharing:
         self._groups: dict[Spec, Group] = {}
         self.revision = 0  # the newest revision seen in any response
         self._head = EMPTY_HEAD  # the header of that response; Go's client requires one
+        self._awaiting_progress: dict[Stream, None] = {}
         self._numbers = 0
         self._blocked = 0
 
@@ -167,6 +183,7 @@ class Sharing:
         if stream is None:
             return
         self._blocked -= stream.is_blocked
+        self._awaiting_progress.pop(stream, None)
         stream.queue.clear()
         for watcher in stream.watchers.values():
             self._leave(watcher)
@@ -222,12 +239,25 @@ class Sharing:
                 self._shed(broadcast)
             self._send_events(broadcast, response, head, body)
             self._arrive(broadcast)
-        elif not response.created:
-            broadcast.next = max(response.header.revision + 1, broadcast.next)
+        elif response.created:
+            broadcast.is_created = True
+        else:
+            broadcast.advance(response.header.revision)
             for watcher in broadcast.level:
                 if watcher.wants_progress and not watcher.stream.is_blocked:
                     self.responses.append((watcher.stream.call, head + watcher.field))
             self._arrive(broadcast)
+
+    def progressed(self, token: str | None, needs_leader: bool, revision: int, data: bytes) -> None:
+        """Pass on the progress of a caller's broadcasts to those of its streams that have asked.
+
+        A stream keeps waiting if a watcher was parked or added while etcd's answer was under way.
+        """
+        for stream in list(self._awaiting_progress):
+            is_concerned = (stream.token, stream.needs_leader) == (token, needs_leader)
+            if is_concerned and all(each.is_at(revision) for each in stream.watchers.values()):
+                del self._awaiting_progress[stream]
+                self.responses.append((stream.call, data))
 
     def restored(self, head: bytes, revision: int) -> None:
         """Handle a restore of the cluster to the earlier `revision`.
@@ -255,6 +285,7 @@ class Sharing:
                 self._cancel(stream, message.cancel_request.watch_id)
             elif message.HasField("progress_request") and stream.watchers:
                 self.progress_asked.append(stream)
+                self._awaiting_progress[stream] = None
 
     def _create(self, request: Request, wanted: Any) -> None:
         """Create a watcher as etcd does, errors included (`mvcc.watch.WatchHub.create`)."""
@@ -371,24 +402,21 @@ class Sharing:
         response."""
         last = response.events[-1].kv.mod_revision
         append = self.responses.append
-        for part in (body,) if len(body) <= RESPONSE_BYTES else _cut(response.events):
+        parts = [(head, body)] if len(body) <= RESPONSE_BYTES else _cut(response, 0)
+        for part_head, part in parts:
             made: dict[bytes, bytes] = {}
             for watcher in broadcast.level:
                 field = watcher.field
                 whole = made.get(field)
                 if whole is None:
-                    whole = made[field] = head + field + part
+                    whole = made[field] = part_head + field + part
                 append((watcher.stream.call, whole))
         self.events_shared += max(0, len(broadcast.level) - 1)
-        broadcast.next = max(last + 1, broadcast.next)
-        for watcher in list(broadcast.ahead):
+        for watcher in broadcast.ahead:
             if watcher.next <= last:
-                events = [each for each in response.events if each.kv.mod_revision >= watcher.next]
-                for part in _cut(events):
-                    append((watcher.stream.call, head + watcher.field + part))
-            if watcher.next <= broadcast.next:
-                del broadcast.ahead[watcher]
-                broadcast.level[watcher] = None
+                for part_head, part in _cut(response, watcher.next):
+                    append((watcher.stream.call, part_head + watcher.field + part))
+        broadcast.advance(last)
 
     def _ended(self, broadcast: Broadcast, head: bytes, body: bytes, compacted: int) -> None:
         """Handle a watch that etcd ended: end the clients that cannot move to another broadcast."""
@@ -403,22 +431,27 @@ class Sharing:
             self.responses.append((watcher.stream.call, head + watcher.field + body))
 
 
-def _cut(events: Iterable[Any]) -> list[bytes]:
-    """Encode events in pieces that fit a client's message limit, never splitting a revision.
+def _cut(response: Any, start: int) -> list[tuple[bytes, bytes]]:
+    """Encode the events from revision `start` on as (head, body) within a client's message limit.
 
-    A member sends a lagging watcher up to 1,000 revisions in one message.
+    Go's etcd sends a lagging watcher up to 1,000 revisions in one message. No revision is split,
+    and each head has the revision that its piece reaches.
     """
-    pieces: list[bytes] = []
+    headers = Headers(response.header.cluster_id, response.header.member_id)
+    headers.set_term(response.header.raft_term)
+    pieces: list[tuple[bytes, bytes]] = []
     piece: list[bytes] = []
     size = revision = 0
-    for event in events:
+    for event in response.events:
+        if event.kv.mod_revision < start:
+            continue
         if size >= RESPONSE_BYTES and event.kv.mod_revision != revision:
-            pieces.append(b"".join(piece))
+            pieces.append((headers.at(revision), b"".join(piece)))
             piece, size = [], 0
         revision = event.kv.mod_revision
         piece.append(field_of_event(event.SerializeToString()))
         size += len(piece[-1])
-    return [*pieces, b"".join(piece)]
+    return [*pieces, (headers.at(response.header.revision), b"".join(piece))]
 
 
 def options_of(wanted: Any) -> bytes:
