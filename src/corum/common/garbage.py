@@ -6,6 +6,7 @@ Python's collector counts objects, so it may never run while a few cycles hold l
 from __future__ import annotations
 
 import gc
+import sys
 import threading
 import time
 from typing import Final
@@ -22,7 +23,9 @@ PAUSE_MAX_S: Final = 0.25
 """A collection stops all threads. The survivors of a longer one are frozen, because repeating it
 could cause elections. Their reference counts still free them."""
 FROZEN_S: Final = 24 * 3_600.0
-"""The time between two collections that include the frozen objects."""
+GROWTH: Final = 1.25
+"""The frozen objects are collected at most once in that time, and only if Python's memory has grown
+by this factor since their last collection."""
 
 
 def collect_regularly() -> None:
@@ -30,15 +33,21 @@ def collect_regularly() -> None:
     gc.freeze()  # imported modules stay in memory, so collections can skip them
     gc.set_threshold(*THRESHOLDS)
     gc.enable()
-    threading.Thread(target=_collect_for_ever, name="collector", daemon=True).start()
+    blocks = sys.getallocatedblocks()
+    threading.Thread(
+        target=_collect_for_ever, args=(blocks,), name="collector", daemon=True
+    ).start()
 
 
-def _collect_for_ever() -> None:
+def _collect_for_ever(live_blocks: int) -> None:
+    """Unlike resident memory, the number of blocks falls again, and omits the mapped database."""
     while True:
         _collect_until(time.monotonic() + FROZEN_S)
-        gc.unfreeze()
-        gc.collect()
-        gc.freeze()
+        if sys.getallocatedblocks() >= GROWTH * live_blocks:
+            gc.unfreeze()
+            gc.collect()
+            gc.freeze()
+            live_blocks = sys.getallocatedblocks()
 
 
 def _collect_until(end_s: float) -> None:
