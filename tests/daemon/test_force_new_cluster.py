@@ -3,10 +3,11 @@
 from pathlib import Path
 
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.common.values import MemberId
 from corum.daemon import boot
-from corum.datadir.stopped import read_log
+from corum.datadir.stopped import read_log, readable_members
+from corum.membership.members import Member
 from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, encode
-from corum.server.core.members_in_log import members_after
 from corum.wal import DataDir
 from corum.wal.segments import write_all
 
@@ -14,13 +15,13 @@ URLS = {name: [f"http://127.0.0.1:{port}"] for port, name in enumerate("abc", 1)
 FIRST = boot.new_members(URLS, "token", "a", URLS["a"])
 
 
-def forced(folder: Path, tail: list[Entry]) -> list[Entry]:
+def forced(folder: Path, tail: list[Entry], commit: int = 3) -> list[Entry]:
     """Return the committed entries of a survivor whose log ended with `tail`, from index 4."""
     data = DataDir(folder)
     data.create()
     wal = boot.create(data, FIRST).wal
     assert wal is not None
-    write = wal.save(HardState(2, 0, 3), tail, must_sync=True)
+    write = wal.save(HardState(2, 0, commit), tail, must_sync=True)
     assert write is not None
     write_all(write.fd, write.data)
     wal.close()
@@ -31,7 +32,7 @@ def forced(folder: Path, tail: list[Entry]) -> list[Entry]:
     backend.close()
     log = read_log(data).replay
     assert log.hard_state.commit == log.entries[-1].index
-    assert members_after(None, log.entries) == {FIRST.local}
+    assert read_log(data).at_end(readable_members(None)).ids == {FIRST.local}
     return log.entries
 
 
@@ -54,3 +55,12 @@ def test_an_uncommitted_removal_of_the_survivor_is_dropped(tmp_path: Path) -> No
 def test_terms_never_fall_if_the_last_hard_state_was_cut_off(tmp_path: Path) -> None:
     terms = [entry.term for entry in forced(tmp_path, [Entry(3, 4, EntryType.NORMAL, b"one")])]
     assert terms == sorted(terms)
+
+
+def test_unapplied_learners_are_removed_whatever_their_limit_is(tmp_path: Path) -> None:
+    tail = []
+    for index in (4, 5):
+        context = Member(MemberId(index), [f"http://127.0.0.1:{index}"]).to_json()
+        change = ConfChange(ConfChangeType.ADD_LEARNER_NODE, index, context)
+        tail.append(Entry(2, index, *encode(change)))
+    assert forced(tmp_path, tail, commit=5)[3:5] == tail

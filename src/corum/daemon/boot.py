@@ -146,7 +146,7 @@ def restart(
             local, stored = members.local, list(members)
             if former := [url for one in stored if one.id != local for url in one.peer_urls]:
                 markers.FORMER_PEERS.write(data, "\n".join(former))
-            make_sole_member(wal, snapshot, applied, stored)
+            make_sole_member(wal, snapshot, StoredMembers(members, applied))
             markers.LOST.remove(data)
         markers.DIVERGED.remove(data)  # an earlier release deletes only `LOST`
         return resumed(wal, snapshot, backend)

@@ -32,6 +32,7 @@ from corum.datadir.stopped import (
     Log,
     database_of,
     read_log,
+    readable_members,
     request_of,
     v2_store_of,
 )
@@ -85,7 +86,10 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
             target.link_database()
         else:
             index = _copy_bbolt(source, target, who, with_v3=with_v3, timeout_s=timeout_s)
-        _write_log(target, read_log(source) if _grew(log, index) else log, who, index, with_v3)
+        if _grew(log, index):
+            log = read_log(source)
+        committed = log.committed(readable_members(database_of(source)), index)
+        _write_log(target, log, committed, who, with_v3)
 
 
 def _grew(log: Log, index: int) -> bool:
@@ -141,9 +145,10 @@ def _copy_bbolt(
 # --- log and v2 keys --------------------------------------------------------------------------
 
 
-def _write_log(target: DataDir, log: Log, who: Identity, index: int, with_v3: bool) -> None:
+def _write_log(
+    target: DataDir, log: Log, committed: list[Entry], who: Identity, with_v3: bool
+) -> None:
     """Write the snapshot and then the log, both with the new identity."""
-    committed = log.committed(index)
     state = log.replay.hard_state
     entries = [_sanitized(entry, with_v3) for entry in committed]
     start = None

@@ -23,7 +23,6 @@ from corum.common.files import give_to_owner, sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import applied, bbolt_locked, member_locked
 from corum.datadir.stopped import (
-    Log,
     database_of,
     read_log,
     request_of,
@@ -32,6 +31,7 @@ from corum.datadir.stopped import (
 )
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
+from corum.pb.codec.raft_values import Entry
 from corum.pb.codec.records import encode_lease
 from corum.server.cluster.changes import StoredMembers
 from corum.v2store import KEYS_PREFIX, Request
@@ -95,12 +95,13 @@ def _into_bbolt(data: DataDir, copy: Copy) -> Done:
 def _write(data: DataDir, backend: Backend, stored: StoredMembers, copy: Copy) -> Done:
     index, term = applied(backend)
     log = read_log(data)
-    _check_caught_up(log, index)
+    committed = log.committed(stored, index)
+    _check_caught_up(committed, index)
     if needs_index(backend):
         rebuild_index(backend)
     store = Store(backend)
     now_ns = time.time_ns()
-    tree = v2_store_after(log.snapshot, log.committed(index), stored).tree
+    tree = v2_store_after(log.snapshot, committed, stored).tree
     keys = of_tree(tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
     keys = [key for key in keys if not key.expire_ns or key.expire_ns > now_ns]
     wanted = [key for key in keys if copy.overwrite or store.get(_v3(key, copy)) is None]
@@ -121,9 +122,9 @@ def _write(data: DataDir, backend: Backend, stored: StoredMembers, copy: Copy) -
     return Done(len(wanted), len(ends), len(keys) - len(wanted))
 
 
-def _check_caught_up(log: Log, index: int) -> None:
+def _check_caught_up(committed: list[Entry], index: int) -> None:
     """Raise Refused if the backend has not applied all committed v3 entries."""
-    for entry in log.committed(index):
+    for entry in committed:
         request = request_of(entry) if entry.index > index else None
         if request is not None and not isinstance(request, Request):
             raise Refused(

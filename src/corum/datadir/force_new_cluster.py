@@ -14,44 +14,28 @@ from dataclasses import replace
 from corum.common import system
 from corum.common.values import MemberId
 from corum.membership.members import Member
-from corum.pb import etcdserver, raftpb
+from corum.pb import etcdserver
 from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, encode
-from corum.server.core.members_in_log import members_after
+from corum.server.cluster.changes import StoredMembers
+from corum.server.cluster.member_replay import MemberReplay
 from corum.wal import Wal
 from corum.wal.errors import naming
 from corum.wal.segments import write_all
 
 
-def make_sole_member(
-    wal: Wal, snapshot: Snapshot | None, consistent_index: int, stored: list[Member]
-) -> None:
-    """Rewrite the membership in the log, durably, and in its replayed entries.
-
-    `stored` is the backend's member list, as of `consistent_index`.
-    """
+def make_sole_member(wal: Wal, snapshot: Snapshot | None, stored: StoredMembers) -> None:
+    """Rewrite the membership in the log, durably, and in its replayed entries."""
     found = wal.replay
     assert found is not None
     local = etcdserver.Metadata.FromString(found.metadata).NodeID
     state = found.hard_state
     last = found.entries[-1].index if found.entries else snapshot.index if snapshot else 0
-    known = max(state.commit, consistent_index)
+    known = max(state.commit, stored.consistent_index)
     # A change of members that may never have happened ends the log.
     unsure = (e.index for e in found.entries if e.index > known and e.type != EntryType.NORMAL)
     commit = next(unsure, last + 1) - 1
     kept = [entry for entry in found.entries if entry.index <= commit]
-    members = members_after(snapshot, kept)
-    changes: list[ConfChange] = []
-    if local not in members:  # add this member first, because a cluster always needs a voter
-        context = Member(MemberId(local), ["http://localhost:2380"]).to_json()
-        changes.append(ConfChange(ConfChangeType.ADD_NODE, local, context))
-    elif learner := _as_learner(local, stored, [e for e in kept if e.index > consistent_index]):
-        context = Member(learner.id, learner.peer_urls).to_json(promote=True)
-        changes.append(ConfChange(ConfChangeType.ADD_NODE, local, context))
-    changes += [
-        ConfChange(ConfChangeType.REMOVE_NODE, member)
-        for member in sorted(members)
-        if member != local
-    ]
+    changes = _changes_to_sole(local, snapshot, kept, stored)
     if kept and kept[-1].term > state.term:  # a crash cut off the hard state behind these entries
         state = HardState(kept[-1].term, 0, state.commit)
     added = [
@@ -67,12 +51,24 @@ def make_sole_member(
     wal.replay = replace(found, hard_state=state, entries=[*kept, *added])
 
 
-def _as_learner(local: int, stored: list[Member], unapplied: list[Entry]) -> Member | None:
-    """Return this member if it may still be a learner. A second promotion would be a no-op."""
-    learner = next((one for one in stored if one.id == local and one.is_learner), None)
-    for entry in unapplied:
-        if entry.type == EntryType.CONF_CHANGE:
-            change = raftpb.ConfChange.FromString(entry.data)
-            if change.node_id == local and change.type == raftpb.ConfChangeAddLearnerNode:
-                learner = Member.from_json(change.context)
-    return learner
+def _changes_to_sole(
+    local: int, snapshot: Snapshot | None, entries: list[Entry], stored: StoredMembers
+) -> list[ConfChange]:
+    """Return the changes that make `local` the only member. A needless one is simply refused."""
+    replay = MemberReplay(snapshot, stored)
+    # The member has yet to judge these, and may accept them with another --max-learners.
+    undecided = {
+        step.change.node_id
+        for step in replay.steps(entries)
+        if step.change and not step.is_accepted and step.entry.index > stored.consistent_index
+    }
+    changes: list[ConfChange] = []
+    if local not in replay.ids:  # add this member first, because a cluster always needs a voter
+        context = Member(MemberId(local), ["http://localhost:2380"]).to_json()
+        changes.append(ConfChange(ConfChangeType.ADD_NODE, local, context))
+    if local in replay.votes.learners or local in undecided or stored.members.is_learner:
+        row = replay.members.by_id.get(local)
+        context = Member(MemberId(local), row.peer_urls if row else []).to_json(promote=True)
+        changes.append(ConfChange(ConfChangeType.ADD_NODE, local, context))
+    others = sorted((replay.ids | undecided) - {local})
+    return changes + [ConfChange(ConfChangeType.REMOVE_NODE, member) for member in others]

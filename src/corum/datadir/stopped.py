@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import struct
 import sys
-import time
 from collections import deque
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -19,7 +18,7 @@ from typing import Any, Final, Literal
 
 from google.protobuf.message import DecodeError
 
-from corum import errors, v2store
+from corum import v2store
 from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.bbolt import BboltError, Database
 from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, position_in, value_in
@@ -30,15 +29,15 @@ from corum.membership.copies import IS_CORRUPT, Copy
 from corum.membership.lineage import Lineage
 from corum.membership.members import Member, Members
 from corum.mvcc.revision import main_of
-from corum.pb import raft_internal, raftpb
+from corum.pb import raft_internal
 from corum.pb.codec.log import decode_metadata
 from corum.pb.codec.raft_values import Entry, EntryType, Snapshot
 from corum.pb.codec.records import alarm_bytes
 from corum.pb.lenient import internal_request
-from corum.server.cluster.changes import StoredMembers, votes_after
+from corum.server.cluster.changes import StoredMembers
+from corum.server.cluster.member_replay import MemberReplay
 from corum.server.cluster.true_members import Membership, membership_at
 from corum.server.cluster.v2_members import V2Members
-from corum.server.core.members_in_log import members_after
 from corum.server.core.space import CORRUPT
 from corum.server.core.v2_entries import decode as decode_v2
 from corum.server.v2.store import AUTH_PREFIX
@@ -149,7 +148,8 @@ class Stopped:
         if syncs and not is_bbolt(data.bbolt) and has_lost_entries(data, last, applied):
             reason = f"the log in {data.wal} ends at entry {last}, but the database has {applied}"
             return Verdict("doubtful", reason, member, cluster)
-        is_alone = members_after(self.log.snapshot, entries) == {member}
+        end = MemberReplay(self.log.snapshot, readable_members(self.database)).after(entries)
+        is_alone = end.ids == {member}
         return Verdict("good", "", member, cluster, is_blank, is_alone)
 
     @cached_property
@@ -179,12 +179,8 @@ class Stopped:
         """Return the v2 store after all entries of the log, and `later` ones. Raises ValueError."""
         if self.log is None:
             return None
-        stored = no_stored_members(learners_max=sys.maxsize)
-        if self.database:
-            with suppress(*UNREADABLE, OSError), open_saved(self.database) as saved:
-                stored = stored_members(saved)
         entries = chain(self._entries, (entry for entry in later if entry.index > self._first))
-        return v2_store_after(self.log.snapshot, entries, stored)
+        return v2_store_after(self.log.snapshot, entries, readable_members(self.database))
 
     def copy(self, name: str = "") -> Copy:
         """Describe the data. Damage becomes its `fault`."""
@@ -353,6 +349,14 @@ def stored_members(saved: Saved) -> StoredMembers:
     return StoredMembers(members, position_in(saved)[0])
 
 
+def readable_members(database: Path | None) -> StoredMembers:
+    """Like `stored_members`, with an empty list for a missing or damaged database."""
+    if database:
+        with suppress(*UNREADABLE, OSError), open_saved(database) as saved:
+            return stored_members(saved)
+    return no_stored_members(learners_max=sys.maxsize)
+
+
 def no_stored_members(learners_max: int) -> StoredMembers:
     """Stand in for a database that cannot be read."""
     members = Members(ClusterId(0), MemberId(0))
@@ -375,10 +379,15 @@ class Log:
     snapshot: Snapshot | None
     replay: Replay
 
-    def committed(self, consistent_index: int) -> list[Entry]:
-        """Return the committed entries; all entries for a single member, which will commit them."""
-        entries = self.replay.entries
-        if len(members_after(self.snapshot, entries)) <= 1:
+    def at_end(self, stored: StoredMembers) -> MemberReplay:
+        """Return the members after all entries, committed or not. Raises ValueError."""
+        return MemberReplay(self.snapshot, stored).after(self.replay.entries)
+
+    def committed(self, stored: StoredMembers, consistent_index: int) -> list[Entry]:
+        """Return the committed entries; all entries for the only voter, which will commit them."""
+        entries, end = self.replay.entries, self.at_end(stored)
+        local, _ = decode_metadata(self.replay.metadata)
+        if len(end.ids) <= 1 or {*end.votes.voters} == {local}:
             return entries
         commit = max(self.replay.hard_state.commit, consistent_index)
         return [entry for entry in entries if entry.index <= commit]
@@ -395,16 +404,10 @@ class Log:
 
     def peers(self) -> list[Member]:
         """Return the other members, with only their ids and peer URLs. Raises ValueError."""
-        local, cluster = decode_metadata(self.replay.metadata)
-        own = Members(ClusterId(cluster), MemberId(local))
-        named = list(V2Members(v2_store_of(self.snapshot), own, time.time_ns).members_then())
-        for entry in self.replay.entries:
-            if entry.type == EntryType.CONF_CHANGE:
-                change = raftpb.ConfChange.FromString(entry.data)
-                named.append(Member.from_json(change.context or "{}", change.node_id))
-        urls = {one.id: one.peer_urls for one in named if one.peer_urls}  # a promotion has none
-        others = members_after(self.snapshot, self.replay.entries) - {local}
-        return [Member(member, urls[member]) for member in urls if member in others]
+        local, _ = decode_metadata(self.replay.metadata)
+        end = self.at_end(readable_members(None))
+        others = [member for member in end.members if member.id in end.ids - {local}]
+        return [Member(member.id, member.peer_urls) for member in others if member.peer_urls]
 
 
 def read_log(data: DataDir) -> Log:
@@ -468,15 +471,10 @@ def v2_store_after(
     """
     store = v2_store_of(snapshot)
     members = V2Members(store, stored.members, lambda: 0)
-    votes = (snapshot or Snapshot()).conf_state
-    for entry in entries:
-        request = request_of(entry)
-        if entry.type == EntryType.CONF_CHANGE:
-            change = raftpb.ConfChange.FromString(entry.data)
-            with suppress(errors.EtcdError):
-                stored.check_replayed(entry.index, change, members.members_then(), votes)
-                members.mirror(change)
-                votes = votes_after(change, votes)
+    for step in MemberReplay(snapshot, stored).steps(entries):
+        request = request_of(step.entry)
+        if step.change and step.is_accepted:
+            members.mirror(step.change)
         elif isinstance(request, Request):
             v2store.apply(store, request, now_ns=0)
         elif request is not None and request.HasField("cluster_member_attr_set"):

@@ -15,10 +15,10 @@ from corum.client.options import Options
 from corum.common import versions
 from corum.common.plain_text import printable
 from corum.config import Config, images
-from corum.datadir.stopped import UNREADABLE, Log, no_stored_members, read_log
+from corum.datadir.stopped import UNREADABLE, no_stored_members, read_log
 from corum.moving.trial_start import finding
 from corum.pb import raftpb
-from corum.raft import EntryType
+from corum.server.cluster.member_replay import MemberReplay, Step
 from corum.wal import DataDir
 
 UNCHECKED: Final = "unchecked"
@@ -57,14 +57,14 @@ def check_votes(cluster: Cluster, data: DataDir) -> Iterator[Finding]:
     """Find the listed voters that are learners according to a member's log."""
     try:
         log = read_log(data)
-        learners = _learners_after(log.replay.last_index, log)
+        replay = MemberReplay(log.snapshot, no_stored_members(learners_max=1))
+        moved = _moved_before_promotion(replay.steps(log.replay.entries))
     except (OSError, *UNREADABLE) as error:
         meaning = "A listed voter may have no vote. Run the command again, as root."
         yield finding("warning", UNCHECKED, f"cannot read the member's log: {error}", meaning)
         return
-    moved = _moved_before_promotion(log)
     for member in cluster.members:
-        if member.member_id in learners and not member.is_learner:
+        if member.member_id in replay.votes.learners and not member.is_learner:
             fact = f"{cluster.name(member.member_id)} is listed as a voter, but has no vote"
             meaning = (
                 "Older versions of etcd list a learner so after `member update`. Stopping another "
@@ -80,22 +80,15 @@ def check_votes(cluster: Cluster, data: DataDir) -> Iterator[Finding]:
             yield finding("critical", "members", fact, meaning)
 
 
-def _learners_after(index: int, log: Log) -> tuple[int, ...]:
-    return log.membership(no_stored_members(learners_max=1), index).conf_state.learners
-
-
-def _moved_before_promotion(log: Log) -> set[int]:
-    """The log does not show whether these promotions were accepted."""
+def _moved_before_promotion(steps: Iterator[Step]) -> set[int]:
+    """The log does not show whether Go's etcd accepted these promotions."""
     moved: set[int] = set()
     found: set[int] = set()
-    for entry in log.replay.entries:
-        if entry.type == EntryType.CONF_CHANGE:
-            change = raftpb.ConfChange.FromString(entry.data)
-            if change.type == raftpb.ConfChangeUpdateNode:
-                moved.add(change.node_id)
-            may_promote = change.type == raftpb.ConfChangeAddNode and change.node_id in moved
-            if may_promote and change.node_id in _learners_after(entry.index - 1, log):
-                found.add(change.node_id)
+    for change in (step.change for step in steps if step.change and step.is_accepted):
+        if change.type == raftpb.ConfChangeUpdateNode:
+            moved.add(change.node_id)
+        elif change.type == raftpb.ConfChangeAddNode and change.node_id in moved:
+            found.add(change.node_id)
     return found
 
 

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from corum.datadir.stopped import read_log
+from corum.datadir.stopped import database_of, read_log, readable_members
 from corum.membership.copies import Copy
 from corum.pb.codec.raft import decode_hard_state
 from corum.pb.codec.raft_values import HardState
-from corum.server.core.members_in_log import members_after
 from corum.wal import DataDir, records
 from corum.wal.replay import read_file, segment_names
 
@@ -20,7 +19,7 @@ def describe_end(data: DataDir, member: Copy) -> list[str]:
     """Return lines for the user. Raises WalError, ValueError, OSError."""
     log = read_log(data)
     last = log.replay.entries[-1] if log.replay.entries else log.snapshot
-    if last is None or members_after(log.snapshot, log.replay.entries) == {member.member}:
+    if last is None or log.at_end(readable_members(database_of(data))).ids == {member.member}:
         return []
     end = f"Its log ends at term {last.term}, entry {last.index}."
     if _has_voted_only_for(member.member, data, last.term):

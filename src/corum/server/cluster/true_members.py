@@ -24,12 +24,11 @@ from corum.membership.members import Members
 from corum.pb import raftpb
 from corum.pb.codec.entries import request_head
 from corum.raft import ConfState, Entry, EntryType, Snapshot
-from corum.server.cluster.changes import StoredMembers, apply_change, votes_after
+from corum.server.cluster.changes import StoredMembers
 from corum.server.cluster.cluster_info import published_by
-from corum.server.cluster.v2_members import members_in
+from corum.server.cluster.member_replay import MemberReplay
 from corum.server.core import operations as op
 from corum.server.core.entries import UnknownRequest, decode
-from corum.v2store.snapshot import cluster_tree
 
 CORRECTED: Final = "corrected the database's list of members"
 _V2_MARK: Final = v2store.MEMBERS_PREFIX.encode()
@@ -51,23 +50,15 @@ def membership_at(
     `entries` follow `snapshot`.
     """
     stored, snapshot = database.members, snapshot or Snapshot()
-    listed = members_in(cluster_tree(snapshot.data), stored)
-    votes = snapshot.conf_state
+    replay = MemberReplay(snapshot, database)
     changes = [entry for entry in entries if entry.type == EntryType.CONF_CHANGE]
-    in_raft = {*votes.voters, *votes.learners}
-    has_list = bool(votes.voters if snapshot.index else changes) and in_raft <= {*listed.by_id}
+    has_list = bool(replay.votes.voters if snapshot.index else changes) and not replay.unlisted
     if not has_list or index < snapshot.index:
         return _as_listed(stored)
-    for entry in entries[: index - snapshot.index]:
-        # A member has refused or skipped an entry that fails here.
-        with suppress(errors.EtcdError, ValueError, DecodeError, UnknownRequest):
-            if entry.type == EntryType.CONF_CHANGE:
-                change = raftpb.ConfChange.FromString(entry.data)
-                database.check_replayed(entry.index, change, listed, votes)
-                apply_change(listed, change)
-                votes = votes_after(change, votes)
-            elif _V2_MARK in entry.data or _V3_MARK in entry.data:
-                _publish(listed, entry)
+    for step in replay.steps(filter(_concerns_members, entries[: index - snapshot.index])):
+        if step.entry.type == EntryType.NORMAL:
+            _publish(replay.members, step.entry)
+    listed, votes = replay.members, replay.votes
     for member in listed:
         # etcd 3.6 copies stale rows to the v2 store.
         member.is_learner &= member.id not in votes.voters
@@ -80,9 +71,15 @@ def membership_at(
     return Membership(listed, votes)
 
 
+def _concerns_members(entry: Entry) -> bool:
+    return entry.type == EntryType.CONF_CHANGE or _V2_MARK in entry.data or _V3_MARK in entry.data
+
+
 def _publish(members: Members, entry: Entry) -> None:
-    if named := published_by(decode(entry)[2]):
-        members.set_attributes(named.id, named.name, named.client_urls)
+    # A member has refused or skipped an entry that fails here.
+    with suppress(errors.EtcdError, ValueError, DecodeError, UnknownRequest):
+        if named := published_by(decode(entry)[2]):
+            members.set_attributes(named.id, named.name, named.client_urls)
 
 
 def _added_after(index: int, changes: Sequence[Entry]) -> set[int]:
