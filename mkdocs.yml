@@ -66,6 +66,7 @@ nav:
       - docs/templating.md
       - docs/dns.md
       - docs/metadata.md
+      - docs/json.md
       - docs/v2.md
   - Look up:
       - docs/reference/differences.md

@@ -10,6 +10,7 @@ from support.servers import REPOSITORY
 PACKAGES = {
     # Its generated code works with no newer protobuf, and its locks with no newer tenacity.
     "etcd3": ["etcd3==0.12.0", "protobuf<4", "tenacity<7"],
+    "openapi": ["openapi-python-client>=0.26,<1"],
     "aetcd": ["aetcd==1.0.0"],
 }
 

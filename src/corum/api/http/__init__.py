@@ -1,5 +1,6 @@
 """HTTP on the client port: the JSON gateway, websockets, health, metrics and debugging pages.
 
 Start with `routes`, which sends each request to its handler, and `rules`. Then read `gateway` and
-`gateway_calls` for JSON, `websocket_streams`, and `status` for health and metrics.
+`gateway_calls` for JSON, `websocket_streams`, and `status` for health and metrics. `openapi`
+describes the gateway.
 """

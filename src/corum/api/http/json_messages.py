@@ -51,7 +51,7 @@ def _writers(descriptor: Any) -> dict[int, Callable[[Any], str]]:
 def _writer(field: Any) -> Callable[[Any], str]:
     one = _value_writer(field)
     key = f'"{field.name}":'
-    if _is_repeated(field):
+    if is_repeated(field):
         return lambda found: f"{key}[{','.join(map(one, found))}]"
     return lambda found: key + one(found)
 
@@ -184,11 +184,11 @@ def _fields(descriptor: Any) -> dict[str, _Field]:
 def _reader(field: Any) -> Callable[[Any, Any], None]:
     name = field.name
     if field.type == _MESSAGE:
-        if _is_repeated(field):
+        if is_repeated(field):
             return lambda target, found: _fill_all(getattr(target, name), _array(field, found))
         return lambda target, found: _fill_one(getattr(target, name), found)
     convert = _value_reader(field)
-    if _is_repeated(field):
+    if is_repeated(field):
         return lambda target, found: getattr(target, name).extend(
             one for one in map(convert, _array(field, found)) if one is not None
         )
@@ -223,7 +223,7 @@ def _value_reader(field: Any) -> Callable[[Any], Any]:
 
     def refuse(found: Any) -> ValueError:
         return ValueError(
-            f"invalid value for {_type_name(kind)} field {field.json_name}: {_shown(found)}"
+            f"invalid value for {type_name(kind)} field {field.json_name}: {_shown(found)}"
         )
 
     def read_bytes(found: Any) -> bytes:
@@ -317,12 +317,12 @@ def _range(kind: int) -> tuple[int, int]:
 _TYPE_NAMES: Final = {3: "int64", 4: "uint64", 5: "int32", 13: "uint32"}
 
 
-def _type_name(kind: int) -> str:
+def type_name(kind: int) -> str:
     named = {_BYTES: "bytes", _STRING: "string", _BOOL: "bool", _ENUM: "enum"}
     return named.get(kind) or _TYPE_NAMES.get(kind, "number")
 
 
-def _is_repeated(field: Any) -> bool:
+def is_repeated(field: Any) -> bool:
     # protobuf 6.31 added `is_repeated` and deprecated `label`.
     repeated = getattr(field, "is_repeated", None)
     return field.label == field.LABEL_REPEATED if repeated is None else bool(repeated)

@@ -13,7 +13,7 @@ from urllib.parse import quote
 from corum import errors
 from corum._transport import Peer, Transport
 from corum.api.grpc.dispatch import Calls
-from corum.api.http import gateway, profiling, reports, status
+from corum.api.http import gateway, openapi, profiling, reports, status
 from corum.api.http.gateway_calls import NAME_IGNORED, Gateway
 from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import (
@@ -309,6 +309,8 @@ class HttpRouter:
             self._monitoring.refresh(self._calls.versions, self._transport.stats())
             accepted = dict(headers).get("accept-encoding", "")
             self.answer(call, status.metrics_page(self._metrics, process_metrics.lines, accepted))
+        elif path == "/openapi.json" and self._rules.gateway:
+            self.answer(call, openapi.answer(verb))
         elif path == "/debug/vars":
             self.answer(
                 call, status.debug_vars(sys.argv, {"raft.status": self._monitoring.raft_status()})
