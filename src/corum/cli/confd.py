@@ -61,14 +61,16 @@ def _switch(name: str, help: str, *others: str) -> Any:
     "(CONFD_PREFIX for --prefix) or in the config file. If none of these gives members or a "
     "domain, ETCDCTL_ENDPOINTS and etcdctl's other variables are used.",
 )
-@click.option("--backend", help="etcdv3 (default), etcdv2, or etcd: v2 keys if they exist, else v3")
+@click.option(
+    "--backend", help="etcdv3 (default), etcdv2, etcd (v2 keys if they exist, else v3), or metad"
+)
 @click.option(
     "--node",
     "--endpoints",
     "nodes",
     multiple=True,
     envvar="CONFD_NODE",
-    help="addresses of members, separated by commas; may be repeated",
+    help="addresses of members or metadata services, separated by commas; may be repeated",
 )
 @click.option("--prefix", help="prefix of all keys")
 @click.option("--confdir", help="folder with conf.d and templates  [default: /etc/confd]")

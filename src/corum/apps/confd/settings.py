@@ -16,12 +16,16 @@ from corum.common.addresses import USUAL_PORT, BadAddress, parse, split
 from corum.common.gotext import GoSyntaxError, parse_bool
 
 if TYPE_CHECKING:
+    from corum import Tls
     from corum.apps.confd.sources import Source, V2Source
 
 log: Final = logging.getLogger("corum.confd")
 V2_ONLY: Final = "etcdv2"
 V3: Final = "etcdv3"
 V2: Final = "etcd"
+METAD: Final = "metad"
+METAD_NODE: Final = "127.0.0.1:8080"
+"""The default address of `corum metadata`."""
 _ELSEWHERE: Final = frozenset(
     (
         *("app_id", "auth_token", "auth_type", "file", "filter", "path", "role_id", "secret_id"),
@@ -93,10 +97,15 @@ def settled(
         if value is not None and value != ():
             setattr(settings, name, value)
     if not (settings.nodes or settings.srv_domain or settings.srv_record):
-        _reach_as_etcdctl(settings, environment or {})
-    if settings.backend not in (V2, V2_ONLY, V3):
-        text = f"backend {settings.backend!r} is not etcd: {V3} reads v3 keys, {V2} the v2 API's"
-        raise SettingsError(text)
+        if settings.backend == METAD:
+            settings.nodes = [METAD_NODE]
+        else:
+            _reach_as_etcdctl(settings, environment or {})
+    if settings.backend not in (V2, V2_ONLY, V3, METAD):
+        raise SettingsError(
+            f"backend {settings.backend!r} is not etcd: {V3} reads v3 keys, {V2} the v2 API's, "
+            f"and {METAD} a metadata service"
+        )
     return settings
 
 
@@ -177,6 +186,8 @@ def open_source(settings: Settings) -> Source:
 def _connected(settings: Settings, nodes: Sequence[str]) -> Source:
     from corum.apps.confd.fallback_source import FallbackSource
 
+    if settings.backend == METAD:
+        return _metad_source(settings, nodes)
     if settings.backend == V2_ONLY:
         return _v2_source(settings, nodes)
     if settings.backend == V2:
@@ -192,9 +203,18 @@ def _urls(settings: Settings, nodes: Sequence[str]) -> list[str]:
     return [parse(node, USUAL_PORT).url(settings.scheme) for node in nodes]
 
 
-def _v3_source(settings: Settings, nodes: Sequence[str]) -> Source:
-    from corum import Client, Tls
-    from corum.apps.confd.sources import V3Source
+def _metad_source(settings: Settings, nodes: Sequence[str]) -> Source:
+    from corum.apps.confd.metad_source import MetadSource
+
+    urls: list[str] = []
+    for node in nodes:
+        scheme = node.rpartition("://")[0] or settings.scheme
+        urls.append(parse(node, 443 if scheme == "https" else 80).url(scheme))
+    return MetadSource(urls, _tls(settings))
+
+
+def _tls(settings: Settings) -> Tls | None:
+    from corum import Tls
 
     secured = settings.client_cakeys or settings.client_cert or settings.client_insecure
     combined = settings.client_cert if settings.backend == V2 else ""  # v2 takes both in one file
@@ -207,11 +227,18 @@ def _v3_source(settings: Settings, nodes: Sequence[str]) -> Source:
         )
     except ValueError as error:
         raise SettingsError(f"client_cert, client_key: {error}") from None
+    return tls if secured else None
+
+
+def _v3_source(settings: Settings, nodes: Sequence[str]) -> Source:
+    from corum import Client
+    from corum.apps.confd.sources import V3Source
+
     client = Client(
         nodes,
         user=settings.username or None,
         password=settings.password or None,
-        tls=tls if secured else None,
+        tls=_tls(settings),
     )
     return V3Source(client)
 
@@ -251,7 +278,9 @@ def _from_dns(settings: Settings) -> list[str]:
     from corum.common import srv
 
     domain = settings.srv_domain.rstrip(".")
-    services = (settings.backend, "etcd-client-ssl", "etcd-client")
+    services = [settings.backend]
+    if settings.backend != METAD:
+        services += ["etcd-client-ssl", "etcd-client"]
     asked = (
         [settings.srv_record]
         if settings.srv_record

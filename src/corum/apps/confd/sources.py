@@ -114,7 +114,7 @@ class V3Source:
             # The cluster may have been restored while the watch was interrupted.
             watch.follows_read(partial(notify, Change([root], ANY_REVISION)))
             self._watches.append(watch)
-            _in_thread(self._follow, watch, root, notify)
+            in_thread(self._follow, watch, root, notify)
 
     def _follow(self, watch: Watch, root: str, notify: Notify) -> None:
         try:
@@ -193,7 +193,7 @@ class V2Source:
         self._watching = threading.Event()
         self._watching.set()
         for root in roots:
-            _in_thread(self._follow, self._watching, root, revision + 1, notify)
+            in_thread(self._follow, self._watching, root, revision + 1, notify)
 
     def _follow(self, watching: threading.Event, root: str, index: int, notify: Notify) -> None:
         """Long-poll a root. A poll cannot be cancelled, so `stop` takes effect when it returns."""
@@ -231,5 +231,5 @@ def _v2_advice(error: EtcdException) -> str:
     return text
 
 
-def _in_thread(work: Callable[..., None], *args: object) -> None:
+def in_thread(work: Callable[..., None], *args: object) -> None:
     threading.Thread(target=work, args=args, name="corum-confd-watch", daemon=True).start()

@@ -125,8 +125,8 @@ class MetadataDaemon:
             if not mapped:
                 return
             places = ["/".join(["data", *parts_of(path)]) for path in mapped]
-            places.append(f"mapping/{host}")
-        await self._state.change(places)
+        # The mapping and the rules decide what the host sees at any path.
+        await self._state.change([*places, f"mapping/{host}", f"rule/{host}"])
         await asyncio.sleep(GATHER_S)
 
     def _counted(self, port: str, response: Response) -> Response:

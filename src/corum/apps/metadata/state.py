@@ -28,7 +28,7 @@ _log = logs.get()
 class State:
     """Mirrors data, mappings and rules from etcd into `Trees`.
 
-    Callers can wait for changes at paths that start with "data/" or "mapping/".
+    Callers can wait for changes at paths that start with "data/", "mapping/" or "rule/".
     """
 
     def __init__(self, client: AsyncClient, prefix: str, group: str) -> None:
@@ -91,8 +91,10 @@ class State:
         self._wake(places)
 
     def _take_rules(self, changes: Sequence[Change]) -> None:
+        places: list[str] = []
         for change in changes:
             host = change.key.decode("utf-8", "replace").rpartition("/")[2]
+            places.append(f"rule/{host}")
             self.trees.rules.pop(host, None)
             if change.new is None:
                 continue
@@ -103,7 +105,7 @@ class State:
                     "cannot read the rules: every request is refused", host=host, problem=str(error)
                 )
                 self.trees.rules[host] = []
-        self._wake(["rule"])
+        self._wake(places)
 
     def _wake(self, changed: list[str]) -> None:
         for waiter, places in self._waiting.items():

@@ -1,0 +1,113 @@
+"""Reads and watches a machine's metadata at `corum metadata` or Metad (`--backend metad`).
+
+One request reads the common parent of all roots, so a snapshot never shows half a change. The
+service's version counts neither mappings nor rules, and can differ between its instances. So this
+source finds changes by comparing each answer with the one before.
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from posixpath import basename, commonpath, dirname
+from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
+
+from corum.apps.confd.sources import ANY_REVISION, Change, Notify, Snapshot, SourceError, in_thread
+from corum.apps.metadata.tree import flat
+from corum.client.http import Failover, NoAnswer
+from corum.client.http_pool import FAILURES, Connections
+
+if TYPE_CHECKING:
+    from corum import Tls
+
+READ_S: Final = 5.0
+WAIT_S: Final = 30.0
+"""Timeout of one long poll. A read follows, which also finds a change that the poll has missed."""
+PAUSE_S: Final = 1.0
+"""The pause after a poll without a change. For an unmapped machine, each poll returns at once."""
+
+
+class MetadSource:
+    """A `Source`. It asks the first of the services at `urls` that answers."""
+
+    def __init__(self, urls: Sequence[str], tls: Tls | None) -> None:
+        self._failover = Failover(urls)
+        self._connections = Connections(tls, idle_max=2, connect_timeout_s=READ_S)
+        self._stopped = threading.Event()
+        self._notify: Notify | None = None
+        self._lock = threading.Lock()
+        self._known: dict[str, str] = {}
+
+    def read(self, roots: Sequence[str]) -> Snapshot:
+        """Read the keys, and report to the watch those that differ from their last read."""
+        if not roots:
+            return Snapshot(0, {})
+        path = _parent(roots)
+        try:
+            found = self._failover.run(lambda url: self._get(url, path), is_repeatable=True)
+        except NoAnswer as failure:
+            raise SourceError(f"the metadata service does not answer: {failure}") from None
+        values = found.below(roots)
+        with self._lock:
+            before = Snapshot(0, self._known).below(roots)
+            self._known = {k: v for k, v in self._known.items() if k not in before} | values
+        changed = {key for key, _ in before.items() ^ values.items()}
+        if changed and (notify := self._notify):
+            notify(Change(sorted(changed), ANY_REVISION))
+        return Snapshot(found.revision, values)
+
+    def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:
+        self._stopped, self._notify = threading.Event(), notify
+        if roots:
+            in_thread(self._follow, self._stopped, roots, notify)
+
+    def _follow(self, stopped: threading.Event, roots: Sequence[str], notify: Notify) -> None:
+        """Read and long-poll in turns. `stop` takes effect when the poll returns."""
+        last: Snapshot | None = None
+        while not stopped.is_set():
+            try:
+                found = self.read(roots)
+            except SourceError as error:
+                notify(Change((), 0, str(error)))
+                return
+            if found == last:
+                stopped.wait(PAUSE_S)
+                last = None
+                continue
+            last = found
+            query = f"?wait=true&prev_version={found.revision}"
+            with suppress(*FAILURES):  # the next read tries all services
+                self._get(self._failover.current, _parent(roots), query, WAIT_S)
+
+    def _get(self, url: str, path: str, query: str = "", timeout_s: float = READ_S) -> Snapshot:
+        """Return all values at or below a path. Raises FAILURES."""
+        target, accept = quote(path) + query, {"Accept": "application/json"}
+        answer = self._connections.request("GET", url, target, None, accept, timeout_s).whole()
+        if answer.status not in (200, 404):
+            raise ConnectionError(f"HTTP {answer.status}")
+        try:
+            # Another server's 404 must not empty the files.
+            version = int(answer.headers["x-metad-version"])
+            values = flat(json.loads(answer.body), path.rstrip("/")) if answer.status == 200 else {}
+        except (KeyError, ValueError):
+            raise ConnectionError("this is neither `corum metadata` nor Metad; see -node") from None
+        return Snapshot(version, values)
+
+    def stop(self) -> None:
+        self._notify = None
+        self._stopped.set()
+
+    def close(self) -> None:
+        self.stop()
+        self._connections.close()
+
+
+def _parent(roots: Sequence[str]) -> str:
+    """Return a path that covers all roots. The service takes a missing "a.json" to mean "a"."""
+    path = commonpath(roots)
+    while "." in basename(path):
+        path = dirname(path)
+    return path
