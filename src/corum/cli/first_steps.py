@@ -41,4 +41,6 @@ def _etcdctl() -> str:
         return "etcdctl"
     here = Path.cwd()
     beside = beside.absolute()
+    if beside.parent == here:
+        return "./etcdctl"
     return str(beside.relative_to(here) if beside.is_relative_to(here) else beside)

@@ -5,18 +5,33 @@ This is the only TLS set-up in Python. It accepts the servers that the transport
 
 from __future__ import annotations
 
+import os
 import socket
 import ssl
+from contextlib import suppress
+from typing import Final
 
 from corum.client.causes import NO_ANSWER
 from corum.client.options import DIAL_TIMEOUT_S, Tls, target
 from corum.common.addresses import parse
+
+CA_FILES: Final = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/tls/cacert.pem",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+)
+"""Bundles of trusted CAs, as in rust/src/system.rs; the first readable one counts."""
 
 
 def tls_context(tls: Tls | None) -> ssl.SSLContext:
     """Load the PEM files. Raises OSError."""
     tls = tls or Tls()
     context = ssl.create_default_context(cafile=tls.ca_file or None)
+    if not tls.ca_file:
+        _add_system_cas(context)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would refuse CAs that Go accepts
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the CA file may hold an intermediate
     if tls.skip_verify:
@@ -25,6 +40,17 @@ def tls_context(tls: Tls | None) -> ssl.SSLContext:
     if tls.cert_file:
         context.load_cert_chain(tls.cert_file, tls.key_file)
     return context
+
+
+def _add_system_cas(context: ssl.SSLContext) -> None:
+    """An OpenSSL that is not the system's, such as the archive's, does not know where they are."""
+    known = ssl.get_default_verify_paths()
+    if known.cafile or known.capath or os.environ.get(known.openssl_cafile_env):
+        return
+    for file in CA_FILES:
+        with suppress(OSError):
+            context.load_verify_locations(file)
+            return
 
 
 def connect(scheme: str, host: str, port: int, timeout_s: float | None) -> socket.socket:

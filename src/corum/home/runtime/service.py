@@ -21,12 +21,17 @@ UNIT: Final = "corum.service"
 PLAIN_UNIT: Final = "etcd.service"
 """The package starts this one at its installation, as a lone member on localhost."""
 PLAIN_SETTINGS: Final = Path("/etc/default/etcd")
-PLAIN_FILE: Final = Path("/usr/lib/systemd/system", PLAIN_UNIT)
+_LOCAL_UNITS: Final = Path("/usr/local/lib/systemd/system")
+UNITS: Final = (
+    _LOCAL_UNITS if os.path.exists(_LOCAL_UNITS / UNIT) else Path("/usr/lib/systemd/system")
+)
+"""Where the archive's install-service has put the units, or else the Debian package."""
+PLAIN_FILE: Final = UNITS / PLAIN_UNIT
 GIVES_WAY: Final = "AssertPathExists=!/var/lib/etcd/roster.json"
 """Marks the package's PLAIN_UNIT and copies of it. Any other is the operator's, and stays as is."""
 SECOND_NAME: Final = Path("/etc/systemd/system", PLAIN_UNIT)
 """A link to UNIT, so that `systemctl restart etcd` means the home's member."""
-UNIT_FILE: Final = Path("/usr/lib/systemd/system", UNIT)
+UNIT_FILE: Final = UNITS / UNIT
 SYSTEMD: Final = Path("/run/systemd/system")
 
 
