@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Install the foreign programs that the tests run. Needs Debian, root and micromamba.
+# Install the foreign programs that the tests run. Needs Debian, root, micromamba and npm.
 # With --release, also those of `make release-check`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -31,6 +31,8 @@ if ! dpkg --status "${debian[@]}" > /dev/null 2>&1; then
 fi
 if [ -d .build/conda/conda-meta ]; then action=install; else action=create; fi
 micromamba "$action" -q -y -p "$PWD/.build/conda" -c conda-forge "${conda[@]}"
+[ -x .build/azurite/node_modules/.bin/azurite-blob ] ||
+  npm install --silent --ignore-scripts --no-audit --prefix .build/azurite azurite@3.35.0
 
 # Installing these packages would also start their servers.
 unpack() { # PACKAGE PROGRAM NAME

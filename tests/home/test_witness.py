@@ -83,7 +83,7 @@ def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
 ) -> None:
     at = two.at("m1")
     bucket.has_conditions = False
-    assert "S3 server" in refused("witness", "add", *at)
+    assert "server is not safe" in refused("witness", "add", *at)
     bucket.has_conditions = True
     with socket.create_server(("127.0.0.1", port := free_ports())):
         assert "another --port" in refused("witness", "add", "--port", port, *at)

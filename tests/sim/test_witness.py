@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -11,10 +13,11 @@ import pytest
 
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
+from corum.sim.environment.bucket import RELIABLE, BucketFaults
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.witness import URL, SimAgent, Witness
 from corum.sim.witness_simulation import WitnessSimulation
-from corum.witness import journal
+from corum.witness import admin, journal
 from corum.witness.packs import Limits
 from corum.witness.settings import Status
 from corum.witness.stamps import Note, Stamps
@@ -173,6 +176,76 @@ def test_a_distant_bucket_keeps_a_lone_leader_and_a_lost_one_does_not() -> None:
     assert not sites.status(sites.a).is_ready
 
 
+def test_lost_requests_fail_no_write_and_cause_no_election() -> None:
+    sites = Sites()
+    term = sites.a.node.state.term
+    sites.power_off(sites.b)
+    answers = sites.puts([sites.a], every_ms=100, for_ms=10_000)
+    for _ in range(10):
+        sites.bucket.faults = BucketFaults(lost=1.0)
+        sites.wait(0.2)
+        sites.bucket.faults = RELIABLE
+        sites.wait(1)
+    assert sites.world.counts["bucket requests lost"] >= 5
+    assert sum(answer.succeeded for answer in answers) == 100
+    assert sites.a.node.state.term == term
+
+
+def test_a_duplicate_that_arrives_after_its_record_was_deleted_changes_nothing() -> None:
+    sites = Sites(SMALL)
+    sites.power_off(sites.b)
+    for number in range(5):
+        sites.put(b"k", b"%d" % number)
+        sites.bucket.held_until_ns[sites.a.name] = sites.world.now_ns + 20 * NS_PER_S
+        sites.puts([sites.a], every_ms=100, for_ms=100)
+        sites.wait(0.2)
+        sites.bucket.held_until_ns.clear()
+    sites.put(b"k", b"last")
+    sites.power_off(sites.a)
+    sites.b.come_back()
+    sites.wait(25)
+    assert sites.world.counts["deleted records written again"]
+    assert sites.get(b"k") == b"last"
+    assert sites.status(sites.b).is_ready
+
+
+def test_a_slow_look_up_delays_a_failover_by_no_more_than_its_own_time() -> None:
+    sites = Sites()
+    sites.bucket.faults = BucketFaults(looked_up=1.0)
+    sites.bucket.requests.clear()
+    sites.power_off(sites.a)
+    sites.until(lambda: bool(sites.bucket.requests), "no campaign")
+    sites.bucket.faults = RELIABLE
+    sites.wait(5)
+    assert sites.seconds_to_write(sites.b) < 3
+
+
+def test_no_listing_passes_the_delete_markers_of_a_whole_outage(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    sites = Sites(replace(SMALL, marked_records=8))
+    store, markers, passed = sites.bucket.store, set[str](), list[int]()
+    delete, names = store.delete, store.names
+
+    def counting(folder: str, after: str = "") -> Iterator[str]:
+        passed.append(sum(name.startswith(folder) and name > after for name in markers))
+        return names(folder, after)
+
+    store.delete, store.names = lambda gone: markers.update(gone) or delete(gone), counting
+    monkeypatch.setattr(admin, "open_bucket", lambda *_: sites.bucket.direct)
+    sites.power_off(sites.b)
+    sites.put(b"k", b"v")
+    sites.wait(100)
+    assert admin.read_journal(sites.witness.location).is_trusted
+    sites.power_off(sites.a)
+    sites.b.come_back()
+    sites.wait(8)
+    assert sites.get(b"k") == b"v"
+    assert len(markers) > 200
+    assert max(passed) < 40
+    assert len(sites.objects) < 20
+
+
 def test_a_leader_that_stops_just_after_an_outage_hands_over_to_the_other_machine() -> None:
     sites = Sites()
     sites.power_off(sites.b)
@@ -288,6 +361,18 @@ def test_the_only_machine_gets_back_a_change_that_it_lost_in_a_power_failure() -
 # ---- guards
 
 
+def test_the_witness_does_not_vote_while_its_server_is_unsafe() -> None:
+    sites = Sites()
+    store, create = sites.bucket.store, sites.bucket.store.create
+    store.create = lambda name, chunks: create(name, chunks) or "trial" in name
+    sites.until(lambda: "not safe" in sites.status(sites.a).problem, "no report", within_s=301)
+    sites.power_off(sites.b)
+    assert not sites.takes_writes(sites.a)
+    store.create = create
+    sites.until(lambda: sites.a.node.state.is_leader, "it does not vote again", within_s=65)
+    assert sites.takes_writes(sites.a)
+
+
 def test_an_agent_on_other_hardware_leaves_the_bucket_alone() -> None:
     sites = Sites()
     sites.power_off(sites.a)
@@ -364,7 +449,7 @@ def test_listings_that_miss_records_created_meanwhile_do_not_close_the_journal()
     sites.put(b"k", b"v")
     note = msgspec.json.decode(sites.agent(sites.b).note, type=Note)
     job = journal.Journal(Stamps(note, Random(1)), journal.KEPT).look()
-    request = next(job)
+    request = job.send(sites.bucket.direct.perform(next(job)))  # first, it looks for a mark
     with suppress(journal.Overtaken):
         for _ in range(2):  # a server may read the shards of its index at different times
             names = sites.bucket.direct.perform(request)

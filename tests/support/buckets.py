@@ -1,10 +1,12 @@
 """A small S3 server on loopback that can be slow, fail, and count versions.
 
 It keeps the objects in a directory, so a test reads the store without passing through the faults.
+It also answers the XML API of Google Cloud Storage, which differs in conditions and deletions.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import socket
@@ -31,6 +33,8 @@ RESET = -1
 
 
 class Bucket(ThreadingHTTPServer):
+    request_queue_size = 64
+
     def __init__(self, folder: Path, tls: ssl.SSLContext | None, host: str) -> None:
         super().__init__((host, 0), _Handler)
         if tls:
@@ -56,23 +60,40 @@ class Bucket(ThreadingHTTPServer):
             "AWS_ACCESS_KEY_ID": "tester",
             "AWS_SECRET_ACCESS_KEY": "test-secret",
         }
+        self.google_environment = google_account(self.environment["AWS_ENDPOINT_URL"])
 
     def handle_error(self, *_: object) -> None:
         """Clients that are killed or refuse the certificate are expected."""
 
 
-def use_dummy_account() -> None:
-    """Replace the AWS_* variables of this process and of its children.
+def google_account(endpoint: str) -> dict[str, str]:
+    """With this key, the library asks no server for a token."""
+    key = {"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": True}
+    return {"GOOGLE_BASE_URL": endpoint, "GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(key)}
 
-    Without keys, the S3 library asks a cloud's metadata address. With the developer's keys, a test
+
+def azure_account(endpoint: str) -> dict[str, str]:
+    return {
+        "AZURE_STORAGE_ENDPOINT": f"{endpoint}/tester",
+        "AZURE_STORAGE_ACCOUNT_NAME": "tester",
+        "AZURE_STORAGE_ACCOUNT_KEY": "ZHVtbXk=",
+    }
+
+
+def use_dummy_account() -> None:
+    """Replace the clouds' variables of this process and of its children.
+
+    Without keys, the library asks a cloud's metadata address. With the developer's keys, a test
     could write to a real bucket.
     """
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
+    for name in [name for name in os.environ if name.startswith(("AWS_", "AZURE_", "GOOGLE_"))]:
         del os.environ[name]
     os.environ.update(
         AWS_ACCESS_KEY_ID="dummy",
         AWS_SECRET_ACCESS_KEY="dummy",
         AWS_ENDPOINT_URL="http://127.0.0.1:1",
+        **azure_account("http://127.0.0.1:1"),
+        **google_account("http://127.0.0.1:1"),
     )
 
 
@@ -141,6 +162,10 @@ class _Handler(BaseHTTPRequestHandler):
     def _delete(self, name: str, query: dict[str, str], body: bytes) -> None:
         names = re.findall("<Key>(.*?)</Key>", body.decode()) if "delete" in query else [name]
         with self.server.lock:
+            is_google = "x-amz-date" not in self.headers
+            if is_google and not query and not self.server.files.exists(name):
+                self._fail(404)
+                return
             self.server.files.delete(names)
         rows = "".join(f"<Deleted><Key>{one}</Key></Deleted>" for one in names)
         self._answer(200, f"<DeleteResult>{rows}</DeleteResult>".encode())
@@ -154,8 +179,10 @@ class _Handler(BaseHTTPRequestHandler):
             return self._answer(200)
         if "uploadId" in query:
             body = b"".join(part for _, part in sorted(bucket.parts[name].items()))
+        generation = self.headers.get("x-goog-if-generation-match")
+        must_be_new = "If-None-Match" in self.headers or generation == "0"
         with bucket.lock:
-            if bucket.has_conditions and "If-None-Match" in self.headers and path.exists():
+            if bucket.has_conditions and must_be_new and path.exists():
                 return self._fail(412)
             path.parent.mkdir(parents=True, exist_ok=True)
             (bucket.folder / "upload").write_bytes(body)
@@ -173,6 +200,8 @@ class _Handler(BaseHTTPRequestHandler):
         if "Range" not in self.headers:
             return self._answer(200, data)
         first, last = map(int, re.findall(r"\d+", self.headers["Range"]))
+        if first >= len(data):
+            return self._answer(416, b"<Error><Code>InvalidRange</Code></Error>")
         part = data[first : last + 1]
         return self._answer(206, part, f"bytes {first}-{first + len(part) - 1}/{len(data)}")
 

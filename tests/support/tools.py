@@ -10,7 +10,12 @@ import pytest
 from support.servers import REPOSITORY
 
 MISSING = "missing tool: "
-FOLDERS = (REPOSITORY / ".build/bin", REPOSITORY / ".build/conda/bin", Path("/usr/sbin"))
+FOLDERS = (
+    REPOSITORY / ".build/bin",
+    REPOSITORY / ".build/conda/bin",
+    REPOSITORY / ".build/azurite/node_modules/.bin",
+    Path("/usr/sbin"),
+)
 
 
 def missing(what: str) -> NoReturn:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from corum.pb.codec.raft_values import Entry
+from corum.stores import checks
 from corum.stores.errors import Damaged, StoreError, StoreUnavailable, WrongKey
 from corum.witness import admin, journal, packs, rules
 from corum.witness.bucket import open_bucket
@@ -116,8 +117,10 @@ def test_a_deleted_journal_stays_closed(location: Location) -> None:
 
 @pytest.mark.slow
 def test_a_server_that_answers_races_with_conflicts_is_accepted(bucket: Bucket) -> None:
-    statuses = iter([409] * admin.RACERS)
-    bucket.before = lambda verb, _: next(statuses, 0) if verb == "PUT" else 0
+    statuses = iter([409] * checks.RACERS)
+    bucket.before = lambda verb, name: (
+        next(statuses, 0) if (verb, name[-3:]) == ("PUT", "/00") else 0
+    )
     admin.check_store(STORE)
 
 

@@ -28,7 +28,8 @@ class Run:
 
     def perform(self, request: Request) -> object:
         if isinstance(request, Names):
-            return sorted(name for name in self.objects if name > request.after)
+            names = (name for name in self.objects if name.startswith(request.folder))
+            return sorted(name for name in names if name > request.after)
         if isinstance(request, Read):
             return self.objects.get(request.name)
         if not isinstance(request, Create) or request.name in self.objects:

@@ -42,6 +42,7 @@ class WitnessSimulation(ClusterSimulation):
             merged_records=choice((2, 8)),
             swept_records=choice((1, 8)),
             kept_records=choice((1, 4)),
+            marked_records=choice((2, 16)),
         )
 
     def _set_up(self) -> None:

@@ -19,3 +19,13 @@ class Damaged(StoreError):
     def __init__(self, name: str, problem: str = "is missing") -> None:
         super().__init__(f"{name} {problem}")
         self.name = name
+
+
+class Unsafe(StoreError):
+    """The server's answers prove that it does not keep two writers apart."""
+
+    def __init__(self, fault: str) -> None:
+        super().__init__(
+            f"the store's server is not safe: {fault}. Upgrade the server, try a bucket that has "
+            "never had versioning, or use another store"
+        )

@@ -6,13 +6,14 @@ import errno
 import os
 import secrets
 import time
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, Protocol
 
 from corum.common import system
 from corum.common.files import make_directories, sync_directory
+from corum.stores import kinds
 from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 
 _PART: Final = ".corum-part"
@@ -55,19 +56,30 @@ class Store(Protocol):
     def delete(self, names: Sequence[str]) -> None: ...
 
 
-def open_store(location: str, *, create: bool = False, timeout_s: float | None = None) -> Store:
-    """Return the store at a path or at s3://bucket/prefix. Raises StoreError.
+def open_store(
+    location: str,
+    *,
+    create: bool = False,
+    variables: Mapping[str, str] | None = None,
+    resend_s: float | None = None,
+) -> Store:
+    """Return the store at a path, or at a URL such as s3://bucket/prefix. Raises StoreError.
 
-    With `timeout_s`, a request to S3 fails after that time, and is not repeated.
+    `variables` take the place of the environment.
+
+    With `resend_s`, a bucket's requests are sent again after that time without an answer, except
+    those of `write`. The caller must tolerate copies that arrive at any later time.
     """
-    if location.startswith("s3://"):
+    if kind := kinds.kind_of(location):
         try:
-            from corum.stores.s3 import S3
+            from corum.stores.cloud import CloudStore
         except ModuleNotFoundError:
-            raise StoreError("S3 needs the package obstore: pip install 'corum[backup]'") from None
-        return S3(location, timeout_s)
+            raise StoreError(
+                "a bucket needs the package obstore: pip install 'corum[backup]'"
+            ) from None
+        return CloudStore(kind, location, variables, resend_s)
     if "://" in location or not location:
-        raise StoreError(f"{location!r} is not a store: give a directory or s3://bucket/prefix")
+        raise StoreError(f"{location!r} is not a store: give a directory, {kinds.URLS}")
     path = Path(location)
     if create:
         with _translated(path):
@@ -108,7 +120,7 @@ class Directory(Store):
                 if error.errno in _NO_HARD_LINKS:
                     raise StoreError(
                         f"{self._root} refuses hard links ({error.strerror}): put the store on "
-                        "another file system, or in S3"
+                        "another file system, or in a bucket"
                     ) from None
                 raise
         return True

@@ -3,31 +3,27 @@
 from __future__ import annotations
 
 import json
-import secrets
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from threading import Barrier
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import msgspec
 
-from corum.common.values import KIB, value
+from corum.common.values import value
 from corum.daemon.blocking_http import ask_all
 from corum.membership.copies import Copy
 from corum.membership.lineage import STANDING_PATH
 from corum.pb.codec.raft_values import Entry
-from corum.stores.errors import StoreError, StoreUnavailable
-from corum.stores.store import Store, open_store
-from corum.witness import journal, packs, rules
-from corum.witness.bucket import open_bucket
+from corum.stores import checks, kinds
+from corum.stores.errors import StoreUnavailable
+from corum.stores.store import open_store
+from corum.witness import journal, marks, packs, rules
+from corum.witness.bucket import TRIAL, open_bucket
 from corum.witness.journal import CLOSED, RECORDS, Closing, JournalMissing, Record
 from corum.witness.requests import Delete, Job, Names, WitnessError
+from corum.witness.server_check import RACES
 from corum.witness.settings import STATUS_PATH, Location, Settings, Status
 
-RACES: Final = 20
-RACERS: Final = 8
-RACE_BYTES: Final = 16 * KIB
+RESEND_S: Final = 2.0
 STATUS_TIMEOUT_MS: Final = 3_000
 RECOVERED: Final = "`corum recover` has replaced its cluster"
 
@@ -43,50 +39,22 @@ class Summary:
     """False if the journal has lost records, or may hold a clone's entries."""
 
 
-def check_store(store: str) -> None:
+def check_store(
+    store: str, races: int = RACES, progress: Callable[[int], None] = lambda _: None
+) -> None:
     """Refuse a store on which two agents could both write the same record, or miss one."""
-    if not store.startswith("s3://"):
+    if not kinds.is_bucket(store):
         raise WitnessError(
-            f"a witness needs a backup store in S3, and {store} is a directory: network file "
+            f"a witness needs a backup store in a bucket, and {store} is a directory: network file "
             "systems cache their listings"
         )
-    opened, folder = open_store(store), f"witness/trial-{secrets.token_hex(8)}"
-    names = [f"{folder}/{number:02}" for number in range(RACES)]
-    try:
-        fault = _fault_of(opened, folder, names)
-    except BaseException:
-        with suppress(StoreError):
-            opened.delete(names)
-        raise
-    opened.delete(names)
-    if not fault and any(opened.names(folder)):
-        fault = "it lists objects that were deleted"
-    if fault:
-        raise WitnessError(
-            f"the S3 server of {store} is not safe for a witness: {fault}. Upgrade it, use "
-            "another, or add a third machine instead"
-        )
+    opened = open_store(store, resend_s=RESEND_S)
+    checks.check(opened, TRIAL, races=races, must_delete=True, progress=progress)
 
 
-def _fault_of(store: Store, folder: str, names: list[str]) -> str:
-    ready = Barrier(RACERS)
-
-    def create(name: str) -> bytes | None:
-        data = secrets.token_bytes(RACE_BYTES)
-        ready.wait()
-        return data if store.create(name, [data]) else None
-
-    with ThreadPoolExecutor(RACERS) as pool:
-        for before, name in zip(["", *names], names, strict=False):
-            winners = [data for data in pool.map(create, [name] * RACERS) if data]
-            if len(winners) > 1:
-                return f"{len(winners)} clients could create the same object (If-None-Match)"
-            if list(store.names(folder, before)) != [name]:
-                return "a listing did not show exactly the new object"
-            with store.open(name) as file:
-                if winners and file.read() != winners[0]:
-                    return "a creation that it refused has replaced the object"
-    return ""
+def request_s(store: str) -> float:
+    """Measure how long the bucket takes for one of an agent's requests."""
+    return checks.request_s(open_store(store), TRIAL)
 
 
 def create_journal(location: Location) -> None:
@@ -99,7 +67,7 @@ def create_journal(location: Location) -> None:
 
 def read_journal(location: Location) -> Summary:
     """Describe the journal. Unless it is closed, that may be outdated at once."""
-    return open_bucket(location).run(_summary())
+    return open_bucket(location, RESEND_S).run(_summary())
 
 
 def close_journal(location: Location, reason: str) -> Summary:
@@ -126,8 +94,10 @@ def close_if_replaced(settings: Settings) -> bool:
 
 
 def _summary() -> Job[Summary]:
-    names: list[str] = yield Names(RECORDS)
-    numbers = journal.numbers_in(names)
+    mark = yield from marks.newest()
+    numbers = journal.numbers_in((yield journal.names_from(mark.record)))
+    if mark.record and not numbers:  # the journal was rewound
+        numbers = journal.numbers_in((yield Names(RECORDS)))
     if not numbers:
         raise JournalMissing
     record = yield from journal.read_head(journal.record_name(numbers[-1]), Record)
@@ -163,8 +133,10 @@ def delete_journal(location: Location) -> None:
 
 def _delete() -> Job[None]:
     yield journal.create_closing(Closing("the witness was removed", is_trusted=False))
-    for folder in (packs.PACKS, RECORDS):
-        names: list[str] = yield Names(folder)
+    mark = yield from marks.newest()
+    records = journal.names_from(mark.record - marks.RECORDS_APART)
+    for listing in (packs.names_from(mark.entry), records, Names(marks.MARKS)):
+        names: list[str] = yield listing
         if unused := [name for name in names if name != CLOSED]:
             yield Delete(unused)
 

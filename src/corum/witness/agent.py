@@ -13,6 +13,7 @@ from corum.witness.context import Context
 from corum.witness.following import Following
 from corum.witness.journal import JournalClosed, Overtaken, Record
 from corum.witness.requests import Job, Lane, Start
+from corum.witness.server_check import ServerCheck
 from corum.witness.settings import Mode, Status
 from corum.witness.voting import Voting
 
@@ -20,6 +21,8 @@ MEMBERS_TIMEOUTS: Final = 2
 """The member list is read once in this many election timeouts."""
 RECHECK_TIMEOUTS: Final = 3
 """A check follows a failure after this many."""
+WAIT_TIMEOUTS: Final = 3
+"""A job on the journal is reported after this many. Its requests time out much later."""
 _FROM_LEADER: Final = (MessageType.APP, MessageType.HEARTBEAT, MessageType.TIMEOUT_NOW)
 
 
@@ -30,14 +33,16 @@ class Agent:
         self._context = context
         self._clock = clock = context.clock
         self._voting = Voting(context)
+        self._server = ServerCheck(clock)
         self._following: Following | None = None
         self._journal_lane = Lane(start, self._advance)
         self._upkeep_lane = Lane(start, self._advance)
         self._hand_back_lane = Lane(start, self._advance)
         self._probe_lane = Lane(start, self._advance)
         self._members_lane = Lane(start, self._advance)
+        self._server_lane = Lane(start, self._advance)
         self._note_lane = Lane(start, self._advance)
-        self._check_at_ns = self._retry_at_ns = clock.now_ns
+        self._check_at_ns = self._retry_at_ns = self._job_began_ns = clock.now_ns
         self._members_at_ns = self._note_at_ns = clock.now_ns
         self._is_checked = False
         self._journal_problem = self._note_problem = ""
@@ -77,6 +82,8 @@ class Agent:
         is_note_old = context.stamps.current and context.journal.seen > context.stamps.note.seen
         if is_note_old and self._note_lane.is_free and clock.now_ns >= self._note_at_ns:
             self._note_lane.run(self._save_note())
+        if self._is_checked and self._server.is_due and self._server_lane.is_free:
+            self._server_lane.run(self._server.run())
         self._advance()
         self._log_changes()
 
@@ -98,6 +105,7 @@ class Agent:
                 self._probe_lane.run(activity.probe(other.peer_urls[0]))
         may_begin = self._journal_lane.is_free and self._clock.now_ns >= self._retry_at_ns
         if may_begin and (job := self._next_job()):
+            self._job_began_ns = self._clock.now_ns
             self._journal_lane.run(self._guarded(job))
         if context.upkeep.is_due and self._upkeep_lane.is_free:
             self._upkeep_lane.run(context.upkeep.run())
@@ -105,6 +113,8 @@ class Agent:
             self._hand_back_lane.run(hand_back.read())
 
     def _next_job(self) -> Job[None] | None:
+        if self._server.fault:
+            return None
         if job := self._voting.next_job():
             return job
         leader = self._leader
@@ -177,7 +187,10 @@ class Agent:
 
     @property
     def _problem(self) -> str:
-        urgent = self._journal_problem or self._voting.problem
+        urgent = self._server.fault or self._journal_problem or self._voting.problem
+        is_late = self._clock.since(self._job_began_ns) > WAIT_TIMEOUTS * self._clock.election_ns
+        if is_late and not self._journal_lane.is_free:
+            return urgent or "the bucket, or a name server, is slow or does not answer"
         return urgent or self._note_problem or self._context.upkeep.problem
 
     @property

@@ -12,11 +12,12 @@ from typing import Final, TypeVar, assert_never
 
 from corum.pb.codec.raft import decode_message, encode_message
 from corum.pb.codec.raft_values import Message, MessageType
-from corum.stores import frames
+from corum.stores import checks, frames
 from corum.stores.errors import Damaged
 from corum.stores.store import Store, open_store
 from corum.witness.requests import (
     BucketRequest,
+    Check,
     Content,
     Create,
     Delete,
@@ -30,13 +31,14 @@ from corum.witness.settings import Location
 T = TypeVar("T")
 
 FORMAT: Final = 1
+TRIAL: Final = "witness/trial"
 
 
-def open_bucket(location: Location, timeout_s: float | None = None) -> Bucket:
+def open_bucket(location: Location, resend_s: float | None = None) -> Bucket:
     """Raises StoreError."""
     if not location.key:
         raise WitnessError("the witness needs the backup's key, which this machine does not have")
-    return Bucket(open_store(location.store, timeout_s=timeout_s), location)
+    return Bucket(open_store(location.store, resend_s=resend_s), location)
 
 
 class Bucket:
@@ -60,6 +62,8 @@ class Bucket:
                 return self._create(prefix + request.name, request.content)
             case Delete():
                 return self._store.delete([prefix + name for name in request.names])
+            case Check():
+                return checks.check(self._store, TRIAL, races=request.races)
             case _:
                 assert_never(request)
 

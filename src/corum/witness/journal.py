@@ -17,6 +17,7 @@ import msgspec
 
 from corum.pb.codec.raft_values import NO_MEMBER, Entry
 from corum.stores.errors import Damaged
+from corum.witness import marks
 from corum.witness.requests import Content, Create, Job, Names, Read, WitnessError
 from corum.witness.rules import State
 from corum.witness.stamps import NO_STAMP, Stamps
@@ -68,6 +69,11 @@ def record_name(number: int) -> str:
     return f"{RECORDS}/{number:020}"
 
 
+def names_from(number: int) -> Names:
+    """List the records from this one on, its predecessor, and `CLOSED`."""
+    return Names(RECORDS, record_name(max(number - 2, 0)))
+
+
 def numbers_in(names: Sequence[str]) -> list[int]:
     ends = [name.removeprefix(f"{RECORDS}/") for name in names]
     return [int(end) for end in ends if end.isdecimal()]
@@ -104,8 +110,11 @@ class Journal:
         self._stamps = stamps
         self._member = stamps.note.member
         self._kept = kept
+        self._marked = 0
         self._fault = ""
         """The reason for a closing that may not have reached the bucket yet."""
+        self._is_in_touch = False
+        """Whether the last listing has succeeded. If not, `seen` may be days old."""
 
     def look(self) -> Job[Record]:
         """Return a record that was the newest at some moment during this job."""
@@ -150,11 +159,15 @@ class Journal:
     def _newest(self) -> Job[int]:
         if self._fault:
             yield from self.close(self._fault)
+        if not self._is_in_touch:
+            self._marked = (yield from marks.newest()).record
         earlier: list[int] = []
         numbers: list[int] = []
         # Closing is final, so a second and complete listing has to confirm a loss.
-        for after in (record_name(max(self.seen - 2, 0)), ""):
-            names: list[str] = yield Names(RECORDS, after)
+        for listing in (names_from(max(self.seen, self._marked)), Names(RECORDS)):
+            self._is_in_touch = False
+            names: list[str] = yield listing
+            self._is_in_touch = True
             if CLOSED in names:
                 raise JournalClosed((yield from self._reason_of_closing()))
             earlier, numbers = numbers, numbers_in(names)

@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from corum.common.values import MIB, value
 from corum.pb.codec.raft_values import Entry
 from corum.stores.errors import StoreError
-from corum.witness.journal import KEPT, RECORDS, Record, numbers_in, record_name
+from corum.witness import journal, marks
+from corum.witness.journal import KEPT, Record, numbers_in, record_name
 from corum.witness.requests import Content, Create, Delete, Job, Names, Read, WitnessError
 from corum.witness.rules import IN_PACK, Log, Part, size_of
 
@@ -38,6 +39,7 @@ class Limits:
     merged_records: int = 32
     swept_records: int = 64
     kept_records: int = KEPT
+    marked_records: int = marks.RECORDS_APART
 
 
 class EntryMissing(WitnessError):
@@ -51,6 +53,11 @@ class EntryMissing(WitnessError):
 def _pack_name(first: int, last: int) -> str:
     """The last index leads, so that a listing can begin at the packs that reach an index."""
     return f"{PACKS}/{last:020}-{first:020}"
+
+
+def names_from(index: int, limit: int | None = None) -> Names:
+    """List the packs that reach this index."""
+    return Names(PACKS, f"{PACKS}/{index:020}", limit)
 
 
 def _spans(names: Sequence[str]) -> list[tuple[int, int]]:
@@ -67,7 +74,7 @@ def read_from(log: Log, index: int) -> Job[Sequence[Entry]]:
         if entries and entries[-1].term == log.term_at(entries[-1].index):
             return entries
     if index <= log.commit:
-        names: list[str] = yield Names(PACKS, f"{PACKS}/{index:020}", _LISTED_MAX)
+        names: list[str] = yield names_from(index, _LISTED_MAX)
         for first, last in reversed(_spans(names)):
             if first <= index and (content := (yield Read(_pack_name(first, last)))):
                 return _between(content, index, log.commit)
@@ -81,7 +88,8 @@ def _between(content: Content | None, first: int, last: int) -> Sequence[Entry]:
     return content.entries[first - begin : last + 1 - begin]
 
 
-def _to_merge(log: Log, limits: Limits) -> list[Part]:
+def _to_merge(record: Record, limits: Limits) -> list[Part]:
+    log = record.state.log
     small_packs = [part for part in log.parts if part.record == IN_PACK]
     chosen: list[Part] = []
     size_bytes = 0
@@ -90,7 +98,9 @@ def _to_merge(log: Log, limits: Limits) -> list[Part]:
             break
         chosen.append(part)
         size_bytes += part.size_bytes
-    if len(chosen) < limits.merged_records and size_bytes < limits.pack_bytes:
+    # In an idle cluster, one old record would keep the mark from moving.
+    is_old = bool(chosen) and chosen[0].record < record.number - limits.marked_records
+    if len(chosen) < limits.merged_records and size_bytes < limits.pack_bytes and not is_old:
         return []
     while small_packs and small_packs[-1].size_bytes <= 2 * size_bytes:
         chosen.insert(0, small_packs.pop())
@@ -109,13 +119,16 @@ def _merge(log: Log, parts: list[Part], cache: Mapping[Part, Sequence[Entry]]) -
     return Part(first, last, size_of(entries), IN_PACK)
 
 
-def _sweep(record: Record, kept: int) -> Job[None]:
+def _sweep(record: Record, limits: Limits) -> Job[None]:
     """Delete the objects that neither this record nor a later one needs, and check the others."""
-    log = record.state.log
-    needed = {part.record for part in log.parts}
-    numbers = numbers_in((yield Names(RECORDS)))
+    log, kept = record.state.log, limits.kept_records
+    needed = {part.record for part in log.parts} - {IN_PACK}
+    oldest, mark = min([record.number - kept, *needed]), (yield from marks.newest())
+    # Release 0.7.0 sweeps without marks. The margin is for records that were created again.
+    begin = min(mark.record or oldest, oldest) - limits.marked_records
+    numbers = numbers_in((yield journal.names_from(begin)))
     unused = [record_name(n) for n in numbers if n < record.number - kept and n not in needed]
-    spans = _spans((yield Names(PACKS)))
+    spans = _spans((yield names_from(mark.entry)))
     reached = log.base
     for first, last in sorted(spans, key=lambda span: (span[0], -span[1])):
         if last <= reached:  # dropped, or within a larger pack
@@ -123,6 +136,8 @@ def _sweep(record: Record, kept: int) -> Job[None]:
         reached = max(reached, last)
     if unused:
         yield Delete(unused)
+    if oldest >= mark.record + limits.marked_records:
+        yield from marks.move(mark, marks.Mark(oldest, log.base))
     spans += [(part.first, part.last) for part in log.parts if part.record in numbers]
     reached = log.base
     for first, last in sorted(spans):
@@ -188,11 +203,11 @@ class Upkeep:
         record, self._written = self._written, None
         assert record is not None
         log, limits = record.state.log, self._limits
-        parts = [] if self._pack else _to_merge(log, limits)
+        parts = [] if self._pack else _to_merge(record, limits)
         try:
             if record.number >= self._sweep_number:
                 self._sweep_number = record.number + limits.swept_records
-                yield from _sweep(record, limits.kept_records)
+                yield from _sweep(record, limits)
                 self.problem = ""
         except StoreError as error:
             self.problem = str(error)

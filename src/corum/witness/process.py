@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from random import Random, SystemRandom
 from threading import Event, Thread
 from typing import Final, NoReturn
@@ -13,20 +12,16 @@ from typing import Final, NoReturn
 from corum import _transport
 from corum.common.files import write_file
 from corum.common.hardware import hardware_id
-from corum.common.values import KIB, NS_PER_MS
-from corum.stores.errors import StoreError, StoreUnavailable
+from corum.common.values import NS_PER_MS
+from corum.stores.errors import StoreError
 from corum.telemetry import logs
 from corum.witness.bucket import Bucket, open_bucket
 from corum.witness.link import SNAPSHOT_PATH, Link
 from corum.witness.packs import Limits
-from corum.witness.requests import BucketRequest, Create, Done, Names, Read, SaveNote, WitnessError
-from corum.witness.rules import size_of
+from corum.witness.requests import BucketRequest, Done, SaveNote, WitnessError
 from corum.witness.settings import Settings
 
 EVENTS_MAX: Final = 1_024
-SMALL_BYTES: Final = 128 * KIB
-SMALL_TIMEOUTS: Final = 3
-"""A small request is given up after this many election timeouts, since all writes wait for it."""
 GATHER_S: Final = 0.005
 """At rest nobody waits for the agent, so it saves CPU by taking the appends in batches."""
 
@@ -70,8 +65,6 @@ class _Machine:
         self._settings = settings
         self._transport = transport
         self._disk = disk
-        self._buckets: dict[float | None, Bucket] = {}
-        """By timeout. They are opened at the first request, which a replica's agent never makes."""
         self._channel = _transport.ChannelSettings(
             tls=settings.client_tls(),
             local_address=settings.local_address,
@@ -115,24 +108,12 @@ class _Machine:
                 return write_file(settings.note, [request.data])
             except OSError as error:
                 raise WitnessError(f"cannot write {settings.note}: {error.strerror}") from None
-        quick = self._bucket(SMALL_TIMEOUTS * settings.election_ms / 1_000)
-        if _is_small(request):
-            return quick.perform(request)
-        if isinstance(request, Read):  # its size is unknown, and a failover may wait for it
-            with suppress(StoreUnavailable):
-                return quick.perform(request)
-        return self._bucket(None).perform(request)
+        return self._bucket.perform(request)
 
-    def _bucket(self, timeout_s: float | None) -> Bucket:
-        if timeout_s not in self._buckets:
-            self._buckets[timeout_s] = open_bucket(self._settings.location, timeout_s)
-        return self._buckets[timeout_s]
-
-
-def _is_small(request: BucketRequest) -> bool:
-    if isinstance(request, Create):
-        return size_of(request.content.entries) <= SMALL_BYTES
-    return isinstance(request, Names) and bool(request.after)
+    @cached_property
+    def _bucket(self) -> Bucket:
+        """It is opened at the first request, which a replica's agent never makes."""
+        return open_bucket(self._settings.location, self._settings.resend_s)
 
 
 def _fail(error: BaseException) -> NoReturn:

@@ -1,8 +1,8 @@
 """The agent's requests to the outside, as values.
 
 A *job* is a generator that yields requests. It is resumed with each result, or with a StoreError.
-A request that has failed may still take effect at any later time. Names are relative to the
-journal's folder.
+A request may take effect several times, and at any later time, also if it has failed. Names are
+relative to the journal's folder.
 """
 
 from __future__ import annotations
@@ -59,6 +59,13 @@ class Delete:
 
 
 @value
+class Check:
+    """Fails with Unsafe if the server could let two agents write the same record."""
+
+    races: int
+
+
+@value
 class SaveNote:
     """Replaces the agent's local file durably."""
 
@@ -73,7 +80,7 @@ class Ask:
     url: str = ""
 
 
-BucketRequest: TypeAlias = Names | Read | Create | Delete
+BucketRequest: TypeAlias = Names | Read | Create | Delete | Check
 Request: TypeAlias = BucketRequest | SaveNote | Ask
 Job: TypeAlias = Generator[Request, Any, T]
 Done: TypeAlias = Callable[[object], None]

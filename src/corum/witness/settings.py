@@ -46,6 +46,11 @@ class Settings:
     election_ms: int = 1_000
     """The member's election timeout, from which the agent derives its own times."""
 
+    @property
+    def resend_s(self) -> float:
+        """A lost request is sent again well before the leader would step down."""
+        return 0.4 * self.election_ms / 1_000
+
     def client_tls(self) -> ClientTls | None:
         if not self.cert_file:
             return None

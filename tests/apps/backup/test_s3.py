@@ -243,10 +243,8 @@ def test_a_listing_that_is_always_cut_fails(bucket: Bucket) -> None:
         list(open_store(STORE).names("log"))
 
 
-@pytest.mark.parametrize(("timeout_s", "resets"), [(None, 20), (WAIT_S, 1)])
-def test_repeats_end_and_a_store_with_a_timeout_makes_none(
-    bucket: Bucket, timeout_s: float | None, resets: int
-) -> None:
-    bucket.before = resetting(resets)
+@pytest.mark.parametrize("resend_s", [None, WAIT_S])
+def test_repeats_end(bucket: Bucket, resend_s: float | None) -> None:
+    bucket.before = resetting(20)
     with pytest.raises(StoreUnavailable):
-        open_store(buckets.STORE, timeout_s=timeout_s).create("log/1", [b"1"])
+        open_store(buckets.STORE, resend_s=resend_s).create("log/1", [b"1"])

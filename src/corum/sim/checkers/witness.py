@@ -11,7 +11,7 @@ from corum.raft import Entry, Message, MessageType
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import Violation
-from corum.witness import journal, packs
+from corum.witness import journal, marks, packs
 from corum.witness.bucket import Bucket
 from corum.witness.journal import Record
 from corum.witness.requests import Create
@@ -39,7 +39,7 @@ class WitnessInvariants:
     # ---- the bucket
 
     def created(self, request: Create) -> None:
-        if self.is_tampered:
+        if self.is_tampered or request.name.startswith(marks.MARKS):
             return
         if request.name == journal.CLOSED:
             raise Violation(f"the journal is closed without a cause: {request.content.head!r}")

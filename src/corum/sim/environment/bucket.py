@@ -1,6 +1,7 @@
-"""A simulated S3 bucket, which is slow, fails, loses answers, and applies requests late.
+"""A simulated bucket, which is slow, fails, loses requests and answers, and applies requests late.
 
 Each request takes effect at one moment, as in S3. The objects have their real, encrypted bytes.
+As in `stores.cloud`, an unanswered request is sent again, and the first outcome counts.
 """
 
 from __future__ import annotations
@@ -8,17 +9,23 @@ from __future__ import annotations
 import io
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import IO, Final
 
 from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.sim.environment.world import World
 from corum.stores.errors import Damaged, StoreError, StoreUnavailable
+from corum.stores.resending import pauses_s
 from corum.stores.store import Store
 from corum.witness.bucket import Bucket
-from corum.witness.requests import BucketRequest, Create, Done
+from corum.witness.requests import BucketRequest, Check, Create, Done
+from corum.witness.rules import size_of
 from corum.witness.settings import Location
 
-TIMEOUT_NS: Final = 3 * NS_PER_S
+TIMEOUT_NS: Final = 12 * NS_PER_S
+LOOK_UP_NS: Final = 5 * NS_PER_S
+VERY_LATE_NS: Final = 40 * NS_PER_S
 LATE_NS: Final = 8 * NS_PER_S
 NEAR_NS: Final = 30 * NS_PER_MS
 """The longest round trip of a healthy bucket."""
@@ -68,9 +75,33 @@ class BucketFaults:
     """It succeeds, after seconds on its way there or back."""
     repeated: float = 0.0
     """The S3 client sends it again after a lost answer."""
+    lost: float = 0.0
+    """It gets no answer, and takes effect at once, very late or never."""
+    looked_up: float = 0.0
+    """It needs a new connection while a name server is silent. So do its copies."""
 
 
 RELIABLE: Final = BucketFaults()
+
+
+@dataclass
+class _Call:
+    """A request and its copies."""
+
+    machine: str
+    request: BucketRequest
+    done: Done
+    pauses_s: Iterator[float]
+    look_up_ns: int
+    copies: int = 0
+    is_over: bool = False
+    written: bytes | None = None
+    """The object that one of the copies has created."""
+
+    def end(self, outcome: object) -> None:
+        if not self.is_over:
+            self.is_over = True
+            self.done(outcome)
 
 
 class SimBucket:
@@ -85,6 +116,7 @@ class SimBucket:
         """By machine: the earliest time at which the requests that it sends now arrive."""
         self.requests = Counter[str]()
         self._world = world
+        self._folder = location.folder
         self._created = created
         self._disturbed_until_ns = 0
 
@@ -98,49 +130,83 @@ class SimBucket:
         self.cut.clear()
         self.held_until_ns.clear()
 
-    def start(self, machine: str, request: BucketRequest, done: Done) -> None:
-        world, faults = self._world, self.faults
+    def start(self, machine: str, request: BucketRequest, done: Done, resend_s: float) -> None:
         self.requests[type(request).__name__] += 1
-        there_ns = max(self._one_way_ns(), self.held_until_ns.get(machine, 0) - world.now_ns)
-        back_ns = TIMEOUT_NS if machine in self.cut else self._one_way_ns()
-        if there_ns + back_ns > 2 * NEAR_NS:
-            end_ns = world.now_ns + there_ns + back_ns
-            self._disturbed_until_ns = max(self._disturbed_until_ns, end_ns)
+        size_bytes = size_of(request.content.entries) if isinstance(request, Create) else 0
+        look_up_ns = LOOK_UP_NS if self._world.chance(self.faults.looked_up) else 0
+        self._send(_Call(machine, request, done, iter(pauses_s(resend_s, size_bytes)), look_up_ns))
 
-        def fail(how: str) -> None:
+    def _send(self, call: _Call) -> None:
+        if call.is_over:
+            return
+        world, faults = self._world, self.faults
+        call.copies += 1
+        next_ns = TIMEOUT_NS
+        if pause_s := next(call.pauses_s, None):
+            next_ns = int(pause_s * NS_PER_S)
+            world.after(next_ns, partial(self._send, call))
+        held_ns = self.held_until_ns.get(call.machine, 0) - world.now_ns
+        there_ns, back_ns = max(self._one_way_ns() + call.look_up_ns, held_ns), self._one_way_ns()
+
+        def fail(how: str, after_ns: int) -> None:
             world.counts[f"bucket requests {how}"] += 1
-            world.after(there_ns + back_ns, lambda: done(StoreUnavailable(how)))
-
-        def arrive() -> None:
-            if world.chance(faults.repeated):
-                self._apply(request)
-            result = self._apply(request)
-            world.after(back_ns, lambda: done(result))
+            world.after(after_ns, partial(call.end, StoreUnavailable(how)))
 
         def arrive_unanswered() -> None:
-            self._apply(request)
+            self._apply(call)
 
-        if machine in self.cut or world.chance(faults.refused):
-            fail("refused")
+        trip_ns = there_ns + back_ns
+        if call.machine in self.cut or world.chance(faults.lost):
+            trip_ns = TIMEOUT_NS
+            fail("lost", trip_ns)
+            if call.machine not in self.cut and world.chance(0.7):
+                late_ns = world.rng.choice((0, LATE_NS, VERY_LATE_NS))
+                world.after(world.between(there_ns, there_ns + late_ns), arrive_unanswered)
+        elif world.chance(faults.refused):
+            fail("refused", trip_ns)
         elif world.chance(faults.unanswered):
-            fail("unanswered")
+            fail("unanswered", trip_ns)
             world.after(there_ns, arrive_unanswered)
         elif world.chance(faults.late):
-            fail("applied late")
+            fail("applied late", trip_ns)
             world.after(world.between(there_ns, there_ns + LATE_NS), arrive_unanswered)
         else:
-            world.after(there_ns, arrive)
+            world.after(there_ns, partial(self._arrive, call, back_ns))
+        if trip_ns > 2 * NEAR_NS:
+            end_ns = world.now_ns + min(trip_ns, next_ns)
+            self._disturbed_until_ns = max(self._disturbed_until_ns, end_ns)
+
+    def _arrive(self, call: _Call, back_ns: int) -> None:
+        world, request = self._world, call.request
+        if world.chance(self.faults.repeated):
+            self._apply(call)
+        result = self._apply(call)
+
+        def read_back(create: Create) -> None:
+            is_own = call.written is not None and self._stored(create) == call.written
+            world.counts["creations read back"] += 1
+            world.after(back_ns, partial(call.end, is_own))
+
+        if isinstance(request, Create) and result is False and call.copies > 1:
+            world.after(2 * back_ns, partial(read_back, request))
+        else:
+            world.after(back_ns, partial(call.end, result))
+
+    def _stored(self, request: Create) -> bytes | None:
+        return self.store.objects.get(f"{self._folder}/{request.name}")
 
     def _one_way_ns(self) -> int:
         if self._world.chance(self.faults.stalled):
             return self._world.between(0, LATE_NS)
         return self._world.between(self.trip_ns // 4, 3 * self.trip_ns // 4)
 
-    def _apply(self, request: BucketRequest) -> object:
+    def _apply(self, call: _Call) -> object:
+        request = Check(races=0) if isinstance(call.request, Check) else call.request  # no threads
         try:
             result = self.direct.perform(request)
         except StoreError as error:
             return error
         if isinstance(request, Create) and result:
+            call.written = self._stored(request)
             self._created(request)
         return result

@@ -146,7 +146,7 @@ class SimAgent:
             hangs_ns = max(0, machine.log_hangs_until_ns - self._world.now_ns)
             self.later(hangs_ns + machine.sync_ns, partial(save, request.data))
         else:
-            self.witness.bucket.start(self.name, request, finish)
+            self.witness.bucket.start(self.name, request, finish, self._settings.resend_s)
 
     def read_note(self) -> bytes | None:
         return self.note

@@ -56,6 +56,8 @@ class WitnessChaos(Chaos):
             late=choice((0.0, 0.1, 0.3)),
             stalled=choice((0.0, 0.02)),
             repeated=choice((0.0, 0.2)),
+            lost=choice((0.0, 0.05, 0.3)),
+            looked_up=choice((0.0, 0.0, 0.05)),
         )
         self.world.trace(f"bucket: {bucket.faults}")
         yield self._wait(1, 5)
