@@ -166,7 +166,7 @@ def test_an_existing_common_name_gets_permissions_and_other_users_keep_theirs(
         root.auth.permit(name, "read", "/shared")
         root.auth.add_user("kept", "secret")
         root.auth.grant_role("kept", name)
-        assert not findings("kept")
+        assert [found["severity"] for found in findings("kept")] == ["note"]
         ok("access", "add", "old", "--common-name", name, "--prefix", "/old/")
         assert not os.listdir()
         old.put("/old/k")

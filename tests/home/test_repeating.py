@@ -34,7 +34,11 @@ def machines(cluster: Machines, tmp_path: Path, patch_io: pytest.MonkeyPatch) ->
 
 
 def changes(*words: object, text: str | None = None) -> bool:
-    return json.loads(ok(*words, "--if-needed", "--json", text=text))["changed"]
+    """Run a command if needed, after --check has predicted its result."""
+    predicted = json.loads(ok(*words, "--check", "--json", text=text))
+    changed = json.loads(ok(*words, "--if-needed", "--json", text=text))["changed"]
+    assert changed == predicted["changed"], predicted
+    return changed
 
 
 def changes_once(*words: object, text: str | None = None) -> bool:
@@ -152,3 +156,29 @@ def test_a_machine_is_invited_only_while_it_does_not_run(machines: Machines) -> 
 
     assert changes_once("member", "remove", "r1")
     assert "no machine is called r1" in refused("member", "remove", "r1")
+
+
+def test_a_tool_renews_early_and_revokes_only_what_its_own_files_replace(
+    machines: Machines,
+) -> None:
+    add = "access", "add", "early", "--admin"
+    revoke = "access", "remove", "early", "--expiring", "--within=60", "--keep=early"
+    ok(*add, "--days=50")
+    ok(*add, "--output=elsewhere")
+    assert not changes(*revoke)
+    assert not changes(*add)
+    assert changes_once(*add, "--within=60")
+    assert changes_once(*revoke)
+    assert len(derived.own_roster(machines.home("m1")).programs["early"].issued) == 2
+    assert "no valid certificate" in refused(*revoke, "--keep=nowhere")
+    assert "need --expiring" in refused("access", "remove", "early", "--within=60")
+
+
+def test_another_store_is_refused_if_the_key_must_stay(machines: Machines) -> None:
+    store = derived.own_roster(machines.home("m1")).store or "first"
+    ok("backup", "use", store, "--keep-key", "--if-needed")
+    before = generation(machines)
+    for flag in ("--check", "--if-needed"):
+        assert "would get a new key" in refused("backup", "use", "second", "--keep-key", flag)
+    assert "with a new key" in ok("backup", "use", "second", "--check")
+    assert (generation(machines), Path("second").exists()) == (before, False)

@@ -1,6 +1,7 @@
 """Who can log in after `corum init --from`, and what the command says about its source."""
 
 import gzip
+import json
 import os
 import shutil
 import subprocess
@@ -15,15 +16,17 @@ import corum
 from corum import errors
 from corum.client.errors import Unavailable
 from corum.client.sockets import connect_error
+from corum.datadir.stopped import read_log
 from corum.home.admin.roster_client import temporary_login
 from corum.home.files.derived import own_roster
 from corum.home.founding.machine import ThisMachine
 from corum.home.health import promises
 from corum.home.trust.certificates import Authority, first_of
 from corum.home.trust.keys import new_key, public_of
+from corum.wal import DataDir
 from moving.test_taking_over import Old, init, machines, old  # noqa: F401
 from support.clusters import Cluster, call
-from support.homes import CORUM, Machines, ok, refused
+from support.homes import CORUM, Machines, ok, refused, run
 from support.organisations import intermediate
 from support.servers import Program
 from support.tools import need
@@ -91,6 +94,46 @@ def test_admitted_programs_are_served_from_their_first_call(
         ok("access", "remove", "system-api-server", *machines.at("m1"))
         with pytest.raises(errors.AUTH_PERMISSION_DENIED):
             api.get("k")
+
+
+def test_a_rotation_waits_for_the_old_clusters_users_and_for_those_of_etcdctl(
+    machines: Machines, old: Old, ca: OldAuthority, patch_io: pytest.MonkeyPatch
+) -> None:
+    machines.found("m1", "--from", old.snapshot, *ca.flags)
+    machines.settle("m1")
+    patch_io.setenv("CORUM_HOME", str(machines.folder / "m1"))
+    patch_io.chdir(machines.folder)
+    with machines.client("m1") as root:
+        for user in ("a b", "a-b", "writer"):
+            root.auth.add_user(user, None)
+    listed = json.loads(ok("access", "list", "--json", "--all"))
+    assert [(entry["name"], entry["user"], entry["password"]) for entry in listed] == [
+        ("a-b", "a-b", False),
+        ("a-b-2", "a b", False),
+        ("app", "app", True),
+        ("root", "root", False),
+        ("writer", "writer", False),
+    ]
+    assert "readwrite /app/" in ok("access", "list")
+    assert json.loads(ok("access", "list", "--json")) == []  # as scripts know it
+    assert "no certificate for a-b, a-b-2, app, writer" in run("doctor").output
+
+    paused = run("authority", "rotate", "clients")
+    assert paused.exit_code == 3
+    assert "cut off: a-b, a-b-2, app, root, writer." in paused.stdout
+    with ca.client("app") as app:
+        assert app.get("/app/a")
+    assert "take that user over" in refused("access", "add", "app", "--admin")
+    assert "needs root" in refused("access", "remove", "root")
+    ok("access", "add", "app")
+    ok("access", "remove", "writer")  # app has the role of that name
+    paused = run("authority", "rotate", "clients", "--without=a-b")
+    assert "cut off: a-b-2, root." in paused.stdout
+    _, *advised = paused.stdout.splitlines()[-1].split()
+    assert "without new files for a-b, a-b-2, root" in ok(*advised)
+    with machines.program(Path("app")) as app:
+        assert app.get("/app/a")
+    assert "no valid certificate" in ok("access", "list")
 
 
 def test_revocations_reach_later_machines_and_outlast_a_second_move(
@@ -239,6 +282,31 @@ def test_only_the_last_leaders_directory_gets_no_warning(
     last.stop()
     assert "may lack acknowledged writes" in ok(*init(machines, first.data_dir), "--dry-run")
     assert "Warning" not in ok(*init(machines, last.data_dir), "--dry-run")
+
+
+@pytest.mark.long
+def test_a_candidate_that_lost_is_not_taken_for_the_leader(
+    machines: Machines, cluster: Cluster, go_program: Program
+) -> None:
+    """Two members stand in term 2, one after the other. The first returns as a follower."""
+    patient = "--election-timeout=50000"
+    flags = "--pre-vote=false", "--initial-election-tick-advance=false", "--election-timeout=5000"
+    loser, winner, voter = (cluster.add(go_program, name, *flags) for name in "abc")
+    cluster.spawn("a")
+    until(lambda: "became candidate at term 2" in loser.log())
+    until(lambda: read_log(DataDir(loser.data_dir)).replay.hard_state.vote)
+    loser.kill()
+    for member in (loser, voter):
+        member.flags.append(patient)
+    cluster.start("cb")
+    loser.start()
+    assert "became leader at term 2" in winner.log()
+    loser.stop()
+    until(lambda: call(winner, "kv/put", {"key": "aw=="}))
+    said = ok(*init(machines, loser.data_dir), "--dry-run")
+    assert "keys: 0" in said
+    assert "One log cannot show" in said
+    assert "--dry-run on each member's directory" in said
 
 
 def test_the_other_readers_of_snapshots_open_packed_ones(machines: Machines, old: Old) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import time
 from datetime import UTC, datetime
 from functools import partial
@@ -11,7 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
+from click.core import ParameterSource
 
+from corum.cli import predictions
 from corum.cli.homes import (
     home_option,
     managing,
@@ -20,11 +23,12 @@ from corum.cli.homes import (
     supplied_authority,
 )
 from corum.cli.repeating import repeatable
-from corum.common.plain_text import table
+from corum.common.plain_text import printable, table
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.home.admin.access import Entry
+    from corum.home.admin.logins import Login
     from corum.home.files.layout import Home
     from corum.home.trust.roster import Side
 
@@ -33,6 +37,10 @@ EXIT_PAUSED: Final = 3
 USAGE_PAGE: Final = "docs/operating/production.md#programs"
 MANUAL: Final = Path("/usr/share/doc/corum")
 """Where the Debian package puts docs/."""
+
+_within_option = partial(
+    click.option, "--within", metavar="DAYS", type=click.IntRange(0), default=30, show_default=True
+)
 
 
 @click.group()
@@ -63,7 +71,10 @@ def access() -> None:
     help="its user: one that exists, or the name in certificates that it has from the clients' CA. "
     "Files are then written only with --output",
 )
-@repeatable("keep the certificate in --output, unless it is invalid or expires soon")
+@_within_option(help="with --if-needed: renew a certificate that ends within this time")
+@repeatable(
+    "keep the certificate in --output, unless it is invalid or expires soon", predictions.add_access
+)
 @home_option
 def add(
     name: str,
@@ -73,6 +84,7 @@ def add(
     days: int,
     output: Path | None,
     common_name: str | None,
+    within: int,
     if_needed: bool,
     home: Home,
 ) -> JsonObject:
@@ -91,16 +103,8 @@ def add(
         read_state = partial(programs.state_of, manager, name, folder if has_files else None)
         before = manager.repeat(read_state)
         if has_files:
-            add = partial(
-                programs.add,
-                manager,
-                name,
-                permissions,
-                until_s,
-                folder,
-                common_name,
-                if_needed=if_needed,
-            )
+            add = partial(programs.add, manager, name, permissions, until_s, folder, common_name)
+            add = partial(add, if_needed=if_needed, within_s=within * DAY_S)
             means = f"the settings in {folder / 'env'}"
         else:
             add = partial(programs.enrol, manager, name, permissions, common_name)
@@ -125,13 +129,22 @@ def add(
 
 @access.command("list")
 @click.option("--json", "as_json", is_flag=True, help="print a JSON array")
+@click.option(
+    "--all",
+    "shows_all",
+    is_flag=True,
+    help="with --json: also the users that neither `access add` nor `init --admit` has named",
+)
 @home_option
-def list_programs(as_json: bool, home: Home) -> None:
-    """Show each program's permissions, and when its certificates expire."""
+def list_programs(as_json: bool, shows_all: bool, home: Home) -> None:
+    """Show everybody who can log in, their permissions, and when their certificates expire."""
     from corum.home.admin.access import entries
 
     with managing(home) as manager:
-        _print_entries(manager.repeat(partial(entries, manager)), as_json, time.time())
+        found = manager.repeat(partial(entries, manager))
+        if as_json and not shows_all:  # scripts renew or remove whatever this array holds
+            found = [entry for entry in found if entry.is_in_roster]
+        _print_entries(found, as_json, time.time())
 
 
 def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
@@ -139,6 +152,7 @@ def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
         listed = [
             {"name": entry.name, "user": entry.user, "permissions": entry.permissions}
             | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in entry.expires_s]}
+            | {"password": entry.has_password}
             for entry in found
         ]
         click.echo(json.dumps(listed, indent=2))
@@ -150,8 +164,11 @@ def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
         ends = [f"{_moment(end_s):%F}{remark}" for end_s in valid_s]
         other = "unknown" if entry.has_own_certificates else "no valid certificate"
         expires = ", ".join(dict.fromkeys(ends)) or other
-        rows.append((entry.name, entry.user, expires, ", ".join(entry.permissions) or "none"))
+        permissions = printable(", ".join(entry.permissions)) or "none"
+        rows.append((entry.name, printable(entry.user), expires, permissions))
     click.echo(table(rows))
+    if names := [entry.name for entry in found if entry.has_password]:
+        click.echo(f"With a password, which works beside any valid certificate: {', '.join(names)}")
 
 
 def _moment(time_s: float) -> datetime:
@@ -163,25 +180,39 @@ def _moment(time_s: float) -> datetime:
 @click.option(
     "--expiring",
     is_flag=True,
-    help="only revoke its certificates that end within 30 days and have a successor",
+    help="only revoke its certificates that end soon and have a successor",
 )
-@repeatable("succeed if there is no such program")
+@_within_option(help="with --expiring: how soon")
+@click.option(
+    "--keep",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="with --expiring: the files that it uses; only their certificate counts as a successor",
+)
+@repeatable("succeed if there is no such program", predictions.remove_access)
 @home_option
-def remove(name: str, expiring: bool, if_needed: bool, home: Home) -> JsonObject:
+def remove(
+    name: str, expiring: bool, within: int, keep: Path | None, if_needed: bool, home: Home
+) -> JsonObject:
     """End a program's access at once, also on its open connections.
 
     Its certificates stay invalid even if the name is added again.
     """
     from corum.home.admin import access as programs
 
+    has_limit = (
+        click.get_current_context().get_parameter_source("within") != ParameterSource.DEFAULT
+    )
+    if (has_limit or keep) and not expiring:
+        raise click.UsageError("--within and --keep need --expiring")
     with managing(home, limits_access=True) as manager:
         changed = manager.repeat(partial(programs.has_access, manager, name))
         if if_needed and not changed:
             click.echo(f"{name} has no access.")
         elif expiring:
-            count = manager.repeat(partial(manager.change, partial(programs.revoke_expiring, name)))
-            changed = count > 0
-            click.echo(f"Revoked {count} of the certificates of {name}.")
+            ending = manager.repeat(partial(programs.expiring, manager, name, within * DAY_S, keep))
+            if changed := bool(ending):
+                manager.repeat(partial(manager.change, partial(programs.revoke, name, ending)))
+            click.echo(f"Revoked {len(ending)} of the certificates of {name}.")
         else:
             manager.repeat(partial(programs.remove, manager, name))
             click.echo(f"{name} has no access any more.")
@@ -197,6 +228,9 @@ def authority() -> None:
 @click.argument("side", type=click.Choice(("members", "clients")))
 @click.option("--ca", type=pem_file, help="your own authority, and its issuers; default: a new one")
 @click.option("--ca-key", type=pem_file, help="key file for --ca")
+@click.option(
+    "--without", metavar="NAME", multiple=True, help="do not wait for this program or user"
+)
 @click.option("--force", is_flag=True, help="do not wait for programs: they lose their access")
 @click.option(
     "--timeout",
@@ -208,7 +242,13 @@ def authority() -> None:
 )
 @home_option
 def rotate(
-    side: Side, ca: Path | None, ca_key: Path | None, force: bool, timeout_s: float, home: Home
+    side: Side,
+    ca: Path | None,
+    ca_key: Path | None,
+    without: tuple[str, ...],
+    force: bool,
+    timeout_s: float,
+    home: Home,
 ) -> None:
     """Rotate the certificate authority (CA) of `members` or `clients`, without a restart.
 
@@ -216,27 +256,44 @@ def rotate(
     authority. The command checks each step on every machine before the next. After an interruption,
     run it again.
 
-    If programs need certificates of the new authority, it pauses after step 1 with exit status 3.
+    For `clients`, it pauses after step 1 with exit status 3, until everybody in `corum access list`
+    has new files.
     """
     from corum.home.admin.rotation import Rotation
 
     supplied = supplied_authority(ca, ca_key, "--ca")
     with managing(home) as manager:
-        if waiting := Rotation(manager, side, click.echo, timeout_s).run(supplied, force=force):
-            click.echo(
-                "Give these programs new files, and restart those that read ca.crt only once, "
-                "such as kube-apiserver. Then run this command again:"
-            )
-            for name in waiting:
-                click.echo(f"  corum access add {name}")
+        rotation = Rotation(manager, side, click.echo, timeout_s)
+        if waiting := rotation.run(supplied, force=force, without=without):
+            _explain_pause(waiting, without)
             raise click.exceptions.Exit(EXIT_PAUSED)
         click.echo(f"The {side}' authority is replaced.")
+
+
+def _explain_pause(waiting: list[Login], without: tuple[str, ...]) -> None:
+    names = [login.name for login in waiting]
+    click.echo(f"Paused. These have no new files, and would be cut off: {', '.join(names)}.")
+    if programs := [name for name in names if name != "root"]:
+        click.echo(
+            "Give these programs new files, also those that log in with a password. Restart those "
+            "that read ca.crt only once, such as kube-apiserver. Then run this command again:"
+        )
+        for name in programs:
+            click.echo(f"  corum access add {name}")
+    if "root" in names:
+        click.echo(
+            "Root itself gets no files. Give each program that logs in as root a name and files of "
+            "its own, with --admin. Then, or if there is none, add --without root."
+        )
+    click.echo("To go on without them, which invalidates the certificates that they have:")
+    flags = shlex.join(f"--without={name}" for name in (*without, *names))
+    click.echo(f"  corum authority rotate clients {flags}")
 
 
 @authority.command()
 @click.option("--add", "added", metavar="HOST", multiple=True, help="add this name or IP address")
 @click.option("--remove", "removed", metavar="HOST", multiple=True, help="remove this one")
-@repeatable("wait for all machines only if the names change")
+@repeatable("wait for all machines only if the names change", predictions.names)
 @home_option
 def names(
     added: tuple[str, ...], removed: tuple[str, ...], if_needed: bool, home: Home

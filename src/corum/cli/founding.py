@@ -18,13 +18,14 @@ def founder(
     home: Home,
     source: str | None,
     key_file: Path | None,
+    settings: str | None,
     logins: FirstLogins,
     *,
     has_clients_ca: bool,
     allows_stale: bool,
 ) -> Generator[ThisMachine]:
     """Yield the machine for `corum init`, and afterwards print what it took from a source."""
-    if source == "" or ((key_file or allows_stale) and not source):
+    if source == "" or ((key_file or settings or allows_stale) and not source):
         raise click.UsageError("give --from a snapshot, a data directory or a backup store")
     if (logins.admitted or logins.revoked) and not has_clients_ca:
         raise click.UsageError(
@@ -45,6 +46,7 @@ def founder(
             logins,
             keeps_authority=has_clients_ca,
             allows_stale=allows_stale,
+            settings=settings,
         ) as machine,
     ):
         yield machine

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from corum.apps.backup.flags import duration
+from corum.cli import predictions
 from corum.cli.repeating import prints_json, repeatable
 from corum.client.errors import ClientError
 from corum.common.textfiles import pasted
@@ -106,6 +107,12 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
 )
 @click.option("--key-file", type=pem_file, help="file with the key that encrypts SOURCE")
 @click.option(
+    "--settings",
+    metavar="FILE|PID",
+    help="an old member's settings, to list those that are not taken over  [default: look on this "
+    "machine]",
+)
+@click.option(
     "--client-name",
     "names",
     metavar="HOST",
@@ -138,7 +145,7 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
 @click.option(
     "--dry-run", is_flag=True, help="only show what would be kept of SOURCE, and who could log in"
 )
-@repeatable("succeed if the home is set up already, and agrees with the options")
+@repeatable("succeed if the home is set up already, and agrees with the options", predictions.init)
 @home_option
 def init(
     address: str,
@@ -147,6 +154,7 @@ def init(
     backup: str | None,
     source: str | None,
     key_file: Path | None,
+    settings: str | None,
     names: tuple[str, ...],
     admitted: tuple[str, ...],
     lists: tuple[Path, ...],
@@ -173,6 +181,7 @@ def init(
             home,
             source,
             key_file,
+            settings,
             logins,
             has_clients_ca="clients" in supplied,
             allows_stale=allow_stale,
@@ -249,7 +258,7 @@ def _finish(home: Home, *, has_new_store: bool = False) -> None:
     "endpoints  [default: as before, or no]",
 )
 @click.option("--ttl", type=duration, default="1h", show_default=True, help="time until it expires")
-@repeatable("make no invitation if the machine runs as a member")
+@repeatable("make no invitation if the machine runs as a member", predictions.invite)
 @home_option
 def invite(
     address: str,
@@ -289,7 +298,7 @@ def invite(
 
 @click.command()
 @click.argument("file")
-@repeatable("need no invitation if the home is set up already")
+@repeatable("need no invitation if the home is set up already", predictions.join)
 @home_option
 def join(file: str, if_needed: bool, home: Home) -> JsonObject:
     """Make this machine a member, with the invitation in FILE, or with - on standard input.
@@ -351,7 +360,7 @@ def _pasted_invitation() -> str:
 
 @click.command("remove")
 @click.argument("name")
-@repeatable("succeed if there is no such machine")
+@repeatable("succeed if there is no such machine", predictions.remove_member)
 @home_option
 def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
     """Remove the machine NAME from a cluster of `corum init`, for good.
@@ -366,15 +375,21 @@ def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
             click.echo(f"The cluster has no machine called {name}.")
         else:
             reconfiguring.remove_machine(manager, name)
-            click.echo(f"Removed {name}. Its disk still holds the data and keys: erase it.")
+            click.echo(
+                f"Removed {name}. Its disk still holds the data and keys: erase it, unless you "
+                "invite that machine again."
+            )
     return {"changed": not is_gone, "name": name}
 
 
 @click.command("use")
 @click.argument("store")
-@repeatable("do nothing if this voter saves to STORE with the same variables")
+@click.option("--keep-key", is_flag=True, help="fail if the backup would get another key")
+@repeatable(
+    "do nothing if this voter saves to STORE with the same variables", predictions.use_store
+)
 @home_option
-def use_store(store: str, if_needed: bool, home: Home) -> JsonObject:
+def use_store(store: str, keep_key: bool, if_needed: bool, home: Home) -> JsonObject:
     """Have the voters of a cluster of `corum init` keep their backup in STORE.
 
     Another store must be empty, and gets a new key. With the same store, the command only replaces
@@ -384,6 +399,8 @@ def use_store(store: str, if_needed: bool, home: Home) -> JsonObject:
     from corum.home.health import confirming
 
     with managing(home) as manager:
+        if keep_key:
+            reconfiguring.require_same_key(manager, store)
         has_store = reconfiguring.has_store(manager, store)
         if if_needed and has_store and reconfiguring.is_saving(manager):
             click.echo("The backup is kept in that store already.")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from corum.cli import predictions
 from corum.cli.homes import home_option, managing, plain_errors
 from corum.cli.repeating import repeatable
 from corum.common.values import JsonObject
@@ -21,7 +22,9 @@ def witness() -> None:
     type=click.IntRange(1, 65_535),
     help="a free port of loopback on all machines  [default: the client port plus 4]",
 )
-@repeatable("if a witness votes, do not wait until both machines can use it")
+@repeatable(
+    "if a witness votes, do not wait until both machines can use it", predictions.add_witness
+)
 @home_option
 def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
     """Make the backup's bucket the third voter of a cluster of `corum init` that has two.
@@ -41,7 +44,7 @@ def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
 
 
 @witness.command()
-@repeatable("succeed if there is no witness")
+@repeatable("succeed if there is no witness", predictions.remove_witness)
 @home_option
 def remove(if_needed: bool, home: Home) -> JsonObject:
     """Remove the witness, and delete its journal from the bucket.

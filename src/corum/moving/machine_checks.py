@@ -11,6 +11,7 @@ import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -205,13 +206,12 @@ def _is_denied(setup: Setup, user: User, test: str, path: Path) -> bool:
     if not folder.is_dir():  # a mounted file
         folder, below = folder.parent, Path(folder.name)
     words = ["/bin/sh", "-c", f'test {test} "$0"', f"./{below}"]
+    # In a folder below another root, the shell complains that it cannot name its directory.
+    call = partial(subprocess.call, words, cwd=folder, env={}, stderr=subprocess.DEVNULL)
     if os.geteuid() == user.uid:
-        status = subprocess.call(words, cwd=folder, env={})
+        status = call()
     else:
-        uid, gid, groups = user
-        status = subprocess.call(
-            words, cwd=folder, env={}, user=uid, group=gid, extra_groups=groups
-        )
+        status = call(user=user.uid, group=user.gid, extra_groups=user.groups)
     return status != 0 and (folder / below).exists()  # the member deletes old logs
 
 

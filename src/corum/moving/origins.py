@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 import socket
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -15,11 +16,14 @@ from corum.common.values import MIB
 from corum.config import images
 from corum.home.files import env_files
 from corum.home.files.layout import Refused
-from corum.moving import manifests, processes
+from corum.home.runtime.service import PLAIN_UNIT
+from corum.moving import manifests, processes, units
 from corum.moving.processes import Process
 from corum.moving.setups import IMAGE, IMAGE_DIRECTORY, Setup
 
 MANIFEST: Final = Path("/etc/kubernetes/manifests/etcd.yaml")
+PARKED_MANIFEST: Final = Path("/etc/kubernetes/etcd.yaml")
+"""Where the manual puts the manifest to stop the pod."""
 DEBIAN_SETTINGS: Final = Path("/etc/default/etcd")
 FILE_BYTES_MAX: Final = MIB
 _OLD_DIRECTORIES: Final = ("/", "/opt/bitnami/etcd")
@@ -43,6 +47,18 @@ def find(named: str | None) -> Setup:
         pids = ", ".join(running)
         raise Refused(f"several members run here ({pids}): give --settings with a process id")
     return of_process(Process(running[0]))
+
+
+def on_this_machine() -> Iterator[Setup]:
+    """Yield the readable settings of running members, and then those in the usual places."""
+    for process in processes.members():
+        with suppress(OSError):
+            yield of_process(process)
+    with suppress(OSError, ValueError):
+        yield units.read(PLAIN_UNIT)
+    for path in (MANIFEST, PARKED_MANIFEST, DEBIAN_SETTINGS):
+        with suppress(OSError, Refused):
+            yield _of_file(path)
 
 
 def of_process(process: Process) -> Setup:

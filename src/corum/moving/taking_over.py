@@ -38,6 +38,7 @@ from corum.home.trust.roster import INVITED_USER, KEY, MACHINE_USER, PREFIX, Ros
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
 from corum.moving.log_ends import describe_end
+from corum.moving.old_settings import OldSettings
 from corum.mvcc.store import Store
 from corum.pb import kv
 from corum.repair import sources
@@ -60,6 +61,7 @@ def machine_with(
     *,
     keeps_authority: bool,
     allows_stale: bool,
+    settings: str | None,
 ) -> Generator[MovingIn]:
     """Open a source, and keep members from using it in the block. Raises Refused, OSError."""
     if "://" not in location:
@@ -75,7 +77,10 @@ def machine_with(
                     f"{location} is damaged: {fault}. Take another member's data or a snapshot, or "
                     "save what is intact with `etcdutl salvage`"
                 )
-            yield MovingIn(home, location, source, logins, keeps_authority=keeps_authority)
+            old_settings = OldSettings(settings, source.copy)
+            yield MovingIn(
+                home, location, source, logins, old_settings, keeps_authority=keeps_authority
+            )
     except Blocked as error:
         if not allows_stale and _is_damaged_store(error):
             advice = "With --allow-stale, `corum init` takes the newest intact point"
@@ -98,12 +103,14 @@ class MovingIn(ThisMachine):
         location: str,
         source: Source,
         logins: FirstLogins,
+        old_settings: OldSettings,
         *,
         keeps_authority: bool,
     ) -> None:
         """With `keeps_authority`, the old clients' certificates may be valid in the new cluster."""
         super().__init__(home, location, logins)
         self._keeps_authority = keeps_authority
+        self._old_settings = old_settings
         self._from = replace(source, fetch=partial(_with_v2_keys, source))
         self._earlier_files = set(home.path.glob("tls/*"))
         with sources.reading(location):
@@ -140,6 +147,8 @@ class MovingIn(ThisMachine):
             self.summary = list(_kept(built, keys, users))
             self.logins.apply(users, roster)
             self.summary += _left_out(built, self._from.copy, was_home=was_home)
+            settings = derived.settings(self._home, roster, roster.machines[0].place)
+            self.summary += self._old_settings.describe(settings)
             self.summary += self._who_logs_in(users, roster)
             self.summary += [f"Warning: {warning}." for warning in warnings]
             self.summary += self._cutoff

@@ -36,8 +36,8 @@ def finding(severity: Severity, topic: Topic, fact: str, meaning: str, *steps: s
     return Finding(severity, topic, "", fact, meaning, steps)
 
 
-def read_settings(setup: Setup) -> tuple[Config | None, list[Finding]]:
-    """Return the settings that corum would have, if it can read them, and their faults."""
+def parse_settings(setup: Setup) -> tuple[Config | None, list[str]]:
+    """Return the settings that corum would have, if it can read them, and what it refuses."""
     flags, unknown = _known_flags(setup.flags)
     refused = [f"corum does not know --{name}" for name in unknown]
     config = None
@@ -50,6 +50,12 @@ def read_settings(setup: Setup) -> tuple[Config | None, list[Finding]]:
         refused.append(error.text)
     except (configuration.HelpWanted, configuration.VersionWanted):
         refused.append("these flags start no member")
+    return config, refused
+
+
+def read_settings(setup: Setup) -> tuple[Config | None, list[Finding]]:
+    """Parse the settings and build a member from them. Return them with their faults."""
+    config, refused = parse_settings(setup)
     meaning = "Corum would not start. Correct the settings."
     found = [finding("critical", "settings", fact, meaning) for fact in refused]
     for what in setup.unread:

@@ -6,6 +6,7 @@ import re
 import shlex
 import ssl
 import subprocess
+import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,11 +16,19 @@ import yaml
 
 import corum
 from compat.neighbours.conftest import FOLDER, Foreign, install
-from compat.neighbours.test_patroni import Node, await_renewals, base, fail_over, wait_for  # noqa: F401
+from compat.neighbours.test_patroni import (
+    Node,
+    await_renewals,
+    fail_over,
+    replicating,
+    wait_for,
+)
 from corum import errors
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.options import Options
+from corum.home.trust.keys import new_key, public_of
+from moving.test_hand_over import OldAuthority
 from support import kubeadm
 from support.clusters import Cluster
 from support.homes import CORUM, Machines, free_ports, ok, run
@@ -189,9 +198,19 @@ def check_ways_back(reader: Reader, program: Program, written: int) -> None:
     assert count() >= written
 
 
-def start_with_passwords(reader: Reader, program: Program) -> None:
+def start_with_passwords(
+    reader: Reader, program: Program, tls: dict[str, str] | None = None
+) -> None:
+    """With the files of `tls`, the members speak only TLS."""
     for name in NAMES:
-        reader.add(Server(program, reader.old.folder / name, ["--bcrypt-cost=4"], name=name))
+        folder, flags = reader.old.folder / name, ["--bcrypt-cost=4"]
+        if tls is None:
+            reader.add(Server(program, folder, flags, name=name))
+            continue
+        flags += f"--cert-file={tls['cert']}", f"--key-file={tls['key']}", "--peer-auto-tls"
+        context = ssl.create_default_context(cafile=tls["cacert"])
+        reader.add(TlsServer(program, folder, flags, name=name, context=context))
+        reader.login = dict(tls)
     reader.old.start(NAMES)
     with reader.client("m1") as client:
         for name in ("root", "patroni"):
@@ -200,7 +219,7 @@ def start_with_passwords(reader: Reader, program: Program) -> None:
             client.auth.grant_role(name, name)
         client.auth.permit("patroni", "readwrite", "/service/", prefix=True)
         client.auth.enable()
-    reader.login = {"user": "root:root-word"}
+    reader.login["user"] = "root:root-word"
 
 
 def configure(node: Node, reader: Reader, **tls: str) -> None:
@@ -213,7 +232,7 @@ def configure(node: Node, reader: Reader, **tls: str) -> None:
 def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
     reader: Reader,
     go_program: Program,
-    base: Path,  # noqa: F811
+    base: Path,
 ) -> None:
     def patronictl(*words: str) -> str:
         return foreign.run(
@@ -258,4 +277,64 @@ def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
         serves()
         patronictl("resume", "--wait")
         serves()
+        fail_over(nodes)
+
+
+def test_patroni_moves_in_with_its_certificate_and_outlasts_rotations_and_restarts(
+    reader: Reader,
+    go_program: Program,
+    base: Path,
+) -> None:
+    """Patroni is a user of the old cluster, and no command of corum has named it."""
+
+    def patronictl(word: str) -> None:
+        code = "from patroni.ctl import ctl; ctl()"
+        foreign.run("-c", code, "-c", str(nodes[0].config), word, "--wait")
+
+    def serves() -> None:
+        await_renewals(nodes)
+        assert nodes[0].sql(state) == before, nodes[0].tail()
+
+    def hand_out(texts: dict[str, str]) -> None:
+        for name, text in texts.items():
+            (base / name).write_text(text)
+            (base / name).chmod(0o644)
+
+    packages = ("patroni[etcd3]==4.1.5", "psycopg2-binary")
+    foreign = Foreign(install(FOLDER.with_name("patroni-4.1.5"), packages), ours())
+    ca = OldAuthority(reader.new)
+    key = new_key()
+    chain = ca.signer.issue("patroni", public_of(key), time.time() + 86_400, ["127.0.0.1"])
+    hand_out({"ca.crt": ca.signer.chain, "client.crt": chain, "client.key": key})
+    tls = {"cacert": f"{base}/ca.crt", "cert": f"{base}/client.crt", "key": f"{base}/client.key"}
+    start_with_passwords(reader, go_program, tls)
+    hosts = ",".join(member.endpoint for member in reader.old.members.values())
+    login = {"username": "patroni", "password": "patroni-word", **tls}
+    state = "select pg_postmaster_start_time(), pg_is_in_recovery()"
+    with replicating(
+        foreign, {"hosts": hosts, "protocol": "https", **login}, "etcd3", base
+    ) as nodes:
+        before = nodes[0].sql(state)
+        patronictl("pause")
+        source = shlex.join(map(str, (reader.stop_old(), *ca.flags)))
+        reader.type(f"init --from {source}", "m1")
+        reader.new.start("m1")
+        reader.grow()
+        serves()
+        patronictl("resume")
+        reader.type("authority rotate members")
+        serves()
+        paused = run("authority", "rotate", "clients", *reader.new.at("m2"))
+        assert (paused.exit_code, "corum access add patroni\n" in paused.stdout) == (3, True)
+        serves()
+        reader.type(f"access add patroni --output {base}/new")
+        hand_out({file.name: file.read_text() for file in (base / "new").iterdir()})
+        reader.type("authority rotate clients --without root")
+        for name in NAMES:  # only new connections prove that Patroni uses its new files
+            serves()
+            reader.new.kill(name)
+            reader.new.start(name)
+            reader.new.settle(name)
+        serves()
+        assert not re.search("[Dd]emot", (nodes[0].folder / "log").read_text())
         fail_over(nodes)

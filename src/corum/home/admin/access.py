@@ -15,11 +15,12 @@ from corum.apps.doctor.findings import CERTIFICATE_WARNING_DAYS
 from corum.client.requests import key_range, range_in_words
 from corum.common.files import make_directories, replacing
 from corum.common.values import MIB, value
+from corum.home.admin import logins
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived, env_files
 from corum.home.files.layout import Refused, lines_of
 from corum.home.trust import certificates, keys
-from corum.home.trust.roster import ADOPTED_ROLE, NAME, Issued, Program, Roster, Secrets
+from corum.home.trust.roster import ADOPTED_ROLE, Issued, Program, Roster, Secrets
 
 FILES: Final = ("client.crt", "client.key", "ca.crt", "env")
 """In the order of writing: the certificate shows that the others are this command's."""
@@ -46,7 +47,7 @@ def enrol(
     Without `permissions`, the user must exist and keeps its own. With `common_name`, the user is
     the one of certificates that the program already has.
     """
-    if not NAME.fullmatch(name) or _is_reserved(name):
+    if not logins.is_program_name(name):
         raise Refused(
             f"{name!r} cannot name a program: use up to 40 letters, digits and . _ -, but neither "
             "root nor corum-…"
@@ -55,6 +56,8 @@ def enrol(
     manager.roster()
     manager.finish_removals()
     users, roles = set(auth.users()), set(auth.roles())
+    if permissions is None and common_name is None:
+        common_name = logins.unrecorded_user(manager, name)
 
     def edit(roster: Roster, _: Secrets) -> str:
         program = roster.programs.setdefault(name, Program("", 0, []))
@@ -100,13 +103,9 @@ def user_of(name: str, life: int) -> str:
     return name if life == 1 else f"{name}@{life}"
 
 
-def _is_reserved(user: str) -> bool:
-    return user == "root" or user.startswith("corum-")
-
-
 def require_common_name(user: str) -> None:
     """Raises Refused."""
-    if not user.isprintable() or not 0 < len(user.encode()) <= 64 or _is_reserved(user):
+    if not user.isprintable() or not 0 < len(user.encode()) <= 64 or logins.is_reserved(user):
         raise Refused(
             f"{user!r} cannot be a program's common name: it has 1 to 64 bytes, and is neither "
             "root, which needs no permissions, nor corum-…"
@@ -133,10 +132,11 @@ def add(
     common_name: str | None = None,
     *,
     if_needed: bool = False,
+    within_s: float = EXPIRING_S,
 ) -> str:
     """`enrol` a program, and write a new certificate for it. Its earlier ones stay valid.
 
-    With `if_needed`, a good certificate in `output` is kept.
+    With `if_needed`, a good certificate in `output` is kept, unless it ends `within_s`.
     """
     _require_own_files(output, name, manager.roster())
     nearest = next(folder for folder in (output, *output.parents) if folder.exists())
@@ -149,7 +149,7 @@ def add(
         trust, program = roster.trust["clients"], roster.programs[name]
         if program.user != user:
             raise Refused(f"{name} was removed meanwhile")
-        if if_needed and _has_good_certificate(output, program, trust.newest, until_s):
+        if if_needed and _has_good_certificate(output, program, trust.newest, until_s, within_s):
             return _texts(output) | {"ca.crt": "".join(trust.trusted)}
         chain = secrets.authority(trust.newest).issue(user, keys.public_of(key), until_s)
         serial, authority = certificates.first_of(chain).serial_number, trust.newest
@@ -159,24 +159,45 @@ def add(
         return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
 
     texts = manager.change(issue)
-    variables = {
-        "ETCDCTL_ENDPOINTS": ",".join(_endpoints(manager.roster())),
-        "ETCDCTL_CACERT": str(output / "ca.crt"),
-        "ETCDCTL_CERT": str(output / "client.crt"),
-        "ETCDCTL_KEY": str(output / "client.key"),
-    }
-    added = env_files.without(_text(output / "env"), variables)
-    texts["env"] = os.fsdecode(lines_of(variables)) + added
+    texts["env"] = _settings(manager.roster(), output)
     for file in FILES:
         if _text(output / file) != texts[file]:
             _write(output / file, os.fsencode(texts[file]))
     return user
 
 
-def _has_good_certificate(output: Path, program: Program, authority: str, until_s: float) -> bool:
+def _settings(roster: Roster, output: Path) -> str:
+    """Return the text of the file `env`, with the lines that its owner has added."""
+    variables = {
+        "ETCDCTL_ENDPOINTS": ",".join(_endpoints(roster)),
+        "ETCDCTL_CACERT": str(output / "ca.crt"),
+        "ETCDCTL_CERT": str(output / "client.crt"),
+        "ETCDCTL_KEY": str(output / "client.key"),
+    }
+    return os.fsdecode(lines_of(variables)) + env_files.without(_text(output / "env"), variables)
+
+
+def outdated_files(
+    manager: Manager, name: str, output: Path, until_s: float, within_s: float
+) -> list[str]:
+    """Return the files that `add` would write if needed."""
+    roster = manager.roster()
+    _require_own_files(output, name, roster)
+    trust, program = roster.trust["clients"], roster.programs.get(name, Program("", 0, []))
+    wanted = {"ca.crt": "".join(trust.trusted), "env": _settings(roster, output)}
+    outdated = [file for file, text in wanted.items() if _text(output / file) != text]
+    has_user = program.user in manager.client.auth.users()
+    if has_user and _has_good_certificate(output, program, trust.newest, until_s, within_s):
+        return outdated
+    return ["client.crt", "client.key", *outdated]
+
+
+def _has_good_certificate(
+    output: Path, program: Program, authority: str, until_s: float, within_s: float
+) -> bool:
     """Whether the files log in, and a renewal that lasts until `until_s` is not due.
 
-    It is due when doctor would warn, or for a short-lived certificate after half of its life.
+    It is due `within_s` of the end, or for a short-lived certificate after half of its life.
     """
     chain, now_s = _text(output / "client.crt"), time.time()
     try:
@@ -184,7 +205,7 @@ def _has_good_certificate(output: Path, program: Program, authority: str, until_
         public = keys.public_of(_text(output / "client.key"))
     except ValueError:
         return False
-    needed_s = now_s + min(EXPIRING_S, (until_s - now_s) / 2)
+    needed_s = now_s + min(within_s, (until_s - now_s) / 2)
     return (
         any(issued.serial == serial for issued in program.issued)
         and certificates.is_for(chain, program.user, public)
@@ -278,26 +299,70 @@ def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
         auth.revoke_role(user, "root")
 
 
+def is_enrolled(
+    manager: Manager, name: str, permissions: Permissions | None, common_name: str | None
+) -> bool:
+    """Whether `enrol` would change nothing."""
+    auth, program = manager.client.auth, manager.roster().programs.get(name)
+    if not program or program.user not in auth.users() or common_name not in (None, program.user):
+        return False
+    if permissions is None and common_name is None:
+        return True
+    if program.permissions != permissions_of(manager.client, program.user):
+        return False
+    if permissions is None:
+        return True
+    role, roles = manager.role_of(program.user), auth.roles_of(program.user)
+    if role not in roles or ("root" in roles) != permissions.is_admin:
+        return False
+    wanted = {
+        (access, *key_range(prefix, None, prefix=True, from_key=False))
+        for prefix, access in permissions.prefixes.items()
+    }
+    return set(auth.permissions_of(role)) == wanted
+
+
 def has_access(manager: Manager, name: str) -> bool:
     program = manager.roster().programs.get(name)
-    return bool(program and program.user and program.user not in manager.marked_users())
+    if program is None:
+        return logins.unrecorded_user(manager, name) is not None
+    return bool(program.user and program.user not in manager.marked_users())
 
 
 def remove(manager: Manager, name: str) -> None:
     """Delete a program's user, which also affects its open connections, and revoke its logins."""
-    if user := _program(manager.roster(), name).user:
+    if name == logins.ROOT:
+        raise Refused("the cluster needs root: to end its password, run `etcdctl user passwd root`")
+    if user := logins.unrecorded_user(manager, name):
+        manager.client.auth.delete_user(user)  # its roles may be those of other users too
+    elif user := _program(manager.roster(), name).user:
         manager.dismiss([user])
 
 
-def revoke_expiring(name: str, roster: Roster, _: Secrets) -> int:
-    """Revoke a program's certificates that end soon and have a successor. Return their number."""
+def expiring(manager: Manager, name: str, within_s: float, kept: Path | None) -> list[Issued]:
+    """Return a program's certificates that end soon and have a successor.
+
+    With the folder `kept`, only the certificate in that folder counts as a successor.
+    """
+    if logins.unrecorded_user(manager, name):
+        return []
+    successors = all_issued = _program(manager.roster(), name).issued
+    if kept is not None:
+        serial = None
+        with suppress(ValueError):
+            serial = certificates.first_of(_text(kept / "client.crt")).serial_number
+        successors = [issued for issued in all_issued if issued.serial == serial]
+        if not successors:
+            raise Refused(f"{kept} has no valid certificate of {name}: see `corum access add`")
+    last_s = max((issued.expires_s for issued in successors), default=0)
+    limit_s = min(last_s, time.time() + within_s)
+    return [issued for issued in all_issued if issued.expires_s < limit_s]
+
+
+def revoke(name: str, ending: Sequence[Issued], roster: Roster, _: Secrets) -> None:
     program = _program(roster, name)
-    last_s = max((issued.expires_s for issued in program.issued), default=0)
-    limit_s = min(last_s, time.time() + EXPIRING_S)
-    ending = [issued for issued in program.issued if issued.expires_s < limit_s]
-    roster.revoked += ending
+    roster.revoked += [issued for issued in program.issued if issued in ending]
     program.issued = [issued for issued in program.issued if issued not in ending]
-    return len(ending)
 
 
 def _program(roster: Roster, name: str) -> Program:
@@ -314,18 +379,31 @@ class Entry:
     expires_s: list[float]
     """The ends of its certificates whose authority is still trusted, the newest last."""
     has_own_certificates: bool
+    """Whether it may have certificates that corum has not issued."""
+    has_password: bool | None
+    is_in_roster: bool
 
 
 def entries(manager: Manager) -> list[Entry]:
+    """Describe everybody who can log in."""
     roster = manager.roster()
     trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
-    found: list[Entry] = []
-    for name, program in sorted(roster.programs.items()):
-        if program.user:
-            permissions = permissions_of(manager.client, program.user)
-            ends_s = [one.expires_s for one in program.issued if one.authority in trusted]
-            found.append(Entry(name, program.user, permissions, ends_s, not program.issued))
-    return found
+    with_password = logins.users_with_password(manager, roster)
+    accepts_unknown = logins.accepts_unknown_certificates(roster)
+    has_root = accepts_unknown or with_password is None or logins.ROOT in with_password
+    return [
+        Entry(
+            login.name,
+            login.user,
+            permissions_of(manager.client, login.user),
+            [issued.expires_s for issued in login.issued if issued.authority in trusted],
+            has_own_certificates=accepts_unknown and not login.issued,
+            has_password=None if with_password is None else login.user in with_password,
+            is_in_roster=login.is_in_roster,
+        )
+        for login in logins.all_logins(manager, roster)
+        if login.user != logins.ROOT or has_root
+    ]
 
 
 def permissions_of(client: Client, user: str) -> list[str]:

@@ -189,6 +189,19 @@ def has_store(manager: Manager, location: str) -> bool:
     return store_check.backup_at(location) == Backup(roster.store, secrets.backup_variables)
 
 
+def needs_new_key(manager: Manager, location: str) -> bool:
+    return store_check.backup_at(location).store != manager.repeat(manager.roster).store
+
+
+def require_same_key(manager: Manager, location: str) -> None:
+    """Refuse a store that would replace the backup's key. A first store replaces none."""
+    if (current := manager.repeat(manager.roster).store) and needs_new_key(manager, location):
+        raise Refused(
+            f"the backup is kept in {current}, and {location} would get a new key, which your copy "
+            "of backup.key lacks. Name the present store, or leave out --keep-key"
+        )
+
+
 def is_saving(manager: Manager) -> bool:
     """Whether this voter reports that it can save to the cluster's store."""
     roster = manager.repeat(manager.roster)

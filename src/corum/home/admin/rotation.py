@@ -6,7 +6,7 @@ The roster records the step, so the command continues where it was interrupted, 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Final
 
@@ -16,6 +16,7 @@ from corum.client.sockets import handshake, reason
 from corum.common.addresses import parse
 from corum.common.retry import Blocked
 from corum.daemon.blocking_http import ask_all
+from corum.home.admin.logins import Login, without_new_files
 from corum.home.admin.roster_client import Manager, retry, temporary_login
 from corum.home.files import revocations
 from corum.home.files.layout import Refused
@@ -44,8 +45,13 @@ class Rotation:
         self._report = report
         self._retry = partial(retry, report=report, timeout_s=timeout_s)
 
-    def run(self, supplied: Authority | None, *, force: bool) -> list[str]:
-        """Go on as far as possible. Return the programs that need new certificates first."""
+    def run(
+        self, supplied: Authority | None, *, force: bool, without: Collection[str] = ()
+    ) -> list[Login]:
+        """Go on as far as possible. Return the programs that need new certificates first.
+
+        The rotation does not wait for the programs that `without` names, and with `force` for none.
+        """
         manager = self._manager
         before = self._retry(manager.roster)
         if not before.trust[self._side].step:
@@ -62,8 +68,14 @@ class Rotation:
         while step := (roster := self._retry(manager.roster)).trust[self._side].step:
             self._retry(self._check)
             self._report(f"Step {step} of 3: {STEPS[step]}.")
-            if step == 1 and not force and (waiting := self._waiting_programs(roster)):
-                return waiting
+            if step == 1 and self._side == "clients":
+                lacking = self._retry(partial(without_new_files, manager, roster))
+                waiting = [login for login in lacking if login.name not in without]
+                if waiting and not force:
+                    return waiting
+                if lacking:
+                    names = ", ".join(login.name for login in lacking)
+                    self._report(f"Going on without new files for {names}.")
             self._retry(partial(manager.change, partial(self._advance, step)))
         return []
 
@@ -107,15 +119,6 @@ class Rotation:
             trust.step = 3
         elif trust.step == step:
             roster.trust[self._side] = Trust(trust.current)
-
-    def _waiting_programs(self, roster: Roster) -> list[str]:
-        new = certificates.fingerprint(roster.trust["clients"].newest)
-        programs = roster.programs.items() if self._side == "clients" else ()
-        return [
-            name
-            for name, program in sorted(programs)
-            if program.user and all(one.authority != new for one in program.issued)
-        ]
 
     def _check(self) -> None:
         """Connect to each machine as this step must allow, and in the last as it must not."""

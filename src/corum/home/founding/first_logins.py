@@ -6,7 +6,6 @@ A program such as Patroni gives up after one denial, so `corum access add` would
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -16,6 +15,7 @@ from corum.auth.store import ROOT, AuthStore
 from corum.client.requests import key_range, range_in_words
 from corum.common.values import value
 from corum.home.admin.access import require_common_name
+from corum.home.admin.logins import program_name
 from corum.home.files import derived, layout, revocations
 from corum.home.files.layout import Home, Refused
 from corum.home.trust import certificates
@@ -78,7 +78,7 @@ class FirstLogins:
         for name, prefixes in self.admitted.items():
             _admit(users, name, prefixes)
             program = Program(name, 0, [], permissions_in(users, name))
-            roster.programs[_program_name(name, roster.programs)] = program
+            roster.programs[program_name(name, roster.programs)] = program
         revoke(roster, self.revoked)
         users.enable()
 
@@ -145,15 +145,3 @@ def _grant(users: AuthStore, name: str, role: str) -> None:
     if not users.has_user(name):
         users.user_add(name, b"", no_password=True)
     users.user_grant_role(name, role)
-
-
-def _program_name(common_name: str, taken: Collection[str]) -> str:
-    """Return a free name that `corum access` accepts."""
-    stem = re.sub(r"[^A-Za-z0-9._-]+", "-", common_name).strip("._-")
-    if stem in ("", ROOT) or stem.startswith("corum-"):
-        stem = "program"
-    name, number = stem[:40], 1
-    while name in taken:
-        number += 1
-        name = f"{stem[:34]}-{number}"
-    return name

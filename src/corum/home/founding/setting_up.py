@@ -124,14 +124,14 @@ def require_as_asked(
 def start_if_stopped(home: Home) -> bool:
     """Enable and start the service of a complete home. Return whether that was needed."""
     service = Service(home)
-    if not _is_stopped(service):
+    if not is_stopped(service):
         return False
     with home.setting_up():  # `recover` stops the member while it works
         service.start()
     return True
 
 
-def _is_stopped(service: Service) -> bool:
+def is_stopped(service: Service) -> bool:
     is_enabled = service.shows("UnitFileState") == "enabled"
     is_started = service.shows("ActiveState") in ("active", "activating")
     return service.exists and not (is_enabled and is_started)
@@ -149,7 +149,7 @@ def join(home: Home, invitation: init_and_join.Invitation, report: Report) -> bo
 
     Return whether either was needed.
     """
-    earlier_user, was_stopped = _own_user(home), _is_stopped(Service(home))
+    earlier_user, was_stopped = _own_user(home), is_stopped(Service(home))
     layout.bypass_proxy(invitation.endpoints)
     with (
         home.setting_up(),

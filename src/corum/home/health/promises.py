@@ -27,7 +27,7 @@ from corum.client.sockets import connect_error
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S, value
-from corum.home.admin import access
+from corum.home.admin import access, logins
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived, env_files, layout
 from corum.home.files.ignored_settings import idle_lines
@@ -244,15 +244,25 @@ def _certificates(site: Site) -> Iterator[Finding]:
             "Every program's certificate opens the peer port, which gives all data.",
             ("corum authority rotate members",),
         )  # fmt: skip
-    for name, program in sorted(roster.programs.items()):
-        if program.user and not program.issued:
-            yield Finding(
-                "note", "certificate", "", f"the program {name} has certificates of its own",
-                "Their expiry is not checked.", (f"# For one that is: corum access add {name}",),
-            )  # fmt: skip
     for expiry in expiries(site.home, roster, site.now_s):
         if (days := (expiry.time_s - site.now_s) / DAY_S) < CERTIFICATE_WARNING_DAYS:
             yield _expiring(expiry, days)
+    if site.client and site.own.has_voted:
+        yield from _without_files(Manager(site.home, site.client), roster)
+
+
+def _without_files(manager: Manager, roster: Roster) -> Iterator[Finding]:
+    """Name the programs and users for which `corum access add` has made no certificate."""
+    found = [login for login in logins.all_logins(manager, roster) if login.user != logins.ROOT]
+    if not (names := [login.name for login in found if not login.issued]):
+        return
+    meaning = "They can connect only with a password and another program's certificate."
+    if logins.accepts_unknown_certificates(roster):
+        meaning = "The expiry of their own certificates is not checked."
+    yield Finding(
+        "note", "certificate", "", f"corum has issued no certificate for {', '.join(names)}",
+        meaning, ("# To give one of them files: corum access add NAME",),
+    )  # fmt: skip
 
 
 def _expiring(expiry: Expiry, days: float) -> Finding:

@@ -6,6 +6,7 @@ A *chain* is a PEM text that begins with a certificate and goes on with its issu
 from __future__ import annotations
 
 import hashlib
+import re
 import secrets
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -174,6 +175,11 @@ def is_issued_by(chain: str, authority: str) -> bool:
 def common_name(chain: str) -> str:
     names = first_of(chain).subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
     return str(names[0].value) if names else ""
+
+
+def is_created(chain: str, title: str) -> bool:
+    """Whether an authority has a name of `Authority.create`."""
+    return re.fullmatch(f"etcd {title} [0-9a-f]{{8}}", common_name(chain)) is not None
 
 
 def is_for(chain: str, name: str, public: str) -> bool:

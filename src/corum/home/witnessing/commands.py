@@ -51,7 +51,7 @@ _NOT_YET: Final = (
 def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
     """Return whether the witness is new."""
     roster = manager.repeat(manager.roster)
-    for member in manager.repeat(partial(_listed, manager)):
+    for member in manager.repeat(partial(listed_witnesses, manager)):
         if not member.is_learner:
             if roster.witness is None or roster.witness.member != member.member_id:
                 raise Refused(f"the roster does not know the witness that votes: {_ANEW}")
@@ -83,7 +83,7 @@ def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
 def remove(manager: Manager) -> bool:
     """Remove the witness, or what is left of one. Return whether there was anything."""
     witness = manager.repeat(manager.roster).witness
-    listed = manager.repeat(partial(_listed, manager))
+    listed = manager.repeat(partial(listed_witnesses, manager))
     for member in listed:
         if not member.is_learner:
             manager.repeat(partial(_require_quorum_without, manager, member.member_id), SERVING_S)
@@ -93,7 +93,7 @@ def remove(manager: Manager) -> bool:
     return bool(witness or listed)
 
 
-def _listed(manager: Manager) -> list[Member]:
+def listed_witnesses(manager: Manager) -> list[Member]:
     """Return the witnesses in the member list. One whose agents have never run has no name."""
     members, roster = manager.client.members(), manager.roster()
     machines = [member_at(members, machine.place) for machine in roster.machines]
@@ -203,7 +203,7 @@ def _changing_members() -> Generator[None]:
 
 def _add_learner(manager: Manager, urls: list[str]) -> int:
     """Only the answer proves that an id is new, so a learner whose answer was lost is removed."""
-    for member in _listed(manager):
+    for member in listed_witnesses(manager):
         if not member.is_learner:
             raise Refused("another command has just added a witness")
         _remove_member(manager, member.member_id)

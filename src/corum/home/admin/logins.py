@@ -1,0 +1,111 @@
+"""Lists everybody who can log in, apart from the cluster's own machines.
+
+The roster knows only the programs of `corum access add`. The users of a move or of `etcdctl user
+add` are programs too, so commands ask this module, and not the roster, whom a change concerns.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection
+from typing import Final
+
+from corum.backend import schema
+from corum.client.http import Http
+from corum.common.values import value
+from corum.home.admin.roster_client import Manager, connection
+from corum.home.trust import certificates
+from corum.home.trust.roster import INVITED_USER, MACHINE_USER, NAME, Issued, Roster
+from corum.pb import authpb
+
+ROOT: Final = "root"
+
+
+@value
+class Login:
+    name: str
+    """The name that `corum access` takes."""
+    user: str
+    issued: list[Issued]
+    is_in_roster: bool
+
+
+def all_logins(manager: Manager, roster: Roster) -> list[Login]:
+    """Return the roster's programs and all other users, by name. Raises ClientError."""
+    found = [
+        Login(name, program.user, program.issued, is_in_roster=True)
+        for name, program in roster.programs.items()
+        if program.user
+    ]
+    others = set(manager.client.auth.users()) - {login.user for login in found}
+    taken = set(roster.programs)
+    for user in sorted(others):
+        if not user.startswith((MACHINE_USER, INVITED_USER)):
+            # One user's name must never stand for another user.
+            name = ROOT if user == ROOT else program_name(user, taken | (others - {user}))
+            taken.add(name)
+            found.append(Login(name, user, [], is_in_roster=False))
+    return sorted(found, key=lambda login: login.name)
+
+
+def unrecorded_user(manager: Manager, name: str) -> str | None:
+    """Return the user that is listed under this name, unless it is root or in the roster."""
+    for login in all_logins(manager, manager.roster()):
+        if login.name == name and not login.is_in_roster and login.user != ROOT:
+            return login.user
+    return None
+
+
+def without_new_files(manager: Manager, roster: Roster) -> list[Login]:
+    """Return those whom step 2 of a rotation of the clients' authority may cut off.
+
+    A password does not help: each connection also needs a certificate, and the new `ca.crt`.
+    Root gets no files, so it counts only if its programs may have certificates from elsewhere.
+    """
+    new = certificates.fingerprint(roster.trust["clients"].newest)
+    return [
+        login
+        for login in all_logins(manager, roster)
+        if all(issued.authority != new for issued in login.issued)
+        and (login.user != ROOT or is_supplied(roster.trust["clients"].current))
+    ]
+
+
+def is_supplied(chain: str) -> bool:
+    """Whether a clients' authority comes from outside, and so signs without corum's knowledge."""
+    return not certificates.is_created(chain, "clients")
+
+
+def accepts_unknown_certificates(roster: Roster) -> bool:
+    return any(map(is_supplied, roster.trust["clients"].trusted))
+
+
+def users_with_password(manager: Manager, roster: Roster) -> set[str] | None:
+    """Return None if the member does not say: etcd's API does not show them. Raises ClientError."""
+    answer = Http(connection(manager.home, roster)).request("GET", "/corum/users")
+    if answer.status != 200:
+        return None
+    rows = json.loads(answer.body)["buckets"][schema.AUTH_USERS].values()
+    users = (authpb.User.FromString(bytes.fromhex(row)) for row in rows)
+    return {user.name.decode(errors="replace") for user in users if user.password}
+
+
+def is_reserved(user: str) -> bool:
+    return user == ROOT or user.startswith("corum-")
+
+
+def is_program_name(name: str) -> bool:
+    return bool(NAME.fullmatch(name)) and not is_reserved(name)
+
+
+def program_name(user: str, taken: Collection[str]) -> str:
+    """Return a free name for a user that `corum access` accepts."""
+    stem = user if is_program_name(user) else re.sub(r"[^A-Za-z0-9._-]+", "-", user).strip("._-")
+    if not stem or is_reserved(stem):
+        stem = "program"
+    name, number = stem[:40], 1
+    while name in taken:
+        number += 1
+        name = f"{stem[:34]}-{number}"
+    return name
