@@ -47,6 +47,10 @@ HEALTHY = {
     "agent corum_backup_age_seconds": "2x20",
     "agent corum_backup_incomplete": "0x20",
     "agent corum_backup_gaps_total": "0x20",
+    "agent corum_backup_damaged": "0x20",
+    "agent corum_backup_proof_overdue": "0x20",
+    "agent corum_backup_history_lost": "0x20",
+    "agent corum_backup_errors_total": "0 5x19",
     "agent corum_backup_data_replaced": "0x20",
 }
 
@@ -105,6 +109,10 @@ TROUBLES = [
     (vanished("agent"), "BackupBehind"),
     ({"agent corum_backup_incomplete": "1x20"}, "BackupIncomplete"),
     ({"agent corum_backup_data_replaced": "1x20"}, "DataReplaced"),
+    ({"agent corum_backup_damaged": "1x20"}, "BackupDamaged"),
+    ({"agent corum_backup_proof_overdue": "1x20"}, "BackupUnproven"),
+    ({"agent corum_backup_history_lost": "1x20"}, "BackupHistoryLost"),
+    ({"agent corum_backup_errors_total": "0+1x20"}, "BackupErrors"),
     ({"agent corum_backup_gaps_total": "0 1x19"}, "BackupGap"),
     ({"0 corum_disk_full": "1x20"}, "DiskFull"),
     ({"0 corum_disk_data_capacity_bytes": "90x20"}, "DiskTooSmall"),

@@ -32,7 +32,7 @@ from corum.stores.store import open_store
 from support import buckets
 from support.waiting import WAIT_S, beside, until
 
-QUICK = Settings(interval_s=0.05, retry_s=0.05, heartbeat_s=0.2)
+QUICK = Settings(interval_s=0.05, retry_s=0.05, heartbeat_s=0.2, request_s=0.5)
 
 
 def command(*words: object, stdin: str | bytes = "", status: int = 0) -> Result:
@@ -55,8 +55,19 @@ def agent_thread(log: Log, endpoint: str, **settings: object) -> Iterator[Agent]
         running.result(WAIT_S)
 
 
-def add_snapshot(log: Log, endpoint: str) -> None:
-    """Add exactly one snapshot to the newest timeline, while no agent runs."""
+def flip_bit(path: Path, at: int = -1, bit: int = 0) -> None:
+    with path.open("r+b") as file:
+        data = bytearray(file.read())
+        data[at] ^= 1 << bit
+        file.seek(0)
+        file.write(data)
+
+
+def add_snapshot(log: Log, endpoint: str, after_files: int = 0) -> None:
+    """Add exactly one snapshot to the newest timeline, while no agent runs.
+
+    `after_files` log files pass before one names it, as during a slow upload.
+    """
     last = log.head()
     sequence = last.sequence + 1
     with (
@@ -64,7 +75,10 @@ def add_snapshot(log: Log, endpoint: str) -> None:
         downloaded(member, last.revision) as copy,
     ):
         snapshot = save_snapshot(log, member, copy, sequence, skips_v2=False)
-    log.append(replace(last, sequence=sequence, snapshot=snapshot, time_ns=time.time_ns()))
+    for passed in range(after_files):
+        log.append(replace(last, sequence=sequence + passed))
+    snapshot = replace(snapshot, sequence=sequence + after_files)
+    log.append(replace(last, sequence=snapshot.sequence, snapshot=snapshot, time_ns=time.time_ns()))
 
 
 def wait_saved(log: Log, client: corum.Client) -> int:

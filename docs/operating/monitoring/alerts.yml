@@ -244,6 +244,42 @@ groups:
           summary: "The cluster of backup {{ $labels.job }} has lost its keys, as when all members start empty."
           action: "Stop the clients and all members, and run `corum recover`. If it is intended, see `corum doctor --store`."
 
+      - alert: EtcdBackupDamaged
+        expr: max by (job, namespace) (corum_backup_damaged) == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The newest point of backup {{ $labels.job }} needs a file that cannot be read."
+          action: "Check the store's disk, then run `corum backup snapshot`, or move to another store."
+
+      - alert: EtcdBackupUnproven
+        expr: max by (job, namespace) (corum_backup_proof_overdue) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backup {{ $labels.job }} has missed two proofs in a row."
+          action: "The agent's log says why it cannot read the store back. Run `corum backup verify`."
+
+      - alert: EtcdBackupHistoryLost
+        expr: max by (job, namespace) (corum_backup_history_lost) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backup {{ $labels.job }} has lost files within its retention."
+          action: "`corum backup list` names them. Remove any rule or job that deletes the store's files."
+
+      - alert: EtcdBackupErrors
+        expr: increase(corum_backup_errors_total[10m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup agent {{ $labels.instance }} keeps failing."
+          action: "Its log names what fails: a snapshot, the clean-up, a read or the connection."
+
       - alert: EtcdBackupGap
         expr: corum_backup_gaps_total > 0 unless corum_backup_gaps_total == corum_backup_gaps_total offset 1h
         labels:

@@ -1,4 +1,4 @@
-"""`corum backup`: run the agent; list, verify and restore a store."""
+"""`corum backup`: run the agent; list, verify, copy and restore a store."""
 
 from __future__ import annotations
 
@@ -14,17 +14,19 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from corum.apps.backup.errors import BackupError
-from corum.apps.backup.flags import agent_options, settings_of
+from corum.apps.backup.flags import agent_options, duration, settings_of
 from corum.apps.backup.times import describe_time, format_time, parse_time
 from corum.cli.connection import cluster_options, connection_of, home_backup, reads_home
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
+from corum.common.values import NS_PER_S
 from corum.stores.errors import Damaged, StoreError
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Mapping
 
     from corum.apps.backup.log import Header, Log
+    from corum.apps.backup.losses import Loss
 
 REVISION: Final = click.IntRange(1, 2**63 - 2)
 STORE_VARIABLE: Final = "CORUM_BACKUP_STORE"
@@ -108,11 +110,14 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
         raise click.ClickException(str(error)) from None
 
 
-def _fail_if_damaged(log: Log, damage: Iterable[Damaged]) -> None:
+def _fail_if_damaged(
+    log: Log, damage: Iterable[Damaged | Loss], *, is_end_intact: bool = False
+) -> None:
     from corum.apps.backup.intact import offer
 
     if lines := dict.fromkeys(f"{error}." for error in damage):
-        raise click.ClickException("\n".join([*lines, offer(log)]))
+        rest = "The newest point does not need these files." if is_end_intact else offer(log)
+        raise click.ClickException("\n".join([*lines, rest]))
 
 
 def check_output(path: Path, *, force: bool) -> None:
@@ -158,8 +163,7 @@ def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: 
 @reads_home
 def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     """Show the revisions and times that can be restored."""
-    from corum.apps.backup import completeness, points
-    from corum.apps.backup.verify import missing_files
+    from corum.apps.backup import completeness, losses, points, proof
 
     form = (
         "timeline {timeline}, cluster {cluster_id} ({reason})\n"
@@ -169,6 +173,8 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     )
     with opened_log(store, key_file) as log:
         spans = points.spans(log)
+        with progress_bar():
+            found = proof.examine(log, spans, proof.read_proof(log), losses.EVERYTHING)
         newest = spans[-1].last
         kept = [end.timeline for end in newest.kept]
         rows = [
@@ -183,6 +189,8 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
                 "snapshots": len(list(points.snapshots(log, span))),
                 "omissions": completeness.omissions(span.last),
                 "kept": span.last.timeline.number in kept,
+                "proven_time": format_time(found.proven_ns) if found.proven_ns else None,
+                "intact_since": format_time(found.since_ns) if found.since_ns else None,
             }
             for span in spans
         ]
@@ -193,15 +201,18 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
                     f"The end of timeline {number} does not expire, because its data was replaced. "
                     f"To release it, start the agent with --forget-timeline {number}."
                 )
-            _print_completeness(newest)
+            click.echo(f"The backup {found.end}.\nIt {found.extent}.")
+            _print_omissions(newest)
+            print_warnings(f"the store {flaw}" for flaw in found.flaws)
             print_warnings(filter(None, [points.replacement(spans)]))
-        _fail_if_damaged(log, missing_files(log, spans))
+        _fail_if_damaged(
+            log, found.losses, is_end_intact=bool(found.proven_ns) and not found.damage
+        )
 
 
-def _print_completeness(newest: Header) -> None:
+def _print_omissions(newest: Header) -> None:
     from corum.apps.backup import completeness
 
-    click.echo(f"The backup is {completeness.summary(newest)}.")
     if newest.snapshot.v2_name:
         click.echo(f"Its v2 keys are those of {format_time(newest.snapshot.time_ns)}.")
     print_warnings(completeness.omissions(newest))
@@ -214,22 +225,105 @@ def print_warnings(warnings: Iterable[str]) -> None:
 
 @backup.command("verify")
 @store_argument
+@click.option("--max-age", type=duration, help="fail if the newest point is older, as in 1h")
 @key_file_option
 @reads_home
-def verify_store(store: str, key_file: Path | None) -> None:
+def verify_store(store: str, max_age: float | None, key_file: Path | None) -> None:
     """Check every file, and restore every timeline from its beginning to its end."""
     from corum.apps.backup import completeness, points
     from corum.apps.backup.verify import verify
 
     with opened_log(store, key_file) as log, progress_bar():
         spans = points.spans(log)
+        age_s = completeness.age_s(spans[-1].last)  # the check itself may take long
         _fail_if_damaged(log, verify(log, spans))
-    _print_completeness(spans[-1].last)
+    click.echo(f"The backup is {completeness.summary(spans[-1].last)}.")
+    _print_omissions(spans[-1].last)
     for span in spans:
         revisions = f"revisions {span.first.revision} to {span.last.revision}"
         click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
     if completeness.is_incomplete(spans[-1].last):
         raise click.ClickException("users or v2 keys are missing: the agent's log names the cause")
+    if max_age is not None and age_s > max_age:
+        raise click.ClickException(
+            "the newest point is older than --max-age: check the agent, and the job that copies"
+        )
+
+
+@backup.command("snapshot")
+@store_argument
+@click.option("--timeout", type=duration, default="15m", show_default=True, help="how long to wait")
+@key_file_option
+@reads_home
+def snapshot_now(store: str, timeout: float, key_file: Path | None) -> None:
+    """Have the running agent save a snapshot now, and read it back."""
+    from corum.apps.backup.snapshot_request import take_snapshot
+
+    with opened_log(store, key_file) as log, progress_bar():
+        saved = take_snapshot(log, timeout)
+    click.echo(f"Saved and read back the snapshot of revision {saved.revision}: {saved.name}")
+    if saved.v2_error:
+        print_warnings([f"the v2 keys are not saved ({saved.v2_error})"])
+
+
+@backup.command("copy")
+@click.argument("target")
+@click.option(
+    "--store",
+    envvar=STORE_VARIABLE,
+    metavar="STORE",
+    callback=_store_or_own,
+    help="the source  [default: this machine's]",
+)
+@click.option(
+    "--target-env",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="file of NAME=VALUE lines with TARGET's endpoint and keys  [default: the source's]",
+)
+@click.option(
+    "--retention",
+    type=duration,
+    help="how far back TARGET reaches  [default: as before, at least the source's]",
+)
+@click.option("--repair", is_flag=True, help="read all of TARGET, and replace its lost files")
+@key_file_option
+@reads_home
+def copy_store(
+    target: str,
+    *,
+    store: str,
+    target_env: Path | None,
+    retention: float | None,
+    repair: bool,
+    key_file: Path | None,
+) -> None:
+    """Copy what is new and intact to the store TARGET. Run it every few minutes."""
+    from corum.apps.backup import completeness
+    from corum.apps.backup.copying import copy
+    from corum.stores.store import open_store
+
+    variables = _variables_in(target_env) if target_env else None
+    is_elsewhere = "://" in target and target_env
+    if os.path.realpath(target) == os.path.realpath(store) and not is_elsewhere:
+        raise click.UsageError(f"{target} is the source: give the store that gets the copy")
+    retention_ns = None if retention is None else round(retention * NS_PER_S)
+    with opened_log(store, key_file) as log, progress_bar():
+        second = open_store(target, create=True, variables=variables)
+        copied = copy(log, second, retention_ns, repairs=repair)
+    click.echo(f"Files copied: {copied.files}.")
+    if copied.problems:
+        end = f"The copy ends with revision {copied.newest.revision}: run `corum backup verify`"
+        raise click.ClickException(".\n".join([*copied.problems, end]))
+    click.echo(f"The copy is {completeness.summary(copied.newest)}.")
+
+
+def _variables_in(path: Path) -> dict[str, str]:
+    from corum.home.files import env_files
+
+    try:
+        return env_files.parse(path.read_text())
+    except (OSError, ValueError) as error:
+        raise click.ClickException(f"{path}:{error}") from None
 
 
 @backup.command()

@@ -220,14 +220,15 @@ def _exit(findings: list[Finding]) -> NoReturn:
 
 
 def _read_backup(store: str, key_file: Path | None) -> Backup:
-    from corum.apps.backup import points
+    from corum.apps.backup import losses, points, proof
     from corum.apps.doctor.facts import Backup
 
     try:
         with opened_log(store, key_file) as log:
             spans = points.spans(log)
+            found = proof.examine(log, spans, proof.read_proof(log), losses.QUICK)
         remedy = points.replacement_remedy(spans)
-        return Backup(store, spans[-1].last, "", points.replacement(spans), remedy)
+        return Backup(store, found, "", points.replacement(spans), remedy)
     except click.ClickException as error:
         return Backup(store, None, error.message)
 

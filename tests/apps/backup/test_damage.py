@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from corum import Client
-from corum.apps.backup import points, retention
+from corum.apps.backup import losses, points, retention
 from corum.apps.backup.log import HEAD, Log, log_name
-from corum.apps.backup.verify import missing_files, verify
+from corum.apps.backup.verify import verify
 from corum.common import progress
 from corum.stores.store import Directory
 from support.backups import add_snapshot, agent_thread, command, restore, wait_saved
@@ -88,7 +88,7 @@ def test_files_that_expire_during_verify_are_not_reported_as_damage(
 
     with progress.reported_to(expire):
         assert not list(verify(log, spans))
-    assert not list(missing_files(log, spans))
+    assert not losses.unexpired(log, spans, losses.missing(log, spans))
     log.store.delete([lost := log_name(head.sequence)])
     assert {error.name for error in verify(log, spans)} == {lost}
 

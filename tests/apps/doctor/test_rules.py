@@ -9,6 +9,7 @@ from typing import get_args
 import pytest
 
 from corum.apps.backup import log
+from corum.apps.backup.proof import Condition
 from corum.apps.doctor.certificates import Expiry, Signature, read_file, signature
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import UNKNOWN_LEADER, Answer, Backup, Cluster
@@ -198,9 +199,8 @@ def backup(revision: int, age_s: int, cluster_id: str = "1") -> Backup:
     timeline = log.Timeline(1, "id", cluster_id, 1, "first backup")
     snapshot = log.Snapshot("name", "", 1, 0, 0, "", 1, 1)
     time_ns = time.time_ns() - age_s * 10**9
-    return Backup(
-        "s3://b", log.Header(9, 1, timeline, snapshot, revision, 0, 0, "", 1, 0, time_ns, "")
-    )
+    newest = log.Header(9, 1, timeline, snapshot, revision, 0, 0, "", 1, 0, time_ns, "")
+    return Backup("s3://b", Condition(newest, None))
 
 
 def with_backup(saved: Backup | None, *answers: Answer) -> dict[str, str]:

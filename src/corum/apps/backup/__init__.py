@@ -8,6 +8,9 @@ The format is in docs/reference/backup-format.md. Read in this order:
   `recorder` writes what `member` and `poller` deliver. `upkeep` runs the background jobs:
   `snapshots`, `users` and `v2_keys` save copies, and `retention` deletes old files.
 - Starting: `flags` gives the `settings`, and `serving` runs the agent with its metrics port.
+- Proving: `prover` reads back what the agent has saved, `losses` finds missing and damaged files,
+  and `proof` records and words the result. `snapshot_request` asks the agent for a snapshot.
+- Copying: `copying` continues a second store.
 - Reporting: `completeness` describes the newest header, for the commands and for `metrics`.
 - Restoring: `points` finds a revision or one of the `times`, `restore` replays the log into a
   `key_table`, and `verify` checks a whole store. `intact` finds what a damaged one still holds.

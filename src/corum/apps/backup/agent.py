@@ -7,9 +7,11 @@ to the next member, exactly as after a crash.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from contextlib import closing, suppress
 from itertools import cycle
 from threading import Event
+from typing import TYPE_CHECKING, Final
 
 from corum.apps.backup import points, retention
 from corum.apps.backup.errors import (
@@ -19,7 +21,7 @@ from corum.apps.backup.errors import (
     Superseded,
     WatchStalled,
 )
-from corum.apps.backup.log import Header, Log, Timeline, log_name
+from corum.apps.backup.log import Header, Log, Snapshot, Timeline, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.recorder import Recorder
@@ -32,11 +34,23 @@ from corum.errors import AUTH_FAILED, USER_EMPTY
 from corum.stores.errors import Damaged, StoreUnavailable
 from corum.telemetry import logs
 
+if TYPE_CHECKING:
+    from corum.apps.backup.prover import Prover
+
+_LOSS_PAUSE_MAX_S: Final = 300.0
+
 
 class Agent:
-    """Runs the backup."""
+    """Runs the backup. While `is_alone` says that no other agent can write, it never stands by."""
 
-    def __init__(self, log: Log, options: Options, settings: Settings) -> None:
+    def __init__(
+        self,
+        log: Log,
+        options: Options,
+        settings: Settings,
+        *,
+        is_alone: Callable[[], bool] = lambda: False,
+    ) -> None:
         self.metrics = Metrics(settings.interval_s)
         self.stopped = Event()
         self._log = log
@@ -44,6 +58,9 @@ class Agent:
         self._options, self._endpoints = options, options.endpoints
         self._timelines = Timelines(log, options.endpoints, settings, self.stopped)
         self._broken: tuple[Timeline, str] | None = None
+        self._is_alone = is_alone
+        self._prover: Prover | None = None
+        self._loss_pause_s = self._lost_at_s = 0.0
         self._last_stall = ""
         self._needs_fragments = False
         self._has_recorded = False
@@ -52,6 +69,12 @@ class Agent:
 
     def run(self) -> None:
         """Save changes until `stopped` is set. Raises StoreError if only an operator can help."""
+        try:
+            self._keep_recording()
+        finally:
+            self._stop_reading_back()
+
+    def _keep_recording(self) -> None:
         for endpoint in cycle(self._endpoints):
             try:
                 # A fragment is as large as the member's --max-request-bytes.
@@ -62,6 +85,8 @@ class Agent:
                     self._record(member)
             except Superseded:
                 self._stand_by()
+                if self._is_alone() and not self.stopped.is_set():
+                    continue
             except (ClientError, MemberFailed, StoreUnavailable, Damaged, OSError) as error:
                 self._failed(endpoint, error)
             if self.stopped.wait(self._settings.retry_s / len(self._endpoints)):
@@ -90,7 +115,7 @@ class Agent:
                 after_revision=saved.revision,
                 retention=format_duration(saved.retention_ns),
             )
-            recorder.run(self.stopped)
+            recorder.run(self.stopped, self._read_back)
         except HistoryBroken as error:
             self._broken = saved.timeline, str(error)
         except ResourceExhausted:
@@ -102,6 +127,19 @@ class Agent:
                 self._broken = saved.timeline, "gap: the cluster did not send its changes"
             self._last_stall = str(error)
             raise
+
+    def _read_back(self, saved: Header) -> Snapshot | None:
+        if self._prover is None:
+            from corum.apps.backup.prover import Prover  # an agent that stands by never needs it
+
+            self._prover = Prover(self._log, self._settings, self.metrics)
+        self._prover.step(saved)
+        return self._prover.to_replace
+
+    def _stop_reading_back(self) -> None:
+        if self._prover:
+            self._prover.close()
+        self._prover = None
 
     def _report_replacement(self, saved: Header) -> None:
         """Report that the cluster lacks saved data, until it is restored or that data forgotten."""
@@ -126,6 +164,8 @@ class Agent:
             self._log.probe()
             self._is_probed = True
         if last is None or reason:
+            if self._has_recorded and not (self._broken and self._broken[1] == reason):
+                self._pause_after_loss()
             first = self._timelines.begin(member, last, end + 1, reason)
             self.metrics.note(first)
             self.metrics.cluster_id = first.timeline.cluster_id
@@ -145,6 +185,14 @@ class Agent:
             before = format_duration(last.retention_ns)
             logs.get().warn("--retention is shorter than before; older points expire", was=before)
         return own, ""
+
+    def _pause_after_loss(self) -> None:
+        """Begin timelines ever more rarely in a store that keeps losing its newest log file."""
+        if time.monotonic() - self._lost_at_s > _LOSS_PAUSE_MAX_S:
+            self._loss_pause_s = 0.0
+        self.stopped.wait(self._loss_pause_s)
+        pause_s = 2 * self._loss_pause_s or self._settings.retry_s
+        self._loss_pause_s, self._lost_at_s = min(pause_s, _LOSS_PAUSE_MAX_S), time.monotonic()
 
     def _reason_for_new_timeline(self, saved: Header | None, end: int) -> str:
         if not end:
@@ -174,10 +222,11 @@ class Agent:
         """Wait until the other agent has stopped writing, or has begun a timeline."""
         logs.get().warn("another agent writes to this store; standing by")
         self.metrics.standby.set(1)
+        self._stop_reading_back()
         self._broken = None
         seen, changed_s = self.metrics.newest, time.monotonic()
         while time.monotonic() - changed_s < self._settings.silence_max_s:
-            if self.stopped.wait(self._settings.retry_s):
+            if self.stopped.wait(self._settings.retry_s) or self._is_alone():
                 break
             with suppress(StoreUnavailable):
                 if (newest := self._log.newest_after(seen)) and newest != seen:

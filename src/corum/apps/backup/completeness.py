@@ -18,12 +18,13 @@ def age_s(header: Header) -> float:
     return (time.time_ns() - header.complete_ns) / NS_PER_S
 
 
+def with_age(time_ns: int) -> str:
+    age = format_duration(round((time.time_ns() - time_ns) / NS_PER_S) * NS_PER_S)
+    return f"{format_time(time_ns)} ({age} ago)"
+
+
 def summary(header: Header) -> str:
-    age = format_duration(round(age_s(header)) * NS_PER_S)
-    return (
-        f"complete up to revision {header.revision} and {format_time(header.complete_ns)} "
-        f"({age} ago)"
-    )
+    return f"complete up to revision {header.revision} and {with_age(header.complete_ns)}"
 
 
 def omissions(header: Header) -> list[str]:

@@ -43,6 +43,12 @@ _OPTIONS: Final = (
         "--snapshot-interval", type=duration, default="6h", help="time between full snapshots"
     ),
     click.option(
+        "--proof-interval",
+        type=duration,
+        default="4h",
+        help="time between reads of all files that the newest point needs",
+    ),
+    click.option(
         "--retention",
         type=duration,
         help="how far back restores can go; the store remembers it  "
@@ -72,6 +78,7 @@ def settings_of(options: Mapping[str, Any]) -> Settings:
     return Settings(
         interval_s=options["interval"],
         snapshot_interval_s=options["snapshot_interval"],
+        proof_interval_s=options["proof_interval"],
         retention_s=options["retention"],
         forgotten_timelines=options["forget_timeline"],
         skips_v2=options["skip_v2"],

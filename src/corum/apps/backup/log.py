@@ -10,16 +10,19 @@ from __future__ import annotations
 import json
 import re
 import secrets
+import sys
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, wait
 from contextlib import closing, suppress
 from dataclasses import asdict
+from functools import partial
 from itertools import chain, islice
 from typing import Final, TypeVar
 
 from corum.apps.backup.errors import BackupError, Superseded
+from corum.apps.threads import in_thread
 from corum.common.values import value
 from corum.stores import frames
 from corum.stores.errors import Damaged, StoreUnavailable, WrongKey
@@ -31,7 +34,8 @@ R = TypeVar("R")
 HEAD: Final = "corum-backup.head"
 """A copy of a recent header. It shortens the search for the newest file, and reveals its loss."""
 _LOG_NAME: Final = re.compile(r"log/(\d{8})/(\1\d{4})\.corum-log")
-_READ_AHEAD_FILES: Final = 6
+FOLDER_FILES: Final = 10_000
+_READ_AHEAD_FILES: Final = 24  # each holds up to 6 MiB
 _PAUSE_MAX_S: Final = 30
 _PROBES_MAX: Final = 3
 
@@ -65,6 +69,10 @@ class Snapshot:
     replay_from: int  # the first log file that may hold later changes
     sequence: int  # the first log file that names this snapshot
     v2_error: str = ""  # why the v2 keys could not be read
+
+    @property
+    def files(self) -> tuple[str, ...]:
+        return (self.name, self.v2_name) if self.v2_name else (self.name,)
 
 
 @value
@@ -117,17 +125,22 @@ class Header:
 
 
 def log_name(sequence: int) -> str:
-    return f"log/{sequence // 10_000:08}/{sequence:012}.corum-log"
+    return f"log/{sequence // FOLDER_FILES:08}/{sequence:012}.corum-log"
 
 
-def read_ahead(read: Callable[[T], R], files: Iterable[T]) -> Iterator[Future[R]]:
-    """Yield the read of each file in order, with the next few under way to hide S3's latency."""
-    with ThreadPoolExecutor(_READ_AHEAD_FILES) as pool:
-        started = (pool.submit(read, file) for file in files)
-        ahead = deque(islice(started, _READ_AHEAD_FILES))
+def read_ahead(
+    read: Callable[[T], R], files: Iterable[T], at_once: int = _READ_AHEAD_FILES
+) -> Iterator[Future[R]]:
+    """Yield the read of each file in order, with the next under way to hide a bucket's latency."""
+    started = (in_thread(partial(read, file)) for file in files)
+    ahead = deque(islice(started, at_once))
+    try:
         while ahead:
             yield ahead.popleft()
             ahead.extend(islice(started, 1))
+    finally:
+        if not sys.is_finalizing():  # then the threads no longer run
+            wait(ahead)
 
 
 class Log:
@@ -137,6 +150,10 @@ class Log:
         self.store = store
         self._key = key
         self._head_at_s = self._appended_at_s = float("-inf")
+
+    def with_store(self, store: Store) -> Log:
+        """Return the log of another store with the same key."""
+        return Log(store, self._key)
 
     def read(self, name: str) -> Generator[bytes]:
         """Yield the blocks of any file."""
@@ -155,6 +172,10 @@ class Log:
     def write(self, name: str, blocks: Iterable[bytes]) -> None:
         self.store.write(name, frames.encode(name, self._key, blocks))
 
+    def create(self, name: str, blocks: Iterable[bytes]) -> bool:
+        """Write a file unless it exists, and return whether it was written."""
+        return self.store.create(name, frames.encode(name, self._key, blocks))
+
     def check(self, name: str) -> None:
         """Read a file to its end. Raises Damaged."""
         deque(self.read(name), maxlen=0)
@@ -169,7 +190,7 @@ class Log:
         has_paused = now_s - self._appended_at_s > _PAUSE_MAX_S
         if not is_first and (is_head_due or has_paused) and not self.store.exists(previous):
             raise StoreUnavailable(f"{previous} has disappeared from the store")
-        is_new = self.store.create(name, frames.encode(name, self._key, chain([encoded], blocks)))
+        is_new = self.create(name, chain([encoded], blocks))
         # If a request was retried after a lost response, the existing file is this agent's own.
         if not is_new and self.header(header.sequence) != header:
             raise Superseded(f"another agent has written {name}")
@@ -209,6 +230,11 @@ class Log:
     def header(self, sequence: int) -> Header:
         with closing(self.read(log_name(sequence))) as blocks:
             return Header.decode(next(blocks))
+
+    def opened(self, sequence: int) -> tuple[Header, Generator[bytes]]:
+        """Return the header of a log file, and its other blocks."""
+        blocks = self.read(log_name(sequence))
+        return Header.decode(next(blocks)), blocks
 
     def sequences(self, first: int = 1) -> Iterator[int]:
         """Yield the numbers of the existing log files from `first` on."""
@@ -259,8 +285,7 @@ class Log:
         """Yield the header and the blocks of each log file from `first` to `last`."""
 
         def begin(sequence: int) -> tuple[Header, Iterator[bytes]]:
-            blocks = self.read(log_name(sequence))
-            header = Header.decode(next(blocks))
+            header, blocks = self.opened(sequence)
             if header.timeline != timeline:
                 blocks.close()
                 raise Damaged(log_name(sequence), "belongs to another backup")

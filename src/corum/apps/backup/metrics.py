@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from corum.apps.backup import completeness
 from corum.apps.backup.log import Header
-from corum.apps.http_server import Request, Response
+from corum.apps.http_server import JSON, Request, Response
 from corum.common.values import NS_PER_S
 from corum.telemetry.prometheus import Registry
+
+if TYPE_CHECKING:
+    from corum.apps.backup.proof import Condition
 
 
 class Metrics:
@@ -23,6 +29,9 @@ class Metrics:
         """That of the agent's member, once it has answered."""
         self.replacement = ""
         """See `points.replacement`."""
+        self.condition: Condition | None = None
+        """Known only to the agent that writes."""
+        self._add_condition()
         age = registry.gauge(
             "corum_backup_age_seconds", "Time since the moment up to which the store is complete."
         )
@@ -56,6 +65,37 @@ class Metrics:
             "corum_backup_gaps_total", "Timelines begun because the history did not continue."
         )
 
+    def _add_condition(self) -> None:
+        def add(name: str, text: str, read: Callable[[Condition], float]) -> None:
+            gauge = self._registry.gauge(name, text)
+            gauge.source = lambda: float(read(found)) if (found := self.condition) else 0
+
+        add(
+            "corum_backup_proof_timestamp_seconds",
+            "When all files of the newest point were last read.",
+            lambda found: found.proven_ns / NS_PER_S,
+        )
+        add(
+            "corum_backup_oldest_timestamp_seconds",
+            "How far back the store reaches without a lost file.",
+            lambda found: found.since_ns / NS_PER_S,
+        )
+        add(
+            "corum_backup_proof_overdue",
+            "1 while two proofs in a row are missing.",
+            lambda found: bool(found.overdue),
+        )
+        add(
+            "corum_backup_damaged",
+            "1 while the newest point needs a lost file.",
+            lambda found: bool(found.damage),
+        )
+        add(
+            "corum_backup_history_lost",
+            "1 while an older file within the retention is lost.",
+            lambda found: bool(found.lost_history),
+        )
+
     def note(self, saved: Header) -> None:
         self.newest = saved
         self._kept_timelines.set(len(saved.kept))
@@ -63,7 +103,7 @@ class Metrics:
         self.revision.set(saved.revision)
 
     def problem(self) -> str:
-        """Return why the backup is not healthy, or ""."""
+        """Return why the cluster is not being saved, or ""."""
         if (newest := self.newest) is None:
             return "nothing is saved yet"
         if completeness.is_behind(newest, self._grace_s):
@@ -75,7 +115,12 @@ class Metrics:
     async def answer(self, request: Request) -> Response:
         if request.path == "/metrics":
             return Response(self._registry.text().encode(), "text/plain; version=0.0.4")
+        problem, found = self.problem(), self.condition
+        if request.path == "/status":
+            status = {"problem": problem, "flaws": found.flaws if found else []}
+            return Response(json.dumps(status).encode(), JSON)
         if request.path == "/health":
-            problem = self.problem()
+            if found and found.damage and not problem:
+                problem = f"the store {found.damage}"
             return Response(f"{problem or 'ok'}\n".encode(), status=503 if problem else 200)
         return Response(b"not found: try /metrics or /health\n", status=404)

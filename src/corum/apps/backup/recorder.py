@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -10,7 +11,7 @@ from threading import Event
 from typing import Final
 
 from corum.apps.backup.errors import HistoryBroken, MemberFailed, WatchStalled
-from corum.apps.backup.log import Header, Log
+from corum.apps.backup.log import Header, Log, Snapshot
 from corum.apps.backup.member import COMPACTED, RESTORED, ChangeStream, Member
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.poller import Poller
@@ -83,10 +84,13 @@ class Recorder:
         self._warn_at_s = 0.0
         self._saved_at_s = self._heard_at_s = time.monotonic()
 
-    def run(self, stopped: Event) -> None:
-        """Record until `stopped` is set. Raises StoreError, ClientError, OSError."""
+    def run(self, stopped: Event, read_back: Callable[[Header], Snapshot | None]) -> None:
+        """Record until `stopped` is set. Raises StoreError, ClientError, OSError.
+
+        `read_back` gets the headers that this recorder has saved, and returns a damaged snapshot.
+        """
         polling = in_thread(self._poller.run)
-        save_at_s = 0.0
+        save_at_s, inherited = 0.0, self._saved
         try:
             while not stopped.is_set():
                 idle_s = 0 if self._batch.size_bytes else save_at_s - time.monotonic()
@@ -99,7 +103,8 @@ class Recorder:
                 is_due = now_s >= save_at_s and self._writing.done()
                 if (is_full or is_due) and self._is_whole():
                     self._writing.result()
-                    self._upkeep.step(self._saved)
+                    damaged = None if self._saved is inherited else read_back(self._saved)
+                    self._upkeep.step(self._saved, damaged)
                     self._write()
                     save_at_s = time.monotonic() + self._settings.interval_s
                 for job in (polling, self._writing):

@@ -12,7 +12,6 @@ from corum.apps.backup.log import Header, Kept, Log, Snapshot, log_name
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import SNAPSHOT_NAME
 from corum.common.values import NS_PER_S
-from corum.stores.errors import Damaged
 
 DEFAULT_NS: Final = 7 * 86_400 * NS_PER_S
 _DELETIONS_PER_CALL: Final = 1_000
@@ -43,24 +42,28 @@ def end_of(last: Header) -> Kept:
     return Kept(last.timeline.number, last.snapshot.replay_from, last.sequence)
 
 
-def oldest_needed(log: Log, newest: Header, now_ns: int) -> Snapshot | None:
+def oldest_needed(log: Log, newest: Header, now_ns: int, unreadable: str = "") -> Snapshot | None:
     """Return the snapshot that the oldest retained point needs, if older files can be deleted.
 
-    Raises Damaged if that snapshot cannot be read: then the older ones are still needed.
+    Raises Damaged if that snapshot cannot be read: then the older ones are still needed. The
+    snapshot named `unreadable` is not tried again.
     """
     cutoff_ns = now_ns - newest.retention_ns
     header = log.search(newest.oldest, newest.sequence, lambda found: found.time_ns <= cutoff_ns)
-    if header is None:
+    if header is None or header.snapshot.name == unreadable:
         return None
     if header.snapshot.sequence > newest.oldest:
         log.check(header.snapshot.name)
     return header.snapshot
 
 
-def delete_before(log: Log, oldest: Snapshot, kept: tuple[Kept, ...]) -> None:
-    """Delete older snapshots and the log files that lead up to `oldest`, except for `kept`."""
+def delete_before(log: Log, oldest: Snapshot, kept: tuple[Kept, ...], first: int = 1) -> None:
+    """Delete older snapshots and the log files that lead up to `oldest`, except for `kept`.
+
+    The search for log files begins at `first`. A versioned bucket lists deleted ones slowly.
+    """
     snapshots = filter(SNAPSHOT_NAME.fullmatch, log.store.names("snapshots"))
-    sequences = takewhile(lambda sequence: sequence < oldest.replay_from, log.sequences())
+    sequences = takewhile(lambda sequence: sequence < oldest.replay_from, log.sequences(first))
     names = (
         name
         for name in chain(snapshots, map(log_name, sequences))
@@ -68,19 +71,6 @@ def delete_before(log: Log, oldest: Snapshot, kept: tuple[Kept, ...]) -> None:
     )
     while batch := list(islice(names, _DELETIONS_PER_CALL)):
         log.store.delete(batch)
-
-
-def first_retained(log: Log) -> int:
-    """Return the number of the first log file of the retention period; 0 if it is unknown."""
-    try:
-        return log.header(newest.oldest).snapshot.replay_from if (newest := log.newest()) else 0
-    except Damaged:
-        return 0
-
-
-def has_expired(log: Log, name: str) -> bool:
-    newest = log.newest()
-    return newest is not None and _is_before(name, first_retained(log), newest.kept)
 
 
 def _is_before(name: str, first: int, kept: tuple[Kept, ...]) -> bool:

@@ -25,6 +25,7 @@ from corum.apps.backup.member import Member
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import Copy, downloaded, save_snapshot
 from corum.common.addresses import BadAddress, parse
+from corum.stores.errors import Damaged
 
 _PAUSE_MAX_S: Final = 60.0
 
@@ -80,7 +81,7 @@ class Timelines:
             kept += (retention.end_of(last),)
         header = Header(
             sequence=sequence,
-            oldest=last.oldest if last else sequence,
+            oldest=last.oldest if last else self._oldest_in_head(sequence),
             timeline=timeline,
             snapshot=snapshot,
             revision=snapshot.revision,
@@ -96,6 +97,12 @@ class Timelines:
         )
         self._append(header := self.as_own(header))
         return header
+
+    def _oldest_in_head(self, sequence: int) -> int:
+        """If all log files are lost, only the head still says which ones the store should have."""
+        with suppress(Damaged):
+            return min(self._log.head().oldest, sequence)
+        return sequence
 
     def _append(self, header: Header) -> None:
         try:

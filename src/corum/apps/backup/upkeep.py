@@ -8,7 +8,7 @@ from dataclasses import replace
 from tempfile import TemporaryFile
 from typing import Final, TypeVar
 
-from corum.apps.backup import retention
+from corum.apps.backup import retention, snapshot_request
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
@@ -19,7 +19,7 @@ from corum.apps.backup.users import Users
 from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
 from corum.common.values import NS_PER_S
-from corum.stores.errors import StoreError
+from corum.stores.errors import Damaged, StoreError
 from corum.telemetry import logs
 
 T = TypeVar("T")
@@ -91,7 +91,10 @@ class Upkeep:
         self._new: Snapshot | None = None
         self._oldest: Snapshot | None = None
         self._lacking: Snapshot | None = None
-        self._snapshot_at_s = self._retention_at_s = 0.0
+        self._served_request_ns = 0
+        self._unreadable = ""  # an old snapshot that retention cannot rely on
+        self._deleted_before = 1
+        self._snapshot_at_s = self._retention_at_s = self._request_at_s = 0.0
 
     def applied_to(self, header: Header) -> Header:
         """Return the next header with the results of finished jobs."""
@@ -103,8 +106,10 @@ class Upkeep:
             header = replace(header, oldest=oldest.sequence)
         return header
 
-    def step(self, saved: Header) -> None:
-        """Start the next job that is due."""
+    def step(self, saved: Header, damaged: Snapshot | None) -> None:
+        """Start the next job that is due. A `damaged` snapshot is replaced if it is the newest."""
+        if damaged == saved.snapshot:
+            self._lacking = damaged
         if self._job and not self._job.done():
             return
         if self._job:
@@ -116,9 +121,12 @@ class Upkeep:
         # a saved header no longer refers to the files
         if oldest and oldest.sequence <= saved.oldest:
             self._oldest = None
-            self._job = in_thread(lambda: retention.delete_before(self._log, oldest, saved.kept))
+            self._job = in_thread(lambda: self._delete_before(oldest, saved))
         elif not self._new and now_s >= self._snapshot_at_s and self._is_snapshot_due(saved):
             self._job = in_thread(lambda: self._save_snapshot(saved))
+        elif not self._new and self._request_at_s < min(now_s, self._retention_at_s):
+            self._request_at_s = now_s + self._settings.request_s
+            self._job = in_thread(lambda: self._look_for_request(saved))
         elif now_s >= self._retention_at_s:
             pause_s = min(self._settings.inspection_s, saved.retention_ns / NS_PER_S)
             self._retention_at_s = now_s + pause_s
@@ -147,26 +155,26 @@ class Upkeep:
         finally:
             self._snapshot_at_s = began_s + _REST_FACTOR * (time.monotonic() - began_s)
 
+    def _delete_before(self, oldest: Snapshot, saved: Header) -> None:
+        retention.delete_before(self._log, oldest, saved.kept, self._deleted_before)
+        self._deleted_before = oldest.replay_from
+
+    def _look_for_request(self, saved: Header) -> None:
+        asked_ns = snapshot_request.pending_ns(self._log, saved.snapshot)
+        if asked_ns and asked_ns != self._served_request_ns:
+            self._served_request_ns = asked_ns
+            self._lacking, self._snapshot_at_s = saved.snapshot, 0.0
+
     def _inspect_store(self, saved: Header) -> None:
-        if name := self._lost_file(saved):
-            self._lacking = saved.snapshot
-            self._metrics.errors.add()
-            logs.get().warn("a file has disappeared from the store; taking a snapshot", file=name)
         # Both clocks must agree that a file has expired: the agent's may have jumped ahead.
         now_ns = min(time.time_ns(), self._log.store.modified_ns(log_name(saved.sequence)) or 0)
-        self._oldest = retention.oldest_needed(self._log, saved, now_ns)
+        try:
+            self._oldest = retention.oldest_needed(self._log, saved, now_ns, self._unreadable)
+        except Damaged as error:
+            self._unreadable = error.name
+            raise
         if not saved.snapshot.v2_name and not self._settings.skips_v2:
             with TemporaryFile() as file:
                 has_keys, error = read_v2_keys(self._member, file)
             if has_keys or (saved.snapshot.v2_error and not error):
                 self._lacking = saved.snapshot
-
-    def _lost_file(self, saved: Header) -> str:
-        """Return the name of a missing file that a restore of the newest point needs, or ""."""
-        snapshot = saved.snapshot
-        for name in filter(None, (snapshot.name, snapshot.v2_name)):
-            if not self._log.store.exists(name):
-                return name
-        found = self._log.sequences(snapshot.replay_from)
-        needed = range(snapshot.replay_from, saved.sequence + 1)
-        return next((log_name(number) for number in needed if next(found, 0) != number), "")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator
 from typing import Final
@@ -52,8 +53,8 @@ def details(cluster: Cluster) -> Iterator[tuple[str, str]]:
             parts.append(_last_scrub(metrics))
         parts += [text for _, text in _repairs(metrics)]
         yield cluster.name_of(answer), "; ".join(parts)
-    if (backup := cluster.backup) and backup.newest:
-        yield "backup", f"{backup.store} is {completeness.summary(backup.newest)}"
+    if (backup := cluster.backup) and (found := backup.condition):
+        yield "backup", f"{backup.store} {found.end}; it {found.extent}"
 
 
 def _ago(time_s: float) -> str:
@@ -145,19 +146,46 @@ def backup(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     steps = cluster.remedies.resume_backup()
     meaning = "If all members are lost, so is everything that the backup lacks."
     ids = {f"{status.header.cluster_id:x}" for _, status in cluster.statuses} - {"0"}
-    if (newest := saved.newest) is None:
+    if saved.condition is None:
         fact = f"cannot be used: {saved.error}"
-    elif ids and newest.timeline.cluster_id not in ids:
+    elif (newest := saved.condition.newest).timeline.cluster_id not in ids and ids:
         if _has_just_replaced(cluster, newest):
             fact = f"{saved.store} still lacks the recovered cluster"
             yield Finding("note", "backup", "", fact, "Check again in two minutes.", ())
             return
         fact = f"ends with another cluster, {newest.timeline.cluster_id}"
     elif cluster.serving and completeness.is_behind(newest):
-        fact = f"is {'; '.join([completeness.summary(newest), *completeness.omissions(newest)])}"
+        fact = "; ".join([saved.condition.end, *completeness.omissions(newest)])
     else:
         return
     yield Finding("warning", "backup", "", f"{saved.store} {fact}", meaning, steps)
+
+
+def backup_files(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a store that has lost files, or that its agent does not read back."""
+    if not (saved := cluster.backup) or not (found := saved.condition):
+        return
+    if found.damage:
+        yield Finding(
+            "warning", "backup", "", f"{saved.store} {found.damage}",
+            "A recovery may lose recent writes, or fail. A running agent takes a new snapshot.",
+            ("# Check the store's disk, and whatever else deletes files there. Then:",
+             f"corum backup snapshot {shlex.quote(saved.store)}"),
+        )  # fmt: skip
+    elif found.overdue and not completeness.is_behind(found.newest):
+        yield Finding(
+            "warning", "backup", "", f"{saved.store} {found.overdue}",
+            "Damage goes unnoticed. The agent cannot read the store, or is of release 0.7 or less.",
+            cluster.remedies.resume_backup(),
+        )  # fmt: skip
+    if found.lost_history:
+        yield Finding(
+            "warning", "backup", "", f"{saved.store} {found.lost_history}",
+            f"Some earlier points cannot be restored. The backup {found.extent}.",
+            ("# Check the store's disk, and remove any rule or job that deletes its files.",
+             "# This warning ends when the files expire, or are put back. To name them all:",
+             f"corum backup verify {shlex.quote(saved.store)}"),
+        )  # fmt: skip
 
 
 def _has_just_replaced(cluster: Cluster, saved: Header) -> bool:
@@ -178,9 +206,9 @@ def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         return  # a member runs, and a certificate keeps this client out
     recover = cluster.remedies.recover(store=cluster.backup.store if cluster.backup else "")
     fact, steps = "no member answers", [NAME_STORE, "# Only if they are lost for good:", *recover]
-    if (saved := cluster.backup) and saved.newest:
-        fact += f"; the backup {saved.store} is {completeness.summary(saved.newest)}"
-        steps[:1] = [f"# Note that {text}." for text in completeness.omissions(saved.newest)]
+    if (saved := cluster.backup) and (found := saved.condition):
+        fact += f"; the backup {saved.store} {found.end}"
+        steps[:1] = [f"# Note that {text}." for text in completeness.omissions(found.newest)]
     yield Finding(
         "critical", "recovery", "", fact,
         "Members that still have their data only need to be started; that loses nothing.",
@@ -190,9 +218,9 @@ def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 def compared_with_backup(cluster: Cluster, revision: int) -> list[str]:
     """Return the advice on whether a survivor at `revision` or the backup has the newer data."""
-    if not (saved := cluster.backup) or not saved.newest:
+    if not (saved := cluster.backup) or not saved.condition:
         return [f"# A continuous backup may have revisions after its {revision}.", NAME_STORE]
-    fact = f"# The backup {saved.store} is {completeness.summary(saved.newest)}"
-    if saved.newest.revision > revision:
+    fact = f"# The backup {saved.store} {saved.condition.end}"
+    if saved.condition.newest.revision > revision:
         return [f"{fact}, but the survivor only up to {revision}."]
     return [f"{fact}; the survivor, at {revision}, has all of that."]

@@ -12,10 +12,9 @@ from dataclasses import replace
 from functools import partial
 from itertools import filterfalse
 from pathlib import PurePosixPath
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from corum import Client
-from corum.apps.backup import log
 from corum.apps.doctor import certificates, live_data
 from corum.apps.doctor.certificates import Expiry, Signature, Use
 from corum.apps.doctor.pages import Page, read_page
@@ -33,6 +32,10 @@ from corum.common.values import value
 from corum.common.witnesses import READY_STATES, STATE_METRIC, is_witness
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 from corum.pb import rpc
+
+if TYPE_CHECKING:
+    from corum.apps.backup import log
+    from corum.apps.backup.proof import Condition
 
 ASKED_AT_ONCE: Final = 8
 QUOTA_WARNING: Final = 0.80
@@ -121,14 +124,18 @@ class Answer:
 
 @value
 class Backup:
-    """The newest header of a backup store, or the reason why it cannot be read."""
+    """The condition of a backup store, or the reason why it cannot be read."""
 
     store: str
-    newest: log.Header | None
+    condition: Condition | None
     error: str = ""
     replacement: str = ""
     """How the store shows that the cluster's data was replaced, if it does."""
     remedy: str = ""
+
+    @property
+    def newest(self) -> log.Header | None:
+        return self.condition.newest if self.condition else None
 
 
 @value

@@ -46,9 +46,12 @@ def merged(found: Sequence[Finding], outcomes: Sequence[promises.Outcome]) -> li
         old for old in found if old.topic != "witness" or (old.topic, old.member) not in explained
     ]
     named = {(old.topic, old.member) for old in kept if old.severity != "note"}
+    facts = {old.fact for old in kept if old.topic == "backup"}
     for outcome in outcomes:
         kept += [
-            new for new in outcome.findings if not (new.member and (new.topic, new.member) in named)
+            new
+            for new in outcome.findings
+            if new.fact not in facts and not (new.member and (new.topic, new.member) in named)
         ]
         if outcome.unchecked:
             meaning = "That promise may be broken."

@@ -1,4 +1,4 @@
-"""What the console's overview shows of a home: the backup's age, and the next expiry."""
+"""What the console's overview shows of a home: the backup's state, and the next expiry."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from corum.client.options import DIAL_TIMEOUT_S, Options
 from corum.common.values import JsonObject
 from corum.home.files import derived
 from corum.home.files.layout import Home, Refused
-from corum.home.health import promises
+from corum.home.health import promises, saving
 from corum.home.trust.roster import BACKUP_METRICS, Roster
 
 _OWNERS: Final = {
@@ -35,10 +35,11 @@ def overview(home: Home) -> JsonObject:
 
 
 def _backup(home: Home, roster: Roster) -> JsonObject:
-    """Ask the voters' agents, each of which knows the store's newest file."""
+    """Ask the voters' agents, until the one that writes answers: only that one reads back."""
     if not roster.store:
         return {"problem": "none"}
     own, problem = derived.own_machine(home, roster), "no agent answers"
+    from_standby: JsonObject = {}
     voters = [one for one in roster.machines if one.has_voted]
     for machine in sorted(voters, key=lambda one: one is not own):
         with suppress(ClientError):
@@ -47,8 +48,22 @@ def _backup(home: Home, roster: Roster) -> JsonObject:
             )
             found = Samples(agent.request("GET", "/metrics").body.decode(errors="replace"))
             if found.total("corum_backup_revision"):
-                health = agent.request("GET", "/health")
-                problem = "" if health.status == 200 else health.body.decode(errors="replace")
-                return {"seconds": found.total("corum_backup_age_seconds"), "problem": problem}
+                state = _backup_state(found, saving.ask_agent(agent))
+                if not found.total("corum_backup_standby"):
+                    return state
+                from_standby = from_standby or state
             problem = "nothing is saved yet"
-    return {"problem": problem}
+    return from_standby or {"problem": problem}
+
+
+def _backup_state(found: Samples, status: saving.AgentStatus) -> JsonObject:
+    problems = [status.problem, *(f"the store {flaw}" for flaw in status.flaws)]
+    state: JsonObject = {
+        "seconds": found.total("corum_backup_age_seconds"),
+        "problem": "; ".join(filter(None, problems)),
+    }
+    if proven_s := found.total("corum_backup_proof_timestamp_seconds"):
+        state["provenSeconds"] = time.time() - proven_s
+    if oldest_s := found.total("corum_backup_oldest_timestamp_seconds"):
+        state["reachSeconds"] = time.time() - oldest_s
+    return state

@@ -186,7 +186,14 @@ def _backup(site: Site) -> Iterator[Finding]:
     for name, report in saving.reports(manager, roster).items():
         if report is None:
             silent.append(name)
-        elif report.problem:
+            continue
+        for flaw in report.flaws:
+            yield Finding(
+                "warning", "backup", "", f"{roster.store} {printable(flaw)}",
+                f"The agent on {name}, which reads the store back, reports that.",
+                (f"# On {name}, this names the files: corum backup list",),
+            )  # fmt: skip
+        if report.problem:
             yield Finding(
                 "warning", "backup", name, f"cannot save the backup: {printable(report.problem)}",
                 "While no voter can, new writes are not saved.",

@@ -39,6 +39,14 @@ class Report:
     problem: str = ""
     is_refused: bool = False
     """Whether the store cannot be used at all, so that waiting does not help."""
+    flaws: tuple[str, ...] = ()
+    """What the agent has found by reading the store back; see `backup.proof.Condition`."""
+
+
+@value
+class AgentStatus:
+    problem: str
+    flaws: tuple[str, ...] = ()
 
 
 def _digest(manager: Manager, roster: Roster) -> str:
@@ -85,7 +93,8 @@ class Reporter:
 
     def _examine(self, home: Home, store: str, place: Place) -> Report | None:
         """Return None while the agent may still be starting."""
-        now_s, problem = time.monotonic(), _agent_problem(place)
+        status = _own_agent(place)
+        now_s, problem = time.monotonic(), status.problem
         self._failing_since_s = min(self._failing_since_s, now_s) if problem else math.inf
         is_lasting = now_s - self._failing_since_s > AGENT_GRACE_S
         is_closed = "://" not in store and not os.access(store, os.W_OK)
@@ -94,16 +103,26 @@ class Reporter:
             self._probe_s = 0.0 if refusal else now_s + PROBE_EVERY_S
             if refusal:
                 return Report(self._settings, refusal[:PROBLEM_CHARS_MAX], is_refused=True)
-        return None if problem and not is_lasting else Report(self._settings, problem)
+        if problem and not is_lasting:
+            return None
+        return Report(self._settings, problem, flaws=status.flaws)
 
 
-def _agent_problem(place: Place) -> str:
+def ask_agent(agent: Http) -> AgentStatus:
+    """Raises ClientError."""
+    with suppress(msgspec.DecodeError):
+        return msgspec.json.decode(agent.request("GET", "/status").body, type=AgentStatus)
+    health = agent.request("GET", "/health")  # all that release 0.7 has
+    return AgentStatus("" if health.status == 200 else health.body.decode(errors="replace").strip())
+
+
+def _own_agent(place: Place) -> AgentStatus:
     try:
-        answer = Http(Options(place.url("http", BACKUP_METRICS))).request("GET", "/health")
+        status = ask_agent(Http(Options(place.url("http", BACKUP_METRICS))))
     except ClientError:
-        return "its agent does not run; the member's log says why"
-    text = answer.body.decode(errors="replace").strip()[:PROBLEM_CHARS_MAX]
-    return "" if answer.status == 200 else f"its agent reports: {text}"
+        return AgentStatus("its agent does not run; the member's log says why")
+    problem = status.problem and f"its agent reports: {status.problem[:PROBLEM_CHARS_MAX]}"
+    return AgentStatus(problem, status.flaws)
 
 
 def _probe(home: Home, environment: dict[str, str]) -> str:

@@ -30,9 +30,13 @@ async function homeFacts(signal) {
   ]);
 }
 
-const backupOf = ({ seconds, problem }) => [
-  seconds !== undefined && `${duration(Math.max(0, Math.round(seconds)))} old `,
-  problem && badge(problem, "bad"),
+const rounded = (seconds) => duration(Math.max(0, Math.round(seconds)));
+
+const backupOf = ({ seconds, provenSeconds, reachSeconds, problem }) => [
+  seconds !== undefined && `${rounded(seconds)} old`,
+  provenSeconds !== undefined && `, proven ${rounded(provenSeconds)} ago`,
+  reachSeconds !== undefined && `, reaches back ${rounded(reachSeconds)}`,
+  problem && note(problem, "bad"),
 ];
 
 function expiryOf({ owner, seconds }) {

@@ -1,0 +1,235 @@
+"""`corum backup copy`: the target can always be restored, whatever happens to the source."""
+
+import random
+import shutil
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from corum import Client
+from corum.apps.backup import points, retention
+from corum.apps.backup.copying import copy
+from corum.apps.backup.log import HEAD, Log, log_name
+from corum.apps.backup.verify import verify
+from corum.common.values import MIB
+from corum.stores.errors import StoreUnavailable
+from corum.stores.store import Directory
+from support import buckets
+from support.backups import (
+    add_snapshot,
+    agent_thread,
+    cluster_keys,
+    command,
+    flip_bit,
+    restore,
+    wait_saved,
+)
+from support.servers import REPOSITORY
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+@pytest.fixture
+def target(tmp_path: Path) -> Path:
+    (tmp_path / "target").mkdir()
+    return tmp_path / "target"
+
+
+def save(log: Log, client: Client, *, with_snapshot: bool = False) -> int:
+    if with_snapshot:
+        add_snapshot(log, client.endpoints[0])
+    with agent_thread(log, client.endpoints[0]):
+        for key in "ab":
+            client.put(key, str(log.end()))
+            revision = wait_saved(log, client)
+    return revision
+
+
+def run_copy(store: Path | str, target: Path | str, *flags: object, status: int = 0) -> str:
+    return command("backup", "copy", target, "--store", store, *flags, status=status).output
+
+
+def files_in(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def expire_all_but_the_newest_point(log: Log) -> None:
+    last = log.head()
+    oldest = last.snapshot.sequence
+    log.append(replace(last, sequence=last.sequence + 1, oldest=oldest, retention_ns=1))
+    retention.delete_before(log, last.snapshot, ())
+
+
+class Watched(Directory):
+    def __init__(self, root: Path, after_change: Callable[[], None]) -> None:
+        super().__init__(root)
+        self._after_change = after_change
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        is_new = super().create(name, chunks)
+        self._after_change()
+        return is_new
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        super().write(name, chunks)
+        self._after_change()
+
+    def delete(self, names: Sequence[str]) -> None:
+        for name in names:
+            super().delete([name])
+            self._after_change()
+
+
+def test_the_target_can_be_restored_after_each_write_and_deletion(
+    client: Client, log: Log, target: Path
+) -> None:
+    copied, revisions = Log(Directory(target)), set[int]()
+
+    def check() -> None:
+        revisions.add(revision := copied.newest().revision)
+        assert restore(copied)[0] == cluster_keys(client, revision)
+        assert not verify(copied, points.spans(copied))
+
+    save(log, client)
+    copy(log, copied.store)
+    for _ in range(2):
+        newest = save(log, client, with_snapshot=True)
+        assert not copy(log, Watched(target, check), retention_ns=1).problems
+    assert revisions >= set(range(newest - 3, newest + 1))
+    assert not copied.store.exists(log_name(1))
+
+
+def test_a_first_copy_that_is_interrupted_after_each_write_ends(
+    client: Client, log: Log, target: Path
+) -> None:
+    def interrupt() -> None:
+        raise StoreUnavailable("the link is down")
+
+    save(log, client)
+    add_snapshot(log, client.endpoints[0], after_files=3)
+    save(log, client)
+    expire_all_but_the_newest_point(log)
+    for attempt in count():
+        assert attempt < 2 * log.end()
+        try:
+            assert not copy(log, Watched(target, interrupt)).problems
+            break
+        except StoreUnavailable:
+            continue
+    command("backup", "verify", target)
+    assert restore(Log(Directory(target)))[0] == cluster_keys(client)
+
+
+def test_the_target_keeps_its_retention_when_the_source_shortens_its_own(
+    client: Client, store: Path, log: Log, target: Path
+) -> None:
+    first = save(log, client)
+    save(log, client, with_snapshot=True)
+    run_copy(store, target)
+    expire_all_but_the_newest_point(log)
+    assert "copied: 1." in run_copy(store, target)
+    assert "copied: 0." in run_copy(store, target)
+    assert restore(Log(Directory(target)), revision=first)[0] == cluster_keys(client, first)
+
+
+@pytest.mark.parametrize("accident", ["emptied", "begun anew", "recovered from the copy"])
+def test_the_target_is_left_alone_if_the_source_does_not_continue_it(
+    accident: str, client: Client, store: Path, log: Log, target: Path
+) -> None:
+    save(log, client)
+    run_copy(store, target)
+    if accident == "recovered from the copy":
+        save(Log(Directory(target)), client)
+    else:
+        shutil.rmtree(store)
+        store.mkdir()
+    while accident != "emptied" and log.end() <= Log(Directory(target)).end():
+        save(log, client)
+    before = files_in(target)
+    expected = "holds no backup" if accident == "emptied" else "does not continue"
+    assert expected in run_copy(store, target, "--retention=1ms", status=1)
+    assert files_in(target) == before
+
+
+@pytest.mark.parametrize("accident", ["damaged", "expired"])
+def test_copying_goes_on_at_the_snapshot_after_a_hole(
+    accident: str, client: Client, store: Path, log: Log, target: Path
+) -> None:
+    copied, first = Log(Directory(target)), save(log, client)
+    run_copy(store, target)
+    save(log, client)
+    lost = log_name(copied.end() + 1)
+    if accident == "damaged":
+        flip_bit(store / lost)
+        assert lost in run_copy(store, target, status=1)
+        command("backup", "verify", target)
+    add_snapshot(log, client.endpoints[0], after_files=2)
+    if accident == "expired":
+        expire_all_but_the_newest_point(log)
+    assert lost in run_copy(store, target, status=1)
+    run_copy(store, target)
+    assert restore(copied)[0] == cluster_keys(client)
+    assert restore(copied, revision=first)[0] == cluster_keys(client, first)
+
+
+def test_lost_files_of_the_target_are_replaced(
+    client: Client, store: Path, log: Log, target: Path
+) -> None:
+    save(log, client)
+    run_copy(store, target)
+    Directory(target).delete([HEAD, log_name(2), log.head().snapshot.name])
+    flip_bit(target / log_name(log.end()), 0)
+    run_copy(store, target)
+    command("backup", "verify", target)
+    flip_bit(target / log_name(2))
+    command("backup", "verify", target, status=1)
+    run_copy(store, target, "--repair")
+    command("backup", "verify", target)
+
+
+def test_a_copy_between_two_servers_leaves_a_damaged_snapshot_out(
+    client: Client,
+    store: Path,
+    log: Log,
+    target: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    save(log, client)
+    for number in range(7):  # several parts
+        client.put(f"large{number}", random.Random(number).randbytes(MIB))
+    save(log, client)
+    add_snapshot(log, client.endpoints[0])
+    flip_bit(store / (damaged := log.head().snapshot.name))
+    with buckets.serving(store) as first, buckets.serving(target) as second:
+        for name, text in first.environment.items():
+            monkeypatch.setenv(name, text)
+        lines = [f"{name}={text}\n" for name, text in second.environment.items()]
+        (tmp_path / "env").write_text("".join(lines))
+        words = (buckets.STORE, buckets.STORE, "--target-env", tmp_path / "env")
+        assert f"in the source, {damaged} is damaged" in run_copy(*words, status=1)
+        written = second.versions.copy()
+        run_copy(*words)
+        assert (first.versions, second.versions) == ({}, written)
+    assert not (target / damaged).exists()
+    command("backup", "verify", target)
+    assert restore(Log(Directory(target)))[0] == cluster_keys(client)
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_stores_of_earlier_releases_are_copied_and_proven_with_their_key(
+    number: int, target: Path, tmp_path: Path
+) -> None:
+    shutil.unpack_archive(REPOSITORY / f"tests/released/backup-format-{number}.zip", tmp_path)
+    key = ("--key-file", tmp_path / "key")
+    run_copy(tmp_path / "encrypted", target, *key)
+    proving = ("backup", "verify", target, *key)
+    assert "timeline 1: revisions 2 to 5" in command(*proving, "--max-age=36500d").output
+    assert "older than" in command(*proving, "--max-age=1s", status=1).output
+    assert "another backup" in run_copy(tmp_path / "plain", target, status=1)
+    assert "is the source" in run_copy(target, f"{target}/", *key, status=2)
+    (tmp_path / "key").write_text("x" * 32)
+    assert "wrong" in command(*proving, status=1).output
