@@ -16,6 +16,7 @@ import time
 from collections.abc import Generator, Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -24,6 +25,7 @@ from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import HEAD, Header, Log, Snapshot, log_name, read_ahead
 from corum.apps.backup.losses import Loss
 from corum.apps.backup.points import Span
+from corum.apps.threads import in_thread
 from corum.common import progress
 from corum.common.values import value
 from corum.stores.errors import Damaged, StoreError, StoreUnavailable
@@ -285,8 +287,10 @@ class _Copier:
         failures: list[StoreError] = []
 
         def watched() -> Generator[bytes]:
+            # A bucket's library cannot download on a thread that is within one of its uploads.
+            read = partial(next, iter(blocks), b"")
             try:
-                for block in blocks:
+                while block := in_thread(read).result():
                     progress.report(f"Copying {name}", 0)
                     yield block
             except StoreError as error:
