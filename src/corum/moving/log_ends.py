@@ -1,11 +1,14 @@
 """Tells from a stopped member's log whether the others may have gone on without it.
 
 One log cannot prove that they have not: a leader that is killed leaves no trace of its successor.
+Nor can one log prove that its member has led: a candidate that lost has voted for itself too, and
+then stores the same entries as the winner.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from corum.datadir.stopped import database_of, read_log, readable_members
 from corum.membership.copies import Copy
@@ -13,6 +16,11 @@ from corum.pb.codec.raft import decode_hard_state
 from corum.pb.codec.raft_values import HardState
 from corum.wal import DataDir, records
 from corum.wal.replay import read_file, segment_names
+
+_COMPARE: Final = (
+    "  Run this command with --dry-run on each member's directory, and take the one with the",
+    "  highest term, and then the highest entry.",
+)
 
 
 def describe_end(data: DataDir, member: Copy) -> list[str]:
@@ -23,11 +31,15 @@ def describe_end(data: DataDir, member: Copy) -> list[str]:
         return []
     end = f"Its log ends at term {last.term}, entry {last.index}."
     if _has_voted_only_for(member.member, data, last.term):
-        return [f"{end} It seems to have led. If it crashed, compare the other members' logs."]
+        return [
+            f"{end} One log cannot show whether this member was the last leader.",
+            "  Unless you saw it lead, and stopped it last, it may lack writes. To find out:",
+            *_COMPARE,
+        ]
     return [
         "Warning: this member was not the last leader, so it may lack acknowledged writes.",
-        f"  {end} Run this command with --dry-run on each member's",
-        "  directory, and take the one with the highest term, and then the highest entry.",
+        f"  {end}",
+        *_COMPARE,
     ]
 
 
