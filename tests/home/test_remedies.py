@@ -176,14 +176,17 @@ def test_a_member_without_its_disk_is_started(operator: Operator) -> None:
         words = ("doctor", "--can-stop", *operator.machines.at(name))
         until(lambda words=words, status=status: run(*words).exit_code == status)
     shutil.rmtree(operator.machines.home("m3").file(layout.DATA))
-    operator.follow(operator.steps("critical reachability: m3"))
+    operator.follow(operator.steps("critical reachability: m3").partition("machine is lost")[0])
 
 
 @pytest.mark.long
 def test_a_lost_machine_is_replaced(operator: Operator) -> None:
     operator.machines.kill("m3")
     shutil.rmtree(operator.machines.home("m3").path)
-    operator.follow(operator.steps("warning quorum").partition("machine is lost")[2], new="m3")
+    operator.sees_no("quorum|timeout")
+    steps = operator.steps("critical reachability: m3")
+    assert len(operator.findings(f"{TROUBLE}|promises")) == 1, operator.output
+    operator.follow(steps.partition("machine is lost")[2], new="m3")
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ from corum import Client
 from corum.apps.doctor.comparison import Hashing, compare
 from corum.apps.doctor.difference_rules import described
 from corum.apps.doctor.facts import Cluster
-from corum.apps.doctor.findings import Finding
+from corum.apps.doctor.findings import Finding, Severity
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
@@ -98,24 +98,31 @@ def oldest_version(cluster: Cluster) -> tuple[int, int]:
 
 
 def check_versions(cluster: Cluster) -> Iterator[Finding]:
-    for answer, status in cluster.statuses:
-        numbers = versions.numbers_of(status.version)
-        fact = f"{cluster.name_of(answer)} runs etcd {status.version}"
-        if status.version and f"{numbers[0]}.{numbers[1]}" not in versions.EMULATED:
-            known = f"{min(versions.EMULATED)} to {max(versions.EMULATED)}"
-            yield finding("critical", "version", fact, f"Corum replaces etcd {known}.")
-        if numbers[:2] == (3, 4) and len(cluster.members) > 1:
-            meaning = "While the cluster is mixed, set passwords through a Go member."
-            yield finding("note", "version", fact, meaning)
-        if (3, 5, 0) <= numbers <= (3, 5, 2):
-            meaning = "Killed under load, it may lose an acknowledged write. Stop it with SIGTERM."
-            yield finding("warning", "version", fact, meaning)
-        if numbers == (3, 5, 1) and len(cluster.members) > 1:
-            meaning = (
-                "Unlike corum, it applies a transaction that writes and also reads a future "
-                "revision. Send none while the cluster is mixed."
-            )
-            yield finding("warning", "version", fact, meaning)
+    """Yield one finding for each version that needs care."""
+    for version, names in cluster.names_by_version.items():
+        if risks := list(_risks(version, has_peers=len(cluster.members) > 1)):
+            fact = f"{', '.join(names)} {'runs' if len(names) == 1 else 'run'} etcd {version}"
+            worst, _ = risks[0]
+            yield finding(worst, "version", fact, " ".join(meaning for _, meaning in risks))
+
+
+def _risks(version: str, *, has_peers: bool) -> Iterator[tuple[Severity, str]]:
+    """Yield the worst first."""
+    numbers = versions.numbers_of(version)
+    if f"{numbers[0]}.{numbers[1]}" not in versions.EMULATED:
+        known = f"{min(versions.EMULATED)} to {max(versions.EMULATED)}"
+        yield "critical", f"Corum replaces etcd {known}."
+    if (3, 5, 0) <= numbers <= (3, 5, 2):
+        meaning = "Killed under load, it may lose an acknowledged write. Stop it with SIGTERM."
+        yield "warning", meaning
+    if numbers == (3, 5, 1) and has_peers:
+        meaning = (
+            "Unlike corum, it applies a transaction that writes and also reads a future "
+            "revision. Send none while the cluster is mixed."
+        )
+        yield "warning", meaning
+    if numbers[:2] == (3, 4) and has_peers:
+        yield "note", "While the cluster is mixed, set passwords through a Go member."
 
 
 def check_hashes(cluster: Cluster, options: Options, hashing: Hashing) -> Iterator[Finding]:

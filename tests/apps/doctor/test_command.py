@@ -15,6 +15,7 @@ from corum.client.errors import ClientError
 from corum.stores.store import Directory
 from support import servers
 from support.backups import agent_thread, command
+from support.certificates import Authority
 from support.clusters import Cluster
 from support.load_balancers import balancing
 from support.waiting import fill_quota, until
@@ -44,7 +45,8 @@ def test_corum_and_go_members_are_examined_and_a_dead_one_is_reported(
     cluster.leader()
     status, found = run_doctor(one)
     assert status == 4
-    assert found["quorum"]["fact"].startswith("2 of 3")
+    assert "quorum" not in found
+    assert "2 of 3" in found["reachability"]["meaning"]
     assert found["reachability"]["member"].endswith(cluster.members["c"].endpoint)
     cluster.members["b"].kill()
     status, found = run_doctor(one)
@@ -101,3 +103,30 @@ def test_metrics_are_read_from_the_members_metrics_urls(
         assert "--metrics-port" in found["metrics"]["next_steps"][1]
         _, found = run_doctor(server.endpoint, "--metrics-port", str(port))
         assert "metrics" not in found
+
+
+@pytest.mark.parametrize("version", ["TLS1.2", "TLS1.3"])
+def test_a_member_that_wants_tls_gets_one_finding_and_no_recovery(
+    our_program: servers.Program, tmp_path: Path, request: pytest.FixtureRequest, version: str
+) -> None:
+    authority = Authority(tmp_path, "ca")
+    cert, key = authority.issue("m", "m")
+    url = f"https://127.0.0.1:{servers.free_port()}"
+    member = servers.Server(our_program, tmp_path / "m", [])
+    member.flags = [
+        *(f"--listen-client-urls={member.client_url},{url}", f"--tls-max-version={version}"),
+        *(f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.file}"),
+    ]
+    request.addfinalizer(member.kill)
+    member.start()
+    for endpoint, flags, cause in (
+        (url.removeprefix("https://"), (), "wants TLS"),
+        (url, (), "not trusted"),
+        (url, ("--insecure-skip-tls-verify",), "certificate"),
+        (f"https://{member.endpoint}", (), "speaks no TLS"),
+    ):
+        status, found = run_doctor(endpoint, *flags)
+        assert status == 4
+        assert set(found) - {"certificate"} == {"reachability"}
+        assert cause in found["reachability"]["fact"]
+        assert "may be healthy" in found["reachability"]["meaning"]

@@ -20,6 +20,7 @@ from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
 from corum.common.remedies import Kind
 from corum.common.values import GIB
+from corum.moving.cluster_checks import check_versions
 from support.certificates import Authority
 
 SMALL_DISK = f"etcd_server_quota_backend_bytes {2 * GIB}\ncorum_disk_data_capacity_bytes {GIB}\n"
@@ -162,6 +163,7 @@ SLOW = Answer("m2:2379", None, (), Page(), "no answer in time", is_slow=True)
         (0, [SLOW], "timeout"),
         (0, [answer(1, leader=0)], "quorum"),
         (3, [answer(1, leader=0), SLOW], "quorum"),
+        (3, [answer(1, leader=0), replace(SLOW, is_slow=False, fails_at_tls=True)], "quorum"),
     ],
 )
 def test_no_recovery_is_advised_while_a_majority_may_run(
@@ -304,6 +306,19 @@ def test_a_quick_build_is_named_but_is_no_problem() -> None:
     assert "quick build" in shown["m3"]
     assert "quick" not in shown["m1"]
     assert findings(*answers) == []
+
+
+def test_a_lost_machine_is_one_finding_with_both_remedies() -> None:
+    found = only(answer(1), answer(2), Answer("m3:2379", None, (), Page(), "connection refused"))
+    assert (found.severity, found.as_json()["member"]) == ("critical", "m3 at m3:2379")
+    assert re.search(r"member run.*member replace m3", str(found.next_steps))
+
+
+def test_a_move_names_an_old_version_once() -> None:
+    answers = tuple(answer(n, version="3.5.1") for n in (1, 2, 3))
+    [found] = check_versions(Cluster(tuple(map(member, (1, 2, 3))), answers))
+    assert (found.severity, found.fact) == ("warning", "m1, m2, m3 run etcd 3.5.1")
+    assert re.search(r"SIGTERM.*future revision", found.meaning)
 
 
 def test_a_cluster_without_spare_voters_gets_a_repair_warning() -> None:

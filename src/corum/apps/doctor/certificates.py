@@ -73,6 +73,17 @@ def presented(url: str, tls: Tls | None) -> list[x509.Certificate]:
     return []
 
 
+def speaks_tls(url: str) -> bool:
+    """Whether a port answers a handshake, if only to demand a client certificate."""
+    try:
+        handshake(url, Tls(skip_verify=True)).close()
+    except ssl.SSLError as error:
+        return "ALERT" in str(error)
+    except OSError:
+        return False
+    return True
+
+
 def _chain(secure: Any) -> list[bytes]:
     if hasattr(secure, "get_unverified_chain"):  # public since Python 3.13
         return secure.get_unverified_chain()

@@ -200,7 +200,7 @@ def _has_just_replaced(cluster: Cluster, saved: Header) -> bool:
 
 def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Name the backup and its age if no member answers."""
-    if cluster.statuses or any(answer.is_refused or answer.is_slow for answer in cluster.answers):
+    if cluster.statuses or any(a.is_refused or a.runs_unexamined for a in cluster.answers):
         return
     if any(one.use == "client port" for one in cluster.signatures):
         return  # a member runs, and a certificate keeps this client out

@@ -67,6 +67,13 @@ class Answer:
     """Whether different members have answered at this endpoint."""
     is_slow: bool = False
     """Whether it has accepted the connection, but has not answered in time."""
+    fails_at_tls: bool = False
+    """Whether a server runs there, but it and this command disagree about TLS or a certificate."""
+
+    @property
+    def runs_unexamined(self) -> bool:
+        """Whether it shows a sign of life without a status, and so must not count as lost."""
+        return self.is_slow or self.fails_at_tls
 
     @property
     def member_id(self) -> int:
@@ -217,6 +224,22 @@ class Cluster:
         return [answer for answer, _ in ordered if answer.has_quorum]
 
     @property
+    def voters(self) -> int:
+        return sum(not member.is_learner for member in self.members)
+
+    @property
+    def serving_voters(self) -> int:
+        return len(self.serving) + int(self.has_working_witness)
+
+    @property
+    def names_by_version(self) -> dict[str, list[str]]:
+        names: dict[str, list[str]] = {}
+        for answer, status in self.statuses:
+            if status.version:
+                names.setdefault(status.version, []).append(self.name_of(answer))
+        return names
+
+    @property
     def is_short_of_space(self) -> bool:
         is_full = any(answer.quota_used >= QUOTA_WARNING for answer in self.answers)
         return is_full or bool(self.alarms("NOSPACE"))
@@ -327,7 +350,24 @@ def _ask_endpoint(options: Options, metrics_port: int | None, endpoint: str) -> 
         page = later if later.metrics else page
     if is_learner or page.has_no_leader or (is_timeout and page.metrics):
         return Answer(endpoint, _derived_status(page, is_learner), (), page, reason)
+    if is_timeout and not is_slow and (problem := _tls_problem(endpoint, options.tls, reason)):
+        return Answer(endpoint, None, (), page, problem, fails_at_tls=True)
     return Answer(endpoint, None, (), page, reason, is_refused=not is_timeout, is_slow=is_slow)
+
+
+def _tls_problem(endpoint: str, tls: Tls | None, reason: str) -> str:
+    """Return how TLS keeps this client from a server that runs, or "" if that is not the cause."""
+    address = parse(target(endpoint, tls=tls is not None))
+    if address.scheme in ("https", "unixs"):
+        if "certificate" in reason:
+            return reason
+        plain = address._replace(scheme=address.scheme.removesuffix("s")).url("")
+        return "it speaks no TLS (write http://)" if read_page(plain, None).metrics else ""
+    if certificates.speaks_tls(
+        address._replace(scheme="unixs" if address.is_unix else "https").url("")
+    ):
+        return "it wants TLS (write https://)"
+    return ""
 
 
 def _derived_status(page: Page, is_learner: bool) -> Status:

@@ -88,17 +88,25 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                  "# If it is a proxy's, check that proxy."),
             )  # fmt: skip
         elif answer.status is None:
-            member = member_at(cluster, answer.endpoint)
-            name = cluster.name(member.member_id) if member else ""
-            is_learner = member is not None and member.is_learner
-            yield Finding(
-                "warning" if is_learner else "critical", "reachability", name,
-                f"does not answer: {answer.error}",
-                "It is a read replica or a learner, so the quorum does not need it."
-                if is_learner else
-                "The member is down, cannot be reached from here, or refuses this certificate.",
-                _reach(cluster, answer, member), answer.endpoint,
-            )  # fmt: skip
+            yield _silent(cluster, answer)
+
+
+def _silent(cluster: Cluster, answer: Answer) -> Finding:
+    member = member_at(cluster, answer.endpoint)
+    fact = f"does not answer: {answer.error}"
+    meaning = "The member is down, or cannot be reached from here."
+    if answer.fails_at_tls:
+        fact = f"runs, but this command cannot connect: {answer.error}"
+        meaning = "The member was not examined, and may be healthy."
+    elif member and member.is_learner:
+        meaning = "It is a read replica or a learner, so the quorum does not need it."
+    elif member and cluster.serving:
+        meaning += f" {cluster.serving_voters} of {cluster.voters} voting members serve."
+    return Finding(
+        "warning" if member and member.is_learner else "critical", "reachability",
+        cluster.name(member.member_id) if member else "", fact, meaning,
+        _reach(cluster, answer, member), answer.endpoint,
+    )  # fmt: skip
 
 
 def _reach(cluster: Cluster, answer: Answer, member: Member | None) -> Steps:
@@ -107,11 +115,25 @@ def _reach(cluster: Cluster, answer: Answer, member: Member | None) -> Steps:
             "# Its port is open. Look at the CPU, memory and disk of its machine.",
             "# If it hangs for good, stop it, and run this command again.",
         )
+    if answer.fails_at_tls:
+        return ("# Give this command the --endpoints, --cacert, --cert and --key of its clients.",)
     name = cluster.name(member.member_id) if member else "MEMBER"
-    return (
+    steps = (
         "# If it runs, check --endpoints, --cacert, --cert and --key of this command. If not:",
         *cluster.remedies.read_log(name),
-        *cluster.remedies.start(name),
+    )
+    if member and not member.is_learner and cluster.serving:
+        return steps + return_of(cluster, name)
+    return steps + cluster.remedies.start(name)
+
+
+def return_of(cluster: Cluster, voter: str) -> Steps:
+    """Return the steps that bring a voter back into a cluster that has a quorum."""
+    return (
+        "# Start the member. If it has lost its data, it fetches the data from the others:",
+        *cluster.remedies.start(voter),
+        "# Only if its machine is lost:",
+        *cluster.remedies.replace(voter),
     )
 
 
@@ -240,10 +262,7 @@ def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
 
 def versions(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report members that run different versions."""
-    names: dict[str, list[str]] = {}
-    for answer, status in cluster.statuses:
-        if status.version:
-            names.setdefault(status.version, []).append(cluster.name_of(answer))
+    names = cluster.names_by_version
     if len(names) > 1:
         shown = "; ".join(f"{version}: {', '.join(who)}" for version, who in sorted(names.items()))
         yield Finding(

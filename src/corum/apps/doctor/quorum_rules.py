@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from corum.apps.doctor.data_rules import compared_with_backup
 from corum.apps.doctor.facts import Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
-from corum.apps.doctor.member_rules import CHECK_PEERS
+from corum.apps.doctor.member_rules import CHECK_PEERS, return_of
 from corum.apps.doctor.observations import all_observed, member_at, observed
 from corum.client.results import Status
 from corum.common.remedies import Steps
@@ -67,7 +67,7 @@ def _survivors(cluster: Cluster) -> list[tuple[Answer, Status]]:
 def _voter_count(cluster: Cluster) -> int:
     """Without the member list, estimate it from the peers in the metrics, or the endpoints."""
     if cluster.members:
-        return sum(not member.is_learner for member in cluster.members)
+        return cluster.voters
     known = max(len(a.metrics.ids("etcd_network_known_peers", "Remote")) for a in cluster.answers)
     return known or len(cluster.answers)
 
@@ -78,7 +78,7 @@ def _running_voters(cluster: Cluster) -> int:
     for answer in cluster.answers:
         member = member_at(cluster, answer.endpoint)
         may_vote = not member.is_learner if member else not cluster.members
-        if answer.is_slow and may_vote:
+        if answer.runs_unexamined and may_vote:
             count += 1
     return count
 
@@ -101,11 +101,12 @@ def _recovery(cluster: Cluster) -> Steps:
 
 def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report clusters that have a quorum, but survive fewer failures than they should."""
-    voters = sum(not member.is_learner for member in cluster.members)
-    serving, needed = len(cluster.serving) + int(cluster.has_working_witness), voters // 2 + 1
+    voters, serving = cluster.voters, cluster.serving_voters
+    needed = voters // 2 + 1
     behind = sum(observed(cluster, answer).is_catching_up for answer, _ in cluster.statuses)
     if not cluster.serving or (behind and serving + behind > needed):  # `cut_off` reports those
         return
+    unasked = _unasked_voters(cluster)
     fact = f"{serving} of {voters} voting members serve this client; {needed} are needed"
     if voters == 1:
         yield Finding(
@@ -120,7 +121,9 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             ("# Check the other members' client URLs and firewalls.",),
         )  # fmt: skip
     elif serving == needed:
-        steps = cluster.remedies.grow(3) if serving == voters else _return_of_a_voter(cluster)
+        if serving < voters and not unasked:
+            return  # each missing voter has a finding of its own, and the verdict names the risk
+        steps = return_of(cluster, unasked[0]) if unasked else cluster.remedies.grow(3)
         if len(cluster.serving) == voters and cluster.kind == "home":
             steps += ("# Or, with a backup in S3 at a third place: corum witness add",)
         yield Finding("warning", "quorum", "", fact, "One more failure stops all writes.", steps)
@@ -132,14 +135,12 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         )  # fmt: skip
 
 
-def _return_of_a_voter(cluster: Cluster) -> Steps:
-    machines = [one for one in all_observed(cluster) if not one.is_witness]
-    silent = [one.name for one in machines if not one.answers and not one.is_learner]
-    if not silent:
-        return ("# Follow the findings about the members that do not serve.",)
-    return (
-        "# If the missing member has lost its data, this fetches it from the others:",
-        *cluster.remedies.start(silent[0]),
-        "# Only if its machine is lost:",
-        *cluster.remedies.replace(silent[0]),
-    )
+def _unasked_voters(cluster: Cluster) -> list[str]:
+    """Return the names of the silent voters for which no endpoint has failed."""
+    failed = (member_at(cluster, a.endpoint) for a in cluster.answers if a.status is None)
+    asked = {f"{member.member_id:x}" for member in failed if member}
+    return [
+        voter.name
+        for voter in all_observed(cluster)
+        if not (voter.answers or voter.is_learner or voter.is_witness or voter.member_id in asked)
+    ]

@@ -62,6 +62,6 @@ def verdict(cluster: Cluster, findings: list[Finding]) -> Verdict | None:
     topics = {finding.topic for finding in findings}
     if not cluster.members or topics & _WITHOUT_VERDICT:
         return None
-    if not cluster.serving and any(answer.is_slow for answer in cluster.answers):
-        return None  # the verdict would count a slow member as lost
+    if not cluster.serving and any(answer.runs_unexamined for answer in cluster.answers):
+        return None  # the verdict would count that member as lost
     return verdict_of(all_observed(cluster))
