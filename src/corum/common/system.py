@@ -160,6 +160,14 @@ def enter_network(namespace: Path) -> None:
         _call_libc("setns", file.fileno(), _CLONE_NEWNET)
 
 
+def thread_namespaces() -> tuple[str, ...]:
+    """Identify the network and the mounts that this thread sees, where threads can differ."""
+    if is_linux:
+        with suppress(OSError):
+            return tuple(os.readlink(f"/proc/thread-self/ns/{kind}") for kind in ("net", "mnt"))
+    return ()
+
+
 def mount_privately(source: str, target: str) -> None:
     """Show one file in another's place, only to this thread and its new ones. Raises OSError."""
     _call_libc("unshare", _CLONE_NEWNS)
