@@ -1,6 +1,5 @@
 """Task queues: attempts, delays, types, lost answers, and earlier releases in the same queue."""
 
-import asyncio
 import signal
 import subprocess
 import sys
@@ -179,7 +178,7 @@ def test_an_exit_with_an_error_status_is_a_failure(
     assert tasks.status("a") == "failed"
 
 
-@pytest.mark.parametrize("error", [SystemExit(0), asyncio.CancelledError(), None])
+@pytest.mark.parametrize(("error", "pause_ms"), [(SystemExit(0), 1000), (None, 60_000)])
 def test_giving_back_never_fails_a_task_and_pauses_only_quick_repeats(
     client: Client,
     name: str,
@@ -187,9 +186,10 @@ def test_giving_back_never_fails_a_task_and_pauses_only_quick_repeats(
     clock: Clock,
     patch_io: pytest.MonkeyPatch,
     error: BaseException | None,
+    pause_ms: int,
 ) -> None:
     def give_back_after(held_ms: int) -> None:
-        with suppress(SystemExit, asyncio.CancelledError), tasks.take(session, 0):
+        with suppress(SystemExit), tasks.take(session, 0):
             clock.ms += held_ms
             if error:
                 raise error
@@ -198,12 +198,12 @@ def test_giving_back_never_fails_a_task_and_pauses_only_quick_repeats(
         patch_io.setattr(f"corum.recipes._sync.{module}.monotonic", lambda: clock.ms / 1000)
     tasks = Tasks(client, name, attempts=1, backoff_s=60)
     tasks.submit("", "a")
-    for held_ms in (0, 0, 2000, 2000, 2000, 0, 0):
+    for held_ms in (0, 0, pause_ms, pause_ms, pause_ms, 0, 0):
         give_back_after(held_ms)
     for _ in range(20):
         give_back_after(0)
         assert drain(tasks, session) == []
-        clock.ms += 1000
+        clock.ms += pause_ms
     assert drain(tasks, session) == ["a"]
 
 

@@ -89,6 +89,7 @@ class TaskKeys:
                 is_open,
                 quick_returns=kv.value.count(b"\t"),
                 is_suspect=kv.value.endswith(b"\n"),
+                cancellations=kv.value.count(b"\r"),
             )
         except ValueError:
             raise foreign(kv) from None
@@ -125,13 +126,14 @@ class Entry(NamedTuple):
     is_open: bool = False  # the last attempt has not ended: it runs, or its worker has died
     quick_returns: int = 0  # how often in a row it was given back soon after it was taken
     is_suspect: bool = False  # its last attempt shared a process; see `task_crashes`
+    cancellations: int = 0  # how many runs in a row were cancelled
 
     def encoded(self) -> bytes:
         """Release 0.5.0 accepts only three numbers. It passes over a plus sign and white space."""
         sign = b"+" if self.is_open else b""
-        tabs = b"\t" * self.quick_returns
+        counts = b"\t" * self.quick_returns + b"\r" * self.cancellations
         end = b"\n" if self.is_suspect else b""
-        return b"%d %b%d %d%b%b" % (self.created, sign, self.attempts, self.limit, tabs, end)
+        return b"%d %b%d %d%b%b" % (self.created, sign, self.attempts, self.limit, counts, end)
 
     def begun(self) -> Entry:
         """Return the entry as a claim stores it. The attempt counts, as it may kill the worker."""

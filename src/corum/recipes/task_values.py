@@ -88,6 +88,11 @@ def is_stop_signal(error: BaseException) -> bool:
     return False
 
 
+def is_cancellation(error: BaseException) -> bool:
+    """Whether asyncio, gevent or the like has interrupted a block, as their time limits do."""
+    return not isinstance(error, Exception | KeyboardInterrupt | SystemExit | GeneratorExit)
+
+
 def own_limit(record: bytes) -> int:
     """Return the number of attempts that a failed task was submitted with, or 0."""
     return json.loads(record).get("limit", 0)

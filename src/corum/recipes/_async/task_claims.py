@@ -10,6 +10,7 @@ paused member may still apply.
 
 from __future__ import annotations
 
+from collections import deque
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -53,6 +54,8 @@ CANDIDATES_MAX = 24
 CHAIN_MAX = 5  # keeps a claim within the 8 levels that a member decodes directly
 VERSION, CREATE, MOD = rpc.Compare.VERSION, rpc.Compare.CREATE, rpc.Compare.MOD
 IS_NOT = rpc.Compare.NOT_EQUAL
+CANCELLED_MAX = 10_000  # tasks that a session remembers
+_cancelled: WeakKeyDictionary[Tenure, deque[tuple[int, bytes]]] = WeakKeyDictionary()
 _in_use: WeakKeyDictionary[Tenure, dict[bytes, object]] = WeakKeyDictionary()
 
 
@@ -92,6 +95,15 @@ class AsyncClaim:
     @property
     def is_lost(self) -> bool:
         return self._tenure.is_over
+
+    def note_cancellation(self) -> bool:
+        """Returns whether the session has outlived an earlier cancellation of this task."""
+        known = _cancelled.setdefault(self._tenure, deque(maxlen=CANCELLED_MAX))
+        task = self.entry.created, self.entry.ident
+        if task in known:
+            return True
+        known.append(task)
+        return False
 
     async def mark_as_suspect(self) -> None:
         """Earn the task one more run after a crash. An error must not fail another task's take."""

@@ -3,7 +3,8 @@
 `task_keys` describes the keys, `task_index` keeps them, `task_taking` finds a task for a worker,
 `task_claims` holds it, and `task_crashes` keeps the suspects of a crash apart.
 
-Failures and crashes use attempts. Giving back never does.
+Failures and crashes use attempts. Giving back and stopping a worker never do. A cancellation may be
+a stop or a time limit, so only a long series of them uses attempts.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, overload
 
 from corum.client._async.tenure import retrying
 from corum.client.deadline import Deadline, shown
-from corum.client.errors import Compacted
+from corum.client.errors import Compacted, RecipeError
 from corum.client.options import seconds
 from corum.client.requests import (
     create_revision,
@@ -43,6 +44,7 @@ from corum.recipes.task_values import (
     encoded,
     failed_task,
     failure_record,
+    is_cancellation,
     is_stop_signal,
     own_limit,
 )
@@ -65,8 +67,10 @@ else:  # `typing` has defaults from Python 3.13 on
     C, R = TypeVar("C"), TypeVar("R")
 
 FINISH_S = 20  # how long `finish` tries other members, since giving up repeats the work
-QUICK_S = 1.0  # a task that keeps being given back within this time pauses for as long
+QUICK_S = 1.0  # a shorter run is always quick; also the longest pause after a stop
 QUICK_RETURNS_UNPAUSED = 2
+CANCELLATIONS_MAX = 10  # in a row without using an attempt, if the worker's session outlives them
+RESTARTS_MAX = 50  # the same if each is in a new session, as in a restart
 WAIT_MAX_S = 100 * 365 * 86_400
 
 
@@ -119,7 +123,8 @@ class AsyncTasks(Generic[C, R]):
     ) -> None:
         """Types other than bytes are stored as JSON. The other options are those of a worker.
 
-        backoff_s: the pause after the first failure, which doubles up to `backoff_max_s`.
+        backoff_s: the pause after the first failure, which doubles up to `backoff_max_s`. A task
+        that is given back again and again pauses for `backoff_s` too.
         result_ttl_s: how long a result is kept at least. With None, it stays until `forget`.
         """
         self.client = client
@@ -325,7 +330,13 @@ class AsyncTasks(Generic[C, R]):
         return self._lease[0]
 
     async def _fail(
-        self, claim: AsyncClaim, error: BaseException | str, attempts: int, *, is_final: bool
+        self,
+        claim: AsyncClaim,
+        error: BaseException | str,
+        attempts: int,
+        *,
+        is_final: bool,
+        cancellations: int = 0,
     ) -> None:
         keys, entry, changes = self._keys, claim.entry, claim.out_of_line()
         if is_final or attempts >= (entry.limit or self._attempts):
@@ -335,20 +346,40 @@ class AsyncTasks(Generic[C, R]):
             changes.append(put(keys.failed + entry.ident, claim.content))
             await claim.leave(changes)
         else:
-            ended = entry._replace(attempts=attempts, is_open=False, is_suspect=False)
+            ended = entry._replace(
+                attempts=attempts, is_open=False, is_suspect=False, cancellations=cancellations
+            )
             await self._postpone(claim, ended, self._pause_s(attempts))
 
-    async def _give_back(self, claim: AsyncClaim) -> None:
-        """End a run that has neither failed nor finished. A pause keeps workers from spinning."""
+    async def _give_back(self, claim: AsyncClaim, *, is_stop: bool, cancellations: int = 0) -> None:
+        """End a run that has neither failed nor finished. A pause keeps workers from spinning.
+
+        A run is quick if it is shorter than that pause.
+        """
         if not claim.fence:
             return
-        is_quick = monotonic() - claim.acquired_at_s < QUICK_S
-        quick_returns = claim.entry.quick_returns + 1 if is_quick else 0
+        pause_s = min(self._pause_s(1), QUICK_S) if is_stop else self._pause_s(1)
+        is_quick = monotonic() - claim.acquired_at_s < max(pause_s, QUICK_S)
+        entry = claim.entry._replace(cancellations=cancellations)
+        quick_returns = entry.quick_returns + 1 if is_quick else 0
         if quick_returns > QUICK_RETURNS_UNPAUSED:
-            await self._postpone(claim, claim.entry, min(self._pause_s(1), QUICK_S))
+            await self._postpone(claim, entry, pause_s)
         else:
-            claim.entry = claim.entry._replace(quick_returns=quick_returns)
+            claim.entry = entry._replace(quick_returns=quick_returns)
             await claim.leave()
+
+    async def _end_cancelled(self, claim: AsyncClaim, cause: BaseException, attempt: int) -> None:
+        limit = CANCELLATIONS_MAX if claim.note_cancellation() else RESTARTS_MAX
+        earlier = claim.entry.cancellations
+        if earlier < limit:
+            await self._give_back(claim, is_stop=True, cancellations=earlier + 1)
+            return
+        error = RecipeError(
+            f"{type(cause).__name__} ended more than {limit} runs in a row: "
+            "the task may need more time than its worker allows"
+        )
+        error.__cause__ = cause
+        await self._fail(claim, error, attempt, is_final=False, cancellations=earlier)
 
     def _pause_s(self, failures: int) -> float:
         return min(self._backoff_s * 2 ** min(failures - 1, 64), self._backoff_max_s)
@@ -378,7 +409,7 @@ class AsyncTask(Generic[C, R]):
         self._tasks = tasks
         self._entry = entry._replace(kv=None)
         if claim := self._claim:
-            claim.before_session_closes(partial(tasks._give_back, claim))
+            claim.before_session_closes(partial(tasks._give_back, claim, is_stop=True))
 
     @property
     def task_id(self) -> str:
@@ -397,10 +428,14 @@ class AsyncTask(Generic[C, R]):
         return self
 
     async def __aexit__(self, _kind: object = None, error: object = None, *_: object) -> None:
-        if isinstance(error, BaseException) and self._is_failure(error):
-            await self.fail(error)
-        else:
+        if not isinstance(error, BaseException):
             await self.give_back()
+        elif self._is_failure(error):
+            await self.fail(error)
+        elif self._claim and is_cancellation(error):
+            await self._tasks._end_cancelled(self._claim, error, self.attempt)
+        elif self._claim:
+            await self._tasks._give_back(self._claim, is_stop=True)
 
     def _is_failure(self, error: BaseException) -> bool:
         """Whether the task has failed, as opposed to its worker being stopped."""
@@ -435,7 +470,7 @@ class AsyncTask(Generic[C, R]):
         Does nothing if the task is finished or the claim is lost.
         """
         if self._claim:
-            await self._tasks._give_back(self._claim)
+            await self._tasks._give_back(self._claim, is_stop=False)
 
     async def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""

@@ -4,7 +4,8 @@
 `task_keys` describes the keys, `task_index` keeps them, `task_taking` finds a task for a worker,
 `task_claims` holds it, and `task_crashes` keeps the suspects of a crash apart.
 
-Failures and crashes use attempts. Giving back never does.
+Failures and crashes use attempts. Giving back and stopping a worker never do. A cancellation may be
+a stop or a time limit, so only a long series of them uses attempts.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Generic, overload
 
 from corum.client._sync.tenure import retrying
 from corum.client.deadline import Deadline, shown
-from corum.client.errors import Compacted
+from corum.client.errors import Compacted, RecipeError
 from corum.client.options import seconds
 from corum.client.requests import (
     create_revision,
@@ -44,6 +45,7 @@ from corum.recipes.task_values import (
     encoded,
     failed_task,
     failure_record,
+    is_cancellation,
     is_stop_signal,
     own_limit,
 )
@@ -66,8 +68,10 @@ else:  # `typing` has defaults from Python 3.13 on
     C, R = TypeVar("C"), TypeVar("R")
 
 FINISH_S = 20  # how long `finish` tries other members, since giving up repeats the work
-QUICK_S = 1.0  # a task that keeps being given back within this time pauses for as long
+QUICK_S = 1.0  # a shorter run is always quick; also the longest pause after a stop
 QUICK_RETURNS_UNPAUSED = 2
+CANCELLATIONS_MAX = 10  # in a row without using an attempt, if the worker's session outlives them
+RESTARTS_MAX = 50  # the same if each is in a new session, as in a restart
 WAIT_MAX_S = 100 * 365 * 86_400
 
 
@@ -120,7 +124,8 @@ class Tasks(Generic[C, R]):
     ) -> None:
         """Types other than bytes are stored as JSON. The other options are those of a worker.
 
-        backoff_s: the pause after the first failure, which doubles up to `backoff_max_s`.
+        backoff_s: the pause after the first failure, which doubles up to `backoff_max_s`. A task
+        that is given back again and again pauses for `backoff_s` too.
         result_ttl_s: how long a result is kept at least. With None, it stays until `forget`.
         """
         self.client = client
@@ -322,7 +327,13 @@ class Tasks(Generic[C, R]):
         return self._lease[0]
 
     def _fail(
-        self, claim: Claim, error: BaseException | str, attempts: int, *, is_final: bool
+        self,
+        claim: Claim,
+        error: BaseException | str,
+        attempts: int,
+        *,
+        is_final: bool,
+        cancellations: int = 0,
     ) -> None:
         keys, entry, changes = self._keys, claim.entry, claim.out_of_line()
         if is_final or attempts >= (entry.limit or self._attempts):
@@ -332,20 +343,40 @@ class Tasks(Generic[C, R]):
             changes.append(put(keys.failed + entry.ident, claim.content))
             claim.leave(changes)
         else:
-            ended = entry._replace(attempts=attempts, is_open=False, is_suspect=False)
+            ended = entry._replace(
+                attempts=attempts, is_open=False, is_suspect=False, cancellations=cancellations
+            )
             self._postpone(claim, ended, self._pause_s(attempts))
 
-    def _give_back(self, claim: Claim) -> None:
-        """End a run that has neither failed nor finished. A pause keeps workers from spinning."""
+    def _give_back(self, claim: Claim, *, is_stop: bool, cancellations: int = 0) -> None:
+        """End a run that has neither failed nor finished. A pause keeps workers from spinning.
+
+        A run is quick if it is shorter than that pause.
+        """
         if not claim.fence:
             return
-        is_quick = monotonic() - claim.acquired_at_s < QUICK_S
-        quick_returns = claim.entry.quick_returns + 1 if is_quick else 0
+        pause_s = min(self._pause_s(1), QUICK_S) if is_stop else self._pause_s(1)
+        is_quick = monotonic() - claim.acquired_at_s < max(pause_s, QUICK_S)
+        entry = claim.entry._replace(cancellations=cancellations)
+        quick_returns = entry.quick_returns + 1 if is_quick else 0
         if quick_returns > QUICK_RETURNS_UNPAUSED:
-            self._postpone(claim, claim.entry, min(self._pause_s(1), QUICK_S))
+            self._postpone(claim, entry, pause_s)
         else:
-            claim.entry = claim.entry._replace(quick_returns=quick_returns)
+            claim.entry = entry._replace(quick_returns=quick_returns)
             claim.leave()
+
+    def _end_cancelled(self, claim: Claim, cause: BaseException, attempt: int) -> None:
+        limit = CANCELLATIONS_MAX if claim.note_cancellation() else RESTARTS_MAX
+        earlier = claim.entry.cancellations
+        if earlier < limit:
+            self._give_back(claim, is_stop=True, cancellations=earlier + 1)
+            return
+        error = RecipeError(
+            f"{type(cause).__name__} ended more than {limit} runs in a row: "
+            "the task may need more time than its worker allows"
+        )
+        error.__cause__ = cause
+        self._fail(claim, error, attempt, is_final=False, cancellations=earlier)
 
     def _pause_s(self, failures: int) -> float:
         return min(self._backoff_s * 2 ** min(failures - 1, 64), self._backoff_max_s)
@@ -373,7 +404,7 @@ class Task(Generic[C, R]):
         self._tasks = tasks
         self._entry = entry._replace(kv=None)
         if claim := self._claim:
-            claim.before_session_closes(partial(tasks._give_back, claim))
+            claim.before_session_closes(partial(tasks._give_back, claim, is_stop=True))
 
     @property
     def task_id(self) -> str:
@@ -392,10 +423,14 @@ class Task(Generic[C, R]):
         return self
 
     def __exit__(self, _kind: object = None, error: object = None, *_: object) -> None:
-        if isinstance(error, BaseException) and self._is_failure(error):
-            self.fail(error)
-        else:
+        if not isinstance(error, BaseException):
             self.give_back()
+        elif self._is_failure(error):
+            self.fail(error)
+        elif self._claim and is_cancellation(error):
+            self._tasks._end_cancelled(self._claim, error, self.attempt)
+        elif self._claim:
+            self._tasks._give_back(self._claim, is_stop=True)
 
     def _is_failure(self, error: BaseException) -> bool:
         """Whether the task has failed, as opposed to its worker being stopped."""
@@ -430,7 +465,7 @@ class Task(Generic[C, R]):
         Does nothing if the task is finished or the claim is lost.
         """
         if self._claim:
-            self._tasks._give_back(self._claim)
+            self._tasks._give_back(self._claim, is_stop=False)
 
     def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
