@@ -273,12 +273,14 @@ class ClientTls:
         min_version: Literal["1.2", "1.3"] = "1.2",
         max_version: Literal["1.2", "1.3"] = "1.3",
         cipher_suites: Sequence[str] = ...,
+        keeps_files: bool = False,
     ) -> ClientTls:
         """
         ca_file: None takes the system's CAs (SSL_CERT_FILE, SSL_CERT_DIR or the usual places).
         allowed_common_names, allowed_host_names: as in `ServerTls`, for the server's certificate.
         server_name: expected in the certificate and sent as SNI, instead of the target's host.
         other_name: a certificate for this name is accepted as well.
+        keeps_files: also read all files now, and use that content whenever they are unreadable.
         """
 
 @final
@@ -303,6 +305,7 @@ class ChannelSettings:
         handshake_timeout_ms: int = 5_000,
         local_address: str | None = None,
         connects_early: bool = False,
+        uses_proxy: bool = True,
     ) -> ChannelSettings:
         """
         tls: used for "https://" and "unixs://" targets; None means default `ClientTls`.
@@ -318,6 +321,7 @@ class ChannelSettings:
         handshake_timeout_ms: limits the TLS handshake of an `http_request`.
         local_address: the source IP address of connections to addresses of its IP version.
         connects_early: connect despite the server's `hold_grpc`, for lack of another server.
+        uses_proxy: False ignores HTTPS_PROXY.
         """
 
 @final

@@ -24,6 +24,7 @@ pub struct Settings {
     pub handshake_timeout: Duration,
     pub local_address: Option<IpAddr>,
     pub connects_early: bool,
+    pub uses_proxy: bool,
     pub backoff_min: Duration,
     pub backoff_max: Duration,
     pub keepalive_time: Option<Duration>,

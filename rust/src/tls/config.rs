@@ -276,6 +276,8 @@ pub struct ClientRules {
     server_name: Option<String>,
     other_name: Option<String>,
     skip_verify: bool,
+    /// Used while the certificate or key file is unreadable.
+    kept_pair: Option<Arc<CertifiedKey>>,
     common: Common,
 }
 
@@ -295,6 +297,7 @@ impl ClientTls {
         min_version = "1.2",
         max_version = "1.3",
         cipher_suites = vec![],
+        keeps_files = false,
     ))]
     #[allow(clippy::too_many_arguments)] // keyword-only: this is the settings object itself
     fn new(
@@ -309,13 +312,19 @@ impl ClientTls {
         min_version: &str,
         max_version: &str,
         cipher_suites: Vec<String>,
+        keeps_files: bool,
     ) -> PyResult<Self> {
         if cert_file.is_some() != key_file.is_some() {
             return Err(PyValueError::new_err("cert_file and key_file belong together"));
         }
         let common = Common::new(min_version, max_version, &cipher_suites)?;
+        let kept_pair = match (&cert_file, &key_file) {
+            (Some(cert), Some(key)) if keeps_files => certified(cert, key, &common.provider).ok(),
+            _ => None,
+        };
+        let trust = Trust::new(ca_file);
         let rules = ClientRules {
-            trust: Trust::new(ca_file),
+            trust: if keeps_files { trust.kept() } else { trust },
             names: AllowedNames {
                 common_names: allowed_common_names,
                 host_names: allowed_host_names,
@@ -325,6 +334,7 @@ impl ClientTls {
             server_name,
             other_name,
             skip_verify,
+            kept_pair,
             common,
         };
         Ok(ClientTls { rules: Arc::new(rules) })
@@ -349,6 +359,7 @@ impl ClientTls {
             "1.2",
             "1.3",
             vec![],
+            false,
         )?;
         Ok(tls.rules)
     }
@@ -371,7 +382,8 @@ impl ClientRules {
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(servers));
         let mut config = match (&self.cert_file, &self.key_file) {
             (Some(cert), Some(key)) => {
-                let own = certified(cert, key, provider)?;
+                let own = certified(cert, key, provider)
+                    .or_else(|error| self.kept_pair.clone().ok_or(error))?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
             _ => builder.with_no_client_auth(),

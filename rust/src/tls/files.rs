@@ -140,6 +140,8 @@ pub fn certified(
 pub enum Trust {
     /// Read at each use. While the file is unreadable, its last valid content is used.
     File { path: String, last_good: Mutex<Option<Arc<Roots>>> },
+    /// Like `File`, but falls back to its first content. It has no lock, so it survives a fork.
+    Kept { path: String, first: Arc<Roots> },
     /// Read at the first use.
     System { files: Vec<PathBuf>, directories: Vec<PathBuf>, roots: OnceLock<Arc<Roots>> },
 }
@@ -164,6 +166,16 @@ impl Trust {
         }
     }
 
+    /// Turn a file that was readable into `Kept`.
+    pub fn kept(self) -> Trust {
+        let Trust::File { path, last_good } = &self else { return self };
+        let first = lock(last_good).clone();
+        match first {
+            Some(first) => Trust::Kept { path: path.clone(), first },
+            None => self,
+        }
+    }
+
     /// The CAs, and whether they are current rather than the last good ones.
     pub fn roots(&self) -> io::Result<(Arc<Roots>, bool)> {
         match self {
@@ -174,6 +186,10 @@ impl Trust {
                     (found, _) => Ok((Arc::clone(last_good.insert(found?.0)), true)),
                 }
             }
+            Trust::Kept { path, first } => match read_roots(path) {
+                Ok((roots, true)) => Ok((roots, true)),
+                _ => Ok((Arc::clone(first), false)),
+            },
             Trust::System { files, directories, roots } => {
                 Ok((Arc::clone(roots.get_or_init(|| system_roots(files, directories))), true))
             }

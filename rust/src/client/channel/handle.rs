@@ -35,14 +35,15 @@ pub fn open(
                 5_000,
                 None,
                 false,
+                true,
             )?;
             default.settings
         }
     };
     // The environment is read here, with the GIL, so that no Python thread changes it meanwhile.
     let proxy = match &url.address {
-        Address::Tcp { host, port } => Proxy::from_environment(host, *port),
-        Address::Unix(_) => None,
+        Address::Tcp { host, port } if settings.uses_proxy => Proxy::from_environment(host, *port),
+        _ => None,
     };
     let id = NEXT_ID.fetch_add(1, Relaxed);
     let status = Arc::<Status>::default();

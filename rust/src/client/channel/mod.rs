@@ -56,6 +56,7 @@ impl ChannelSettings {
         handshake_timeout_ms = 5_000,
         local_address = None,
         connects_early = false,
+        uses_proxy = true,
     ))]
     #[allow(clippy::too_many_arguments)] // keyword-only: this is the settings object itself
     fn new(
@@ -74,6 +75,7 @@ impl ChannelSettings {
         handshake_timeout_ms: u64,
         local_address: Option<&str>,
         connects_early: bool,
+        uses_proxy: bool,
     ) -> PyResult<Self> {
         let tls = match tls {
             Some(tls) => tls.get().rules(),
@@ -95,6 +97,7 @@ impl ChannelSettings {
             handshake_timeout: Duration::from_millis(handshake_timeout_ms),
             local_address: local_address.map(str::parse).transpose()?,
             connects_early,
+            uses_proxy,
         };
         Ok(ChannelSettings { settings: Arc::new(settings) })
     }
