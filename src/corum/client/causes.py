@@ -25,6 +25,11 @@ _LASTING: Final = (
     ("No address associated with hostname", "no such host", ""),
     ("no such host", "no such host", ""),
     ("UnknownIssuer", "certificate not trusted, its authority is unknown", "name the CA file"),
+    (
+        "not valid for any names",
+        "the server's certificate has no subjectAltName, and a common name is not enough",
+        "issue one with the server's names and addresses",
+    ),
     ("invalid peer certificate: ", "", ""),
     ("received fatal alert: CertificateRequired", "the server asks for a client certificate", ""),
     ("received fatal alert: ", "the server refuses the handshake: ", "see the client certificate"),

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from corum._transport import Channel, ChannelSettings, ClientTls, RpcError, Transport
 from corum.client.options import Options
-from corum.common.hints import Any, Protocol
+from corum.common.hints import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from typing import TypedDict, Unpack
+
+    class Routing(TypedDict, total=False):
+        """Arguments of `ChannelSettings` that `Options` lacks."""
+
+        authority: str | None
+        uses_proxy: bool
+
 
 PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
 PATIENT_BYTES_MAX = 4 * 1024 * 1024  # polling pauses when a download has more unread data
@@ -13,9 +23,10 @@ WAITING_S = 0.1  # interval of a call's `waiting` function, as in `Channel.unary
 BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
 
 
-def channel_settings(options: Options) -> ChannelSettings:
-    tls = None
-    if options.tls is not None:
+def channel_settings(
+    options: Options, tls: ClientTls | None = None, **routing: Unpack[Routing]
+) -> ChannelSettings:
+    if tls is None and options.tls is not None:
         tls = ClientTls(
             ca_file=options.tls.ca_file,
             cert_file=options.tls.cert_file,
@@ -31,6 +42,7 @@ def channel_settings(options: Options) -> ChannelSettings:
         connects_early=len(options.endpoints) == 1,
         keepalive_time_ms=int(options.keepalive_s * 1000),
         keepalive_timeout_ms=int(options.keepalive_timeout_s * 1000),
+        **routing,
     )
 
 

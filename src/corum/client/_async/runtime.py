@@ -19,6 +19,7 @@ from corum._transport import (
     RESPONSE_END,
     RESPONSE_MESSAGE,
     Channel,
+    ChannelSettings,
     RpcError,
     Settings,
     Transport,
@@ -67,8 +68,11 @@ class Network:
     This stalls all other streams of this network too.
     """
 
-    def __init__(self, options: Options, *, patient: bool = False) -> None:
+    def __init__(
+        self, options: Options, settings: ChannelSettings | None = None, *, patient: bool = False
+    ) -> None:
         self._options = options
+        self._settings = settings
         self._patient = patient
         self._transport: Transport | None = None  # made when first needed, see `forks`
         self._calls: dict[int, asyncio.Future[bytes]] = {}
@@ -84,7 +88,7 @@ class Network:
 
         The channel closes once neither the caller nor a running call refers to it.
         """
-        return self._opened().connect(address, channel_settings(self._options))
+        return self._opened().connect(address, self._settings or channel_settings(self._options))
 
     def _opened(self) -> Transport:
         if self._closed:

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from corum._transport import ChannelSettings
     from corum.client._async.login import Metadata
     from corum.client._async.runtime import Channel, Sink, Work
     from corum.client.methods import Method
@@ -60,13 +61,21 @@ class Session:
     that they were created before the fork.
     """
 
-    def __init__(self, options: Options, *, retry_s: float | None = None) -> None:
+    def __init__(
+        self,
+        options: Options,
+        *,
+        retry_s: float | None = None,
+        settings: ChannelSettings | None = None,
+    ) -> None:
         """With `retry_s`, a call raises Unreachable after retrying for that long at most.
 
         From then on, and at the start, calls try each endpoint only once until one answers.
+        `settings` replace those that each new channel would derive from `options`.
         """
         self.options = options
         self._retry_s = retry_s
+        self._settings = settings
         self._endpoints: list[str | None] = list(options.endpoints)  # None: removed
         self.life = 0  # incremented in the child after each fork
         self.namespace: Namespace | None = None
@@ -89,7 +98,7 @@ class Session:
     def _begin(self) -> None:
         options = self.options
         self._endpoints = [endpoint for endpoint in self._endpoints if endpoint]
-        self._network = Network(options)
+        self._network = Network(options, self._settings)
         self._channels: dict[int, Channel] = {}
         self._login = Login(options)
         self._health = Health(self, Probe(self._network, self._login))
@@ -139,6 +148,8 @@ class Session:
             await close()
         for network in [*self._downloads.values(), self._network]:
             await network.aclose()
+        for channel in self._channels.copy().values():  # the transport may serve other clients
+            channel.close()
         await self._health.aclose()
         for start in list(self.starting.values()):
             await start(None)
@@ -385,7 +396,7 @@ class Session:
         """Open the stream of a `Download`. `end_download` or `aclose` of the session ends it."""
         self.check_open()
         await self.login()
-        network = Network(self.options, patient=True)
+        network = Network(self.options, self._settings, patient=True)
         index, _ = self._balancer.pick(monotonic_ns())
         channel, token = network.channel(self._address(index)), self._login.token
         stream = await network.stream(channel, method.path, metadata_of(token))

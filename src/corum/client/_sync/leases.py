@@ -178,6 +178,7 @@ class LeaseRenewer:
             self._plan.add(lease.lease_id, lease.clock)
             was_running, self._is_running = self._is_running, True
             if not (was_running or self._closed):
+                self._mailbox = Mailbox()  # gevent may have patched since the last run
                 self._background = Background(partial(self._run, lease._session))
         self._mailbox.put(None)
 

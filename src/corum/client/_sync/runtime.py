@@ -1,8 +1,8 @@
 """The primitives of the synchronous client: the transport, a lock, sleeping.
 
 A unary call waits in the transport without the GIL, on the caller's thread. Streams come through
-the transport's inbox, which one thread of the network (the pump) empties into a queue per stream;
-it starts with the first stream. Methods may be called from any thread.
+the transport's inbox, which one thread (see `pumps`) empties into a queue per stream; it starts
+with the first stream. Methods may be called from any thread.
 
 Under gevent or eventlet, blocking in the transport would stall all greenlets. In that case unary
 responses also arrive through the inbox, and the pump waits with `select`.
@@ -18,17 +18,16 @@ from corum._transport import (
     RESPONSE_END,
     RESPONSE_MESSAGE,
     Channel,
+    ChannelSettings,
     RpcError,
-    Settings,
-    Transport,
     TransportError,
 )
-from corum.client.errors import CLOSED_TEXT, Canceled
+from corum.client.errors import CLOSED_TEXT, INTERNAL, Canceled
 from corum.client.forks import Guard, Lock, are_greenlets, has_interrupted_guard
+from corum.client.pumps import Pump, attach
 from corum.client.streams import (
     PATIENT_BYTES_MAX,
     PENDING_BYTES_MAX,
-    POLL_EVENTS_MAX,
     WAITING_S,
     Sink,
     StreamState,
@@ -37,7 +36,7 @@ from corum.client.streams import (
 from corum.common.hints import TYPE_CHECKING, Any, Generic, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
     from threading import Thread
     from typing import TypeAlias
 
@@ -125,29 +124,30 @@ def _answer_of(call: Stream, waiting: Callable[[], None] | None) -> bytes | None
 
 
 class Network:
-    """The transport of one client, and the thread that dispatches its events.
+    """The calls of one client, on a transport that other clients may use too.
 
     With `patient`, an unread stream applies backpressure to its sender instead of being cancelled.
     This stalls all other streams of this network too.
     """
 
-    def __init__(self, options: Options, *, patient: bool = False) -> None:
+    def __init__(
+        self, options: Options, settings: ChannelSettings | None = None, *, patient: bool = False
+    ) -> None:
         self._options = options
+        self._settings = settings
         self._patient = patient
-        self._transport: Transport | None = None  # made when first needed, see `forks`
+        self._pump: Pump | None = None  # attached when first needed, see `forks`
         self._streams: dict[int, Stream] = {}
         self._lock = Guard()
-        self._pump: Thread | None = None
         self._closed = False
-        self._is_green = False
 
     def channel(self, address: str) -> Channel:
         """Return a channel to an address from `options.target`. It connects on first use.
 
         The channel closes once neither the caller nor a running call refers to it.
         """
-        settings = channel_settings(self._options)
-        transport = self._opened()
+        settings = self._settings or channel_settings(self._options)
+        transport = self._opened().transport
         return self._unless_closed(lambda: transport.connect(address, settings))
 
     def _unless_closed(self, call: Callable[[], T]) -> T:
@@ -162,15 +162,15 @@ class Network:
         if self._closed:
             raise Canceled(CLOSED_TEXT)
 
-    def _opened(self) -> Transport:
+    def _opened(self) -> Pump:
         with self._lock:
             self._check_open()
-            if self._transport is None:
-                inbox_bytes = PATIENT_BYTES_MAX if self._patient else PENDING_BYTES_MAX
-                made = Transport(Settings(inbox_bytes_max=inbox_bytes))
-                self._transport = self._transport or made  # a signal handler may have been faster
-                self._is_green = are_greenlets()
-            return self._transport
+            if self._pump is None:
+                made = Pump(id(self), PATIENT_BYTES_MAX) if self._patient else attach(id(self))
+                self._pump = self._pump or made  # a signal handler may have been faster
+                if made is not self._pump or self._closed:
+                    self._leave(made)
+            return self._pump
 
     def unary(
         self,
@@ -185,11 +185,18 @@ class Network:
 
         `waiting` runs regularly until the answer comes, and ends the call by raising RpcError.
         """
+
+        def wait() -> None:
+            self._check_open()
+            if waiting is not None:
+                waiting()
+
+        self._check_open()
         timeout_ms = 0 if timeout_s is None else int(timeout_s * 1000) + 1
-        if not self._is_green:
+        if not (self._pump or self._opened()).is_green:
             try:
-                return channel.unary(path, message, metadata, timeout_ms, waiting)
-            except TransportError:
+                return channel.unary(path, message, metadata, timeout_ms, wait)
+            except (RpcError, TransportError):
                 self._check_open()
                 raise
         call = self._begin(
@@ -217,72 +224,72 @@ class Network:
         return self._begin(channel, lambda: channel.start_stream(path, metadata), sink)
 
     def _begin(self, channel: Channel, start: Callable[[], int], sink: Sink | None) -> Stream:
-        transport = self._opened()
-        with self._lock:  # so that the pump knows the stream before its first event
-            if self._pump is None and not self._closed:
-                self._start_pump(transport)
+        pump = self._opened()
+        with pump.guard:
+            pump.start()
             call = self._unless_closed(start)
-            stream = self._streams[call] = Stream(self, transport, channel, call, sink, Mailbox())
+            stream = Stream(self, pump.transport, channel, call, sink, Mailbox())
+            self._streams[call] = stream
+            pump.handlers[call] = self._handle
+        if self._closed:  # `close` may have missed this stream
+            stream.disconnect()
+            raise Canceled(CLOSED_TEXT)
         return stream
 
     def close(self) -> None:
-        """Cancel all calls and join the pump thread. Idempotent."""
-        with self._lock:  # waits if another thread is starting the pump
+        """End all calls, and the pump unless another client uses it. Idempotent."""
+        with self._lock:
             self._closed = True
-            pump, self._pump = self._pump, None
-        if self._transport is not None:
-            self._transport.close()
-        if pump is not None:
-            _join(pump)
-        for stream in list(self._streams.values()):
+        streams = self.streams()
+        for stream in streams:
+            stream.disconnect()
+        if self._pump is not None:
+            self._leave(self._pump)
+        for stream in streams:
             stream.ended(RpcError(1, "the client was closed"))
 
+    def _leave(self, pump: Pump) -> None:
+        if pump.detach(id(self)):
+            pump.close()
+            if pump.thread is not None:
+                _join(pump.thread)
+
     def abandon(self, stop_jobs: Callable[[], None]) -> None:
-        """End the pump and the connections without taking a lock, as a finalizer must."""
+        """Like `close`, without taking a lock, as a finalizer must."""
         stop_jobs()
-        if self._pump is not None and self._transport is not None:
+        for stream in self.streams():
             self._closed = True
-            self._transport.close()
+            stream.disconnect()
+        pump = self._pump
+        # A pump without a thread ends with its last reference, so other finalizers can still call.
+        if pump is not None and pump.detach(id(self)) and pump.thread is not None:
+            self._closed = True
+            pump.close()
 
     def streams(self) -> list[Stream]:
         return list(self._streams.copy().values())
 
     def forget(self, call: int) -> None:
-        with self._lock:
-            self._streams.pop(call, None)
+        self._streams.pop(call, None)
+        if self._pump is not None:
+            self._pump.handlers.pop(call, None)
 
-    def _start_pump(self, transport: Transport) -> None:
-        from threading import Thread
-
-        run = self._run_pump
-        self._pump = Thread(target=run, args=(transport,), name="corum-client", daemon=True)
-        self._pump.start()
-
-    def _run_pump(self, transport: Transport) -> None:
-        while not self._closed:
-            for event in self._arrived(transport):
-                kind, call = event[0], event[1]
-                with self._lock:
-                    stream = self._streams.get(call)
-                if stream is None:
-                    continue
-                if kind in (RESPONSE_MESSAGE, RESPONSE):
-                    self._deliver(stream, event[2])
-                elif kind == RESPONSE_END:
-                    self.forget(call)
-                    stream.ended(RpcError(event[2], event[3], event[4]) if event[2] else None)
-
-    def _arrived(self, transport: Transport) -> Iterator[tuple[Any, ...]]:
-        """Wait for events and yield them. Yields nothing if the transport is closed."""
-        if not self._is_green:
-            yield from transport.poll(-1, POLL_EVENTS_MAX)
+    def _handle(self, event: tuple[Any, ...]) -> None:
+        kind, call = event[0], event[1]
+        if (stream := self._streams.get(call)) is None:
             return
-        from select import select
+        try:
+            if kind in (RESPONSE_MESSAGE, RESPONSE):
+                self._deliver(stream, event[2])
+            elif kind == RESPONSE_END:
+                self.forget(call)
+                stream.ended(RpcError(event[2], event[3], event[4]) if event[2] else None)
+        except Exception as error:  # other clients may still need the pump
+            import logging
 
-        select([transport.fileno()], [], [])
-        transport.drain_fileno()
-        while events := transport.poll(0, POLL_EVENTS_MAX):
-            yield from events
+            logging.getLogger("corum.client").exception("a response could not be handled")
+            stream.ended(RpcError(INTERNAL, f"a response could not be handled: {error!r}"))
+            stream.cancel()
 
     def _deliver(self, stream: Stream, message: bytes) -> None:
         pending = stream.received(message)
@@ -354,6 +361,12 @@ class Stream(StreamState):
 
     def send(self, message: bytes) -> None:
         self._transport.stream_send(self._call, message)
+
+    def disconnect(self) -> None:
+        """End the call and close its channel, without telling its reader or taking a lock."""
+        self._network.forget(self._call)
+        self._transport.cancel(self._call)
+        self._channel.close()
 
     def half_close(self) -> None:
         self._transport.half_close(self._call)

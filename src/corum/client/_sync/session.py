@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from corum._transport import ChannelSettings
     from corum.client._sync.login import Metadata
     from corum.client._sync.runtime import Channel, Sink, Work
     from corum.client.methods import Method
@@ -61,13 +62,21 @@ class Session:
     that they were created before the fork.
     """
 
-    def __init__(self, options: Options, *, retry_s: float | None = None) -> None:
+    def __init__(
+        self,
+        options: Options,
+        *,
+        retry_s: float | None = None,
+        settings: ChannelSettings | None = None,
+    ) -> None:
         """With `retry_s`, a call raises Unreachable after retrying for that long at most.
 
         From then on, and at the start, calls try each endpoint only once until one answers.
+        `settings` replace those that each new channel would derive from `options`.
         """
         self.options = options
         self._retry_s = retry_s
+        self._settings = settings
         self._endpoints: list[str | None] = list(options.endpoints)  # None: removed
         self.life = 0  # incremented in the child after each fork
         self.namespace: Namespace | None = None
@@ -90,7 +99,7 @@ class Session:
     def _begin(self) -> None:
         options = self.options
         self._endpoints = [endpoint for endpoint in self._endpoints if endpoint]
-        self._network = Network(options)
+        self._network = Network(options, self._settings)
         self._channels: dict[int, Channel] = {}
         self._login = Login(options)
         self._health = Health(self, Probe(self._network, self._login))
@@ -140,6 +149,8 @@ class Session:
             close()
         for network in [*self._downloads.values(), self._network]:
             network.close()
+        for channel in self._channels.copy().values():  # the transport may serve other clients
+            channel.close()
         self._health.close()
         for start in list(self.starting.values()):
             start(None)
@@ -384,7 +395,7 @@ class Session:
         """Open the stream of a `Download`. `end_download` or `close` of the session ends it."""
         self.check_open()
         self.login()
-        network = Network(self.options, patient=True)
+        network = Network(self.options, self._settings, patient=True)
         index, _ = self._balancer.pick(monotonic_ns())
         channel, token = network.channel(self._address(index)), self._login.token
         stream = network.stream(channel, method.path, metadata_of(token))

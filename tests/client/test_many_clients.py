@@ -1,0 +1,112 @@
+"""Many clients in one process share a transport, and stay independent of each other."""
+
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+import corum
+from corum.client import pumps
+from corum.client.errors import Canceled
+from support.forking import in_child
+from support.waiting import WAIT_S, beside, until
+
+
+@pytest.fixture(scope="module")
+def endpoint() -> Iterator[str]:
+    with corum.Member() as member:
+        yield member.endpoint
+
+
+@pytest.fixture(autouse=True)
+def all_share(patch_io: pytest.MonkeyPatch) -> None:
+    patch_io.setattr(pumps, "UNSHARED_MAX", 0)
+
+
+def sees_its_write(client: corum.Client) -> bool:
+    revision = client.put("k", "v", timeout_s=WAIT_S).header.revision
+    with client.watch("k", revision=revision) as watch:
+        return watch.receive(WAIT_S)[0].value == b"v"
+
+
+HUNDRED = """
+import os, sys, corum
+from corum import etcd3
+from corum.common.system import thread_count
+def report():
+    print(len(os.listdir("/dev/fd")) - before, thread_count())
+before = len(os.listdir("/dev/fd"))
+clients = [corum.Client(sys.argv[1], timeout_s=60) for _ in range(50)]
+clients += [etcd3.client(sys.argv[1]) for _ in range(50)]
+kept = [(client.get("k"), client.status(), client.watch("k")) for client in clients]
+report()
+for client in clients:
+    client.close()
+report()
+"""
+
+
+@pytest.mark.slow
+def test_a_client_costs_one_descriptor_and_no_thread(endpoint: str) -> None:
+    said = subprocess.check_output([sys.executable, "-c", HUNDRED, endpoint], text=True)
+    descriptors, threads, descriptors_left, _ = map(int, said.split())
+    assert descriptors <= 120
+    assert threads <= 12
+    assert descriptors_left == 0
+
+
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_a_client_that_ends_frees_its_connection_and_no_other(
+    endpoint: str, client: corum.Client, is_closed: bool
+) -> None:
+    with client.watch("other") as watch:
+        before = len(os.listdir("/dev/fd"))
+        others = [corum.Client(endpoint) for _ in range(10)]
+        assert all(map(sees_its_write, others))
+        if is_closed:
+            for other in others:
+                other.close()
+        else:
+            others.clear()
+        until(lambda: len(os.listdir("/dev/fd")) <= before)
+        client.put("other", "v")
+        assert watch.receive(WAIT_S)[0].value == b"v"
+
+
+def test_closing_ends_a_waiting_call(client: corum.Client) -> None:
+    assert sees_its_write(client)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        other = corum.Client(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=None)
+        call = beside(other.get, "k")
+        with silent.accept()[0]:
+            other.close()
+            assert isinstance(call.exception(WAIT_S), Canceled)
+
+
+def test_clients_come_and_go_on_many_threads(endpoint: str) -> None:
+    def churn() -> None:
+        for _ in range(15):
+            with corum.Client(endpoint, timeout_s=WAIT_S) as client:
+                assert sees_its_write(client)
+
+    for thread in [beside(churn) for _ in range(3)]:
+        thread.result(WAIT_S)
+
+
+def test_a_forked_child_does_not_share_with_its_parent(client: corum.Client) -> None:
+    assert sees_its_write(client)
+    assert in_child(lambda: sees_its_write(client))
+    assert sees_its_write(client)
+
+
+def test_a_failing_callback_does_not_stop_other_clients(
+    endpoint: str, client: corum.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert sees_its_write(client)
+    with corum.Client(endpoint) as other, other.lease(3) as lease:
+        lease.when_renewed = lambda _: 1 / 0
+        until(lambda: "ZeroDivisionError" in caplog.text)
+        assert sees_its_write(client)
