@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 import corum
 
 SCRIPT = """
@@ -38,3 +40,35 @@ def test_greenlets_share_a_client() -> None:
             words = [sys.executable, "-c", SCRIPT, member.endpoint, when]
             done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
             assert "use corum.LocalCluster(1)" in done.stdout, done.stderr
+
+
+CALLBACKS = """
+import os, sys
+from corum import etcd3
+def connect():
+    return [etcd3.client(sys.argv[1], timeout=30) for _ in range(6)]
+clients = connect()
+for client in clients:
+    client.get("flag")
+if sys.argv[2] == "forks" and os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+import signal; signal.alarm(60)
+from gevent import monkey; monkey.patch_all()
+import queue
+
+clients += connect()
+seen = queue.Queue()
+for client in clients:
+    client.add_watch_callback("flag", seen.put)
+client.put("flag", "on")
+assert {seen.get().events[0].value for _ in clients} == {b"on"}
+for client in clients:
+    client.close()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("worker", ["forks", "stays"])
+def test_callbacks_run_for_clients_from_before_and_after_the_patches(worker: str) -> None:
+    with corum.Member() as member:
+        subprocess.run([sys.executable, "-c", CALLBACKS, member.endpoint, worker], check=True)

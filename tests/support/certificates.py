@@ -51,7 +51,8 @@ class Authority:
         key = key or ec.generate_private_key(ec.SECP256R1())
         field = NameOID.COMMON_NAME if common_name else NameOID.ORGANIZATION_NAME
         subject = x509.Name([x509.NameAttribute(field, common_name or name)])
-        return self._write(name, self.sign(subject, key, _alternatives(address, dns)), key)
+        names = [_alternatives(address, dns)] if address or dns else []
+        return self._write(name, self.sign(subject, key, *names), key)
 
     def itself(self, *dns: str, days: float = 1) -> tuple[str, str]:
         """A certificate as `openssl req -x509` creates it: an authority's own, which servers also

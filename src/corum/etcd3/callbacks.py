@@ -6,12 +6,12 @@ Programs for python-etcd3 rely on that: their callbacks share state without lock
 from __future__ import annotations
 
 import logging
+import queue
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from queue import Empty, SimpleQueue
-from threading import Thread
 from time import monotonic
 from typing import Any
 
@@ -41,7 +41,7 @@ class Callbacks:
     def forked(self) -> None:
         """Begin without callbacks: those of a parent process stay with it."""
         self._subscriptions: dict[int, _Subscription] = {}
-        self._ready: SimpleQueue[int] = SimpleQueue()  # bounded by the watches' own buffers
+        self._ready: queue.SimpleQueue[int] = queue.SimpleQueue()  # bounded by the watches' buffers
         self._resuming: set[int] = set()
         self._is_running = False
 
@@ -49,12 +49,17 @@ class Callbacks:
         with self._guard:
             watch_id = next(self._ids)
             self._subscriptions[watch_id] = _Subscription(watching, callback)
+            if not self._is_running:
+                self._start()
             watching.on_arrival = partial(self._ready.put, watch_id)
             self._ready.put(watch_id)
-            if not self._is_running:
-                Thread(target=self._run, name="corum-client-callbacks", daemon=True).start()
-                self._is_running = True
         return watch_id
+
+    def _start(self) -> None:
+        # gevent may have patched by now, and an unpatched queue would block all greenlets.
+        self._ready = queue.SimpleQueue()
+        threading.Thread(target=self._run, name="corum-client-callbacks", daemon=True).start()
+        self._is_running = True
 
     def cancel(self, watch_id: int) -> None:
         if subscription := self._subscriptions.pop(watch_id, None):
@@ -78,7 +83,7 @@ class Callbacks:
                     self._ready.put(self._resuming.pop())
             try:
                 watch_id = self._ready.get(timeout=RESUME_POLL_S if self._resuming else None)
-            except Empty:
+            except queue.Empty:
                 continue
             if subscription := self._subscriptions.get(watch_id):
                 self._deliver(watch_id, subscription)

@@ -9,6 +9,7 @@ from typing import Any
 
 from corum.client.options import KEEPALIVE_MIN_S, Options, Path, Tls
 from corum.common.addresses import parse, split
+from corum.etcd3.channels import server_name_in, settings_of
 from corum.etcd3.exceptions import ConnectionFailedError, NoServerAvailableError
 from corum.etcd3.keys import KVMetadata
 from corum.etcd3.locks import LockCalls
@@ -21,7 +22,6 @@ __all__ = [
 ]  # fmt: skip
 
 GrpcOptions = Iterable[tuple[str, Any]]
-SERVER_NAME_OPTION = "grpc.ssl_target_name_override"
 GRPC_SCHEME = re.compile(r"^(dns:///|ipv[46]:/*)")
 
 
@@ -42,12 +42,13 @@ class Endpoint:
         self.time_retry = time_retry
         self.url = parse(host, int(port)).url("https" if secure else "http")
         self.netloc = self.url.partition("://")[2]
+        self._grpc_options = dict(opts or ())
         self.credentials: Tls | None = None
         if secure:
             if not isinstance(creds, Tls):
                 raise ValueError("pass creds from get_secure_creds(), or secure=False")
             self.credentials = copy(creds)
-            if server_name := dict(opts or ()).get(SERVER_NAME_OPTION):
+            if server_name := server_name_in(self._grpc_options):
                 self.credentials.server_name = server_name
 
     def __repr__(self) -> str:
@@ -57,7 +58,7 @@ class Endpoint:
 class MultiEndpointEtcd3Client(LockCalls, MemberCalls):
     """A client of several members. It fails over whatever `failover` says.
 
-    The credentials of the first secure endpoint serve for all.
+    The credentials of the first secure endpoint, and the `opts` of the first, serve for all.
     """
 
     _unreachable = NoServerAvailableError
@@ -81,7 +82,7 @@ class MultiEndpointEtcd3Client(LockCalls, MemberCalls):
             timeout_s=timeout,
             keepalive_s=KEEPALIVE_MIN_S,
         )
-        super().__init__(options)
+        super().__init__(options, settings_of(options, given[0]._grpc_options))
 
     @staticmethod
     def get_secure_creds(
@@ -93,7 +94,8 @@ class MultiEndpointEtcd3Client(LockCalls, MemberCalls):
 class Etcd3Client(MultiEndpointEtcd3Client):
     """`host` may name several members, as a list or with commas, each with or without a port.
 
-    `ca_cert` turns TLS on. Of `grpc_options`, only "grpc.ssl_target_name_override" has an effect.
+    `ca_cert` turns TLS on. Of `grpc_options`, only "grpc.ssl_target_name_override",
+    "grpc.default_authority" and "grpc.enable_http_proxy" have an effect.
     """
 
     _unreachable = ConnectionFailedError

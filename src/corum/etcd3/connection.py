@@ -7,6 +7,7 @@ from typing import Self, TypeVar
 
 from google.protobuf.message import Message
 
+from corum._transport import ChannelSettings
 from corum.client import Session, methods
 from corum.client.errors import ClientError
 from corum.client.methods import Method
@@ -22,22 +23,38 @@ RETRY_S = 5.0
 DISCOVER_EVERY_S = 60.0
 
 
+class _Pinned(Session):
+    """Stays with the only endpoint that `owner` was given, on the owner's connection."""
+
+    def __init__(self, owner: Session, settings: ChannelSettings | None) -> None:
+        self._owner = owner
+        super().__init__(owner.options.replace(token=owner.token), retry_s=0, settings=settings)
+
+    def _begin(self) -> None:
+        super()._begin()
+        # After a fork the owner has begun first, because it was registered first.
+        self._network, self._channels = self._owner._network, self._owner._channels
+
+    def __del__(self, is_finalizing: object = None) -> None:
+        """Leave the connection open: a watch may keep the owner alive."""
+
+
 class Connection:
     _unreachable = ConnectionFailedError
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, settings: ChannelSettings | None = None) -> None:
         if (options.user is None) != (options.password is None):
             raise ValueError("give both user and password, or neither")
         self.timeout = options.timeout_s
         self.uses_secure_channel = options.tls is not None
-        self._session = Session(options, retry_s=RETRY_S)
+        self._session = Session(options, retry_s=RETRY_S, settings=settings)
         with translating(self._unreachable):
             self._session.login()
         self._named = self._session
         """Stays with the members that the program has named, for calls about a member itself."""
         self._discover_at_s = float("inf")
         if len(options.endpoints) == 1:
-            self._named = Session(options.replace(token=self._session.token), retry_s=0)
+            self._named = _Pinned(self._session, settings)
             self._discover_at_s = 0.0
 
     def close(self) -> None:

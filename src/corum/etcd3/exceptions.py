@@ -83,7 +83,7 @@ def _translated(error: errors.ClientError, unreachable: type[Exception]) -> Exce
     match error.code:
         case errors.UNAVAILABLE:
             kind = unreachable if isinstance(error, errors.Unreachable) else ConnectionFailedError
-            return kind("etcd connection failed")
+            return kind(f"etcd connection failed: {error}")
         case errors.DEADLINE_EXCEEDED:
             return ConnectionTimeoutError("etcd connection timeout")
         case errors.INTERNAL:

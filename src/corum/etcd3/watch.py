@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import TypedDict, Unpack
 
+from corum._transport import ChannelSettings
 from corum.client import Watching
 from corum.client.errors import ClientError, Compacted, Unreachable
 from corum.client.options import Options
@@ -61,8 +62,8 @@ def _responses(watching: Watching) -> Iterator[WatchResponse]:
 
 
 class WatchCalls(Connection):
-    def __init__(self, options: Options) -> None:
-        super().__init__(options)
+    def __init__(self, options: Options, settings: ChannelSettings | None = None) -> None:
+        super().__init__(options, settings)
         self._callbacks = Callbacks(_receive)
 
     def close(self) -> None:

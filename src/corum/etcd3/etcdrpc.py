@@ -1,0 +1,6 @@
+"""etcd's messages and enums under python-etcd3's names. There are no gRPC stubs."""
+
+from corum.pb import authpb, kv, rpc
+from corum.pb.rpc import *  # noqa: F403
+
+auth_pb2, kv_pb2, rpc_pb2 = authpb, kv, rpc
