@@ -88,9 +88,9 @@ serviceMonitor:
 # Runs `corum backup run`. Set either store or claim.
 backup:
   enabled: false
-  store: ""  # s3://bucket/prefix
+  store: ""  # s3://bucket/prefix, az://container/prefix or gs://bucket/prefix
   claim: ""  # an existing PersistentVolumeClaim
-  envSecret: ""  # a Secret with AWS_ACCESS_KEY_ID and the other AWS_* variables
+  envSecret: ""  # a Secret with the store's variables, such as AWS_ACCESS_KEY_ID
   keySecret: ""  # a Secret whose entry "key" encrypts the backup
   mountInMembers: false  # gives `corum recover` in the members' containers the store and its key
   extraFlags: []

@@ -174,11 +174,13 @@ def test_a_tool_renews_early_and_revokes_only_what_its_own_files_replace(
     assert "need --expiring" in refused("access", "remove", "early", "--within=60")
 
 
-def test_another_store_is_refused_if_the_key_must_stay(machines: Machines) -> None:
+def test_another_store_keeps_the_key_on_request(machines: Machines) -> None:
     store = derived.own_roster(machines.home("m1")).store or "first"
     ok("backup", "use", store, "--keep-key", "--if-needed")
     before = generation(machines)
-    for flag in ("--check", "--if-needed"):
-        assert "would get a new key" in refused("backup", "use", "second", "--keep-key", flag)
+    assert "with the same key" in ok("backup", "use", "second", "--keep-key", "--check")
     assert "with a new key" in ok("backup", "use", "second", "--check")
     assert (generation(machines), Path("second").exists()) == (before, False)
+    Path("safe.key").write_bytes(machines.home("m1").read("backup.key"))
+    ok("backup", "use", "second", "--keep-key")
+    ok("backup", "verify", "second", "--key-file", "safe.key")

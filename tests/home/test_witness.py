@@ -5,6 +5,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,10 @@ from corum import Client
 from corum.client.errors import ClientError
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived
+from corum.home.files.layout import Refused
+from corum.home.runtime.alone import is_alone
+from corum.home.witnessing import credentials
+from corum.home.witnessing.bucket import require_fit
 from corum.repair.sources import Backups
 from corum.stores.errors import StoreError
 from support import buckets
@@ -79,7 +84,7 @@ def doctor_says(machines: Machines, text: str, *flags: str, at: str = "m1") -> s
 
 
 def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
-    two: Machines, bucket: buckets.Bucket
+    two: Machines, bucket: buckets.Bucket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     at = two.at("m1")
     bucket.has_conditions = False
@@ -105,10 +110,19 @@ def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
     bucket.before = lambda *_: 403
     assert "cannot use the witness" in run("doctor", "--can-stop", *at).output
     assert "the cluster needs m2" in refused("member", "remove", "m2", *at)
+    bucket.before = lambda verb, name: 200 if verb == "PUT" and name.endswith(".first") else 0
+    assert "server is not safe" in run("doctor", "--can-stop", *at).output
     bucket.before = lambda *_: 0
 
     two.kill("m2")
+    bucket.only_key_id = "second"
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "mistyped")
+    assert "this shell's variables" in refused("backup", "use", buckets.STORE, *at)
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "second")
+    ok("backup", "use", buckets.STORE, *at)
+    until(lambda: not two.home("m1").has(credentials.FILE))
     put(two, "m1", "/alone")
+    until(lambda: is_alone(two.home("m1")))
     doctor_says(two, "m2 is unreachable. One more failure stops writes.")
     assert "Do not stop m1" in run("doctor", "--can-stop", *at).output
     ok("backup", "verify", buckets.STORE, "--key-file", two.home("m1").file("backup.key"))
@@ -118,6 +132,14 @@ def test_a_witness_is_added_stands_in_for_a_machine_and_is_removed(
     assert [changes(two, "remove"), changes(two, "remove", "--if-needed")] == [True, False]
     assert names(two) == ["m1", "m2"]
     assert derived.own_roster(two.home("m1")).format == 1
+
+
+def test_a_bucket_that_is_too_slow_for_the_election_timeout_is_refused(
+    bucket: buckets.Bucket,
+) -> None:
+    bucket.before = lambda *_: time.sleep(0.08) or 0
+    with pytest.raises(Refused, match="choose a nearer bucket"):
+        require_fit(buckets.STORE, 100, print)
 
 
 def test_a_cluster_without_one_imports_nothing_of_it() -> None:

@@ -48,6 +48,8 @@ class Bucket(ThreadingHTTPServer):
         """Whether to reset the connection in the middle of the next page of a listing."""
         self.page_names_max = 1000
         self.has_conditions = True
+        self.only_key_id = ""
+        """If this is set, all other keys are revoked."""
         self.takes_checksums: bool | None = None
         """True demands one with each upload, as Object Lock does, and False refuses it."""
         self.versions: Counter[str] = Counter()
@@ -128,7 +130,10 @@ class _Handler(BaseHTTPRequestHandler):
         if len(body) < size:
             raise ConnectionError
         has_checksum = "x-amz-checksum-sha256" in self.headers
-        if status := self.server.before(self.command, name):
+        key_id = self.server.only_key_id
+        if key_id and f"Credential={key_id}/" not in self.headers["Authorization"]:
+            self._fail(403)
+        elif status := self.server.before(self.command, name):
             self._fail(status)
         elif self.command == "PUT" and self.server.takes_checksums == (not has_checksum):
             self._answer(400, b"<Error><Code>InvalidRequest</Code></Error>")

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.process, pytest.mark.usefixtures("bucket")]
 @contextmanager
 def running_agent(settings: Settings) -> Iterator[None]:
     stop = Event()
-    ended = beside(process.run, settings, stop)
+    ended = beside(process.run, settings, stop, Event())
     try:
         until(lambda: ended.done() or ((found := admin.status_of(settings)) and found.is_ready))
         yield

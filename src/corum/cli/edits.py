@@ -300,7 +300,7 @@ def _connected(options: dict[str, Any], advice_if_denied: str = "") -> Generator
 def _store(options: dict[str, Any], time_ns: int | None) -> str | None:
     """Return the backup store to read the past from, or None for the cluster."""
     if options["store"] == "":
-        raise click.UsageError("--store is empty: give a directory or s3://bucket/prefix")
+        raise click.UsageError("--store is empty: give a directory or a bucket's URL")
     if options["store"] is None and time_ns is not None:
         own = home_backup() if current_home() else {}
         options["store"] = os.environ.get(STORE_VARIABLE) or own.get(STORE_VARIABLE)

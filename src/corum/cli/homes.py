@@ -98,7 +98,9 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
 
 @click.command()
 @_place_options
-@click.option("--backup", metavar="STORE", help="keep an encrypted backup in a directory or in S3")
+@click.option(
+    "--backup", metavar="STORE", help="keep an encrypted backup in a directory or a bucket"
+)
 @click.option(
     "--from",
     "source",
@@ -143,7 +145,9 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
     "--allow-stale", is_flag=True, help="if SOURCE is a damaged store, take its newest intact point"
 )
 @click.option(
-    "--dry-run", is_flag=True, help="only show what would be kept of SOURCE, and who could log in"
+    "--dry-run",
+    is_flag=True,
+    help="only check STORE, and show what would be kept of SOURCE, and who could log in",
 )
 @repeatable("succeed if the home is set up already, and agrees with the options", predictions.init)
 @home_option
@@ -189,8 +193,8 @@ def init(
         place, changed = Place.checked(name, address, port), True
         if dry_run:
             with founding as machine:
-                setting_up.try_out(machine, place, supplied, names)
-            click.echo("Nothing was changed. The home, the ports and --backup were not checked.")
+                setting_up.try_out(home, machine, place, supplied, backup, names)
+            click.echo("Nothing was changed. The home and the ports were not checked.")
             return _result(False, place)
         if if_needed and setting_up.is_complete(home):
             place = Place.checked(name or setting_up.own_place(home).name, address, port)
@@ -384,7 +388,7 @@ def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
 
 @click.command("use")
 @click.argument("store")
-@click.option("--keep-key", is_flag=True, help="fail if the backup would get another key")
+@click.option("--keep-key", is_flag=True, help="encrypt a new store with the present key")
 @repeatable(
     "do nothing if this voter saves to STORE with the same variables", predictions.use_store
 )
@@ -393,20 +397,21 @@ def use_store(store: str, keep_key: bool, if_needed: bool, home: Home) -> JsonOb
     """Have the voters of a cluster of `corum init` keep their backup in STORE.
 
     Another store must be empty, and gets a new key. With the same store, the command only replaces
-    the AWS_* variables by those of this shell.
+    the credentials by those of this shell. A witness gets them even without a quorum.
     """
     from corum.home.admin import reconfiguring
     from corum.home.health import confirming
 
     with managing(home) as manager:
-        if keep_key:
-            reconfiguring.require_same_key(manager, store)
+        reconfiguring.give_to_witness(home, store, note)
         has_store = reconfiguring.has_store(manager, store)
         if if_needed and has_store and reconfiguring.is_saving(manager):
             click.echo("The backup is kept in that store already.")
         else:
-            reconfiguring.use_store(manager, store)
-            _name_backup_key(home)
+            keeps_key = keep_key and reconfiguring.has_key(manager)
+            reconfiguring.use_store(manager, store, keeps_key=keeps_key)
+            if not keeps_key:
+                _name_backup_key(home)
             confirming.await_backup(manager, is_new=True)
             click.echo("The store has a snapshot that can be read back.")
     return {"changed": not has_store, "key_file": home.file(layout.BACKUP_KEY)}

@@ -83,12 +83,11 @@ def use_store(home: Home, store: str, keep_key: bool, **_: object) -> Iterator[s
     from corum.home.admin import reconfiguring
 
     with _managing(home) as manager:
-        if keep_key:
-            reconfiguring.require_same_key(manager, store)
-        if reconfiguring.needs_new_key(manager, store):
-            yield f"keep the backup in {store}, with a new key"
+        if reconfiguring.is_other_store(manager, store):
+            key = "the same" if keep_key and reconfiguring.has_key(manager) else "a new"
+            yield f"keep the backup in {store}, with {key} key"
         elif not reconfiguring.has_store(manager, store):
-            yield "replace the store's AWS_* variables"
+            yield "replace the store's variables"
 
 
 def add_witness(home: Home, **_: object) -> Iterator[str]:

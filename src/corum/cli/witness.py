@@ -13,7 +13,7 @@ from corum.home.files.layout import Home, Refused
 
 @click.group()
 def witness() -> None:
-    """Let the backup's S3 bucket vote, so that two machines survive the loss of one."""
+    """Let the backup's bucket vote, so that two machines survive the loss of one."""
 
 
 @witness.command()
@@ -29,8 +29,8 @@ def witness() -> None:
 def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
     """Make the backup's bucket the third voter of a cluster of `corum init` that has two.
 
-    The bucket must be at a third place. The command tests its server, and waits until both machines
-    can use it. No member restarts. After an interruption, run the command again.
+    The bucket must be at a third place. The command measures and tests its server, and waits until
+    both machines can use it. No member restarts. After an interruption, run the command again.
     """
     from corum.home.witnessing import commands
     from corum.stores.errors import StoreError

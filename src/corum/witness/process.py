@@ -28,8 +28,11 @@ GATHER_S: Final = 0.005
 _log = logs.get("witness")
 
 
-def run(settings: Settings, stop: Event) -> None:
-    """Serve this machine's member until `stop` is set. Raises OSError if it cannot listen."""
+def run(settings: Settings, stop: Event, active: Event) -> None:
+    """Serve this machine's member until `stop` is set. Raises OSError if it cannot listen.
+
+    `active` is kept set while writes go to the bucket.
+    """
     with _transport.Transport() as transport, ThreadPoolExecutor(1) as disk:
         tls = _server_tls(settings)
         listener = transport.listen(settings.url, tls=tls, grpc=False, streaming=[SNAPSHOT_PATH])
@@ -39,7 +42,12 @@ def run(settings: Settings, stop: Event) -> None:
             wait_ms = max(0, (link.tick_at_ns - time.monotonic_ns()) // NS_PER_MS + 1)
             events = transport.poll(wait_ms, EVENTS_MAX)
             link.turn(time.monotonic_ns(), events)
-            if events and link.agent is not None and link.agent.mode == "resting":
+            mode = link.agent and link.agent.mode
+            if mode == "active":
+                active.set()
+            else:
+                active.clear()
+            if events and mode == "resting":
                 time.sleep(GATHER_S)
 
 

@@ -31,6 +31,7 @@ from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
 from corum.client.options import RECV_MAX_BYTES, Options
 from corum.common.gotext import format_duration
 from corum.errors import AUTH_FAILED, USER_EMPTY
+from corum.stores import checks
 from corum.stores.errors import Damaged, StoreUnavailable
 from corum.telemetry import logs
 
@@ -161,7 +162,7 @@ class Agent:
             self._is_own_store = last.timeline.cluster_id == cluster_id
         reason = self._reason_for_new_timeline(last, end)
         if not self._is_probed:
-            self._log.probe()
+            checks.check(self._log.store)
             self._is_probed = True
         if last is None or reason:
             if self._has_recorded and not (self._broken and self._broken[1] == reason):

@@ -9,19 +9,18 @@ from __future__ import annotations
 
 import json
 import re
-import secrets
 import sys
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import asdict
 from functools import partial
 from itertools import chain, islice
 from typing import Final, TypeVar
 
-from corum.apps.backup.errors import BackupError, Superseded
+from corum.apps.backup.errors import Superseded
 from corum.apps.threads import in_thread
 from corum.common.values import value
 from corum.stores import frames
@@ -198,19 +197,6 @@ class Log:
         if is_head_due or is_first or not header.agent:
             self.write(HEAD, [encoded])
             self._head_at_s = now_s
-
-    def probe(self) -> None:
-        """Check that the store creates files exclusively, which keeps two agents apart."""
-        name = f"corum-backup.probe-{secrets.token_hex(8)}"
-        try:
-            self.store.create(name, [b"1"])
-            if self.store.create(name, [b"2"]):
-                raise BackupError(
-                    "the S3 server ignores If-None-Match: upgrade it, or use a directory"
-                )
-        finally:
-            with suppress(StoreUnavailable):  # an agent may lack the permission to delete
-                self.store.delete([name])
 
     def newest(self) -> Header | None:
         """Return the last readable header; None in an empty store."""

@@ -17,10 +17,10 @@ from corum.client.sockets import handshake
 from corum.common import witnesses
 from corum.common.retry import Blocked
 from corum.common.versions import major_minor
-from corum.home.admin.roster_client import Manager, connection
+from corum.home.admin.roster_client import Manager, Report, connection
 from corum.home.admin.rotation import require_usable
 from corum.home.files import derived
-from corum.home.files.layout import Refused
+from corum.home.files.layout import Home, Refused
 from corum.home.founding import admissions, store_check
 from corum.home.founding.init_and_join import Backup, Invitation
 from corum.home.health import saving
@@ -183,23 +183,18 @@ def _remove_member(manager: Manager, place: Place) -> None:
 
 
 def has_store(manager: Manager, location: str) -> bool:
-    """Whether this is the cluster's store, with the S3 settings of this process."""
+    """Whether this is the cluster's store, with the variables of this process."""
     roster = manager.repeat(manager.roster)
     secrets = manager.repeat(lambda: manager.secrets(manager.roster()))
     return store_check.backup_at(location) == Backup(roster.store, secrets.backup_variables)
 
 
-def needs_new_key(manager: Manager, location: str) -> bool:
+def is_other_store(manager: Manager, location: str) -> bool:
     return store_check.backup_at(location).store != manager.repeat(manager.roster).store
 
 
-def require_same_key(manager: Manager, location: str) -> None:
-    """Refuse a store that would replace the backup's key. A first store replaces none."""
-    if (current := manager.repeat(manager.roster).store) and needs_new_key(manager, location):
-        raise Refused(
-            f"the backup is kept in {current}, and {location} would get a new key, which your copy "
-            "of backup.key lacks. Name the present store, or leave out --keep-key"
-        )
+def has_key(manager: Manager) -> bool:
+    return bool(manager.repeat(manager.roster).store)
 
 
 def is_saving(manager: Manager) -> bool:
@@ -210,7 +205,15 @@ def is_saving(manager: Manager) -> bool:
     return report is not None and not report.problem
 
 
-def use_store(manager: Manager, location: str) -> None:
+def give_to_witness(home: Home, location: str, report: Report) -> None:
+    """Hand new credentials to the local agent first, because the quorum may need them."""
+    if derived.own_roster(home).witness:
+        from corum.home.witnessing.bucket import give_credentials
+
+        give_credentials(home, location, report)
+
+
+def use_store(manager: Manager, location: str, *, keeps_key: bool = False) -> None:
     """Make this the cluster's store, and wait until the home has its key. Raises OSError, too."""
     roster = manager.repeat(manager.roster)
     own = derived.own_machine(manager.home, roster)
@@ -220,7 +223,10 @@ def use_store(manager: Manager, location: str) -> None:
 
     def edit(roster: Roster, secrets: Secrets) -> None:
         _require_journal_stays(roster, backup)
+        key = secrets.backup_key
         backup.record(roster, secrets)
+        if keeps_key:
+            secrets.backup_key = key
         roster.generation += 1  # even for the same settings, the voters try the store again
 
     manager.repeat(partial(manager.client.delete, saving_key(""), prefix=True))
@@ -231,7 +237,7 @@ def use_store(manager: Manager, location: str) -> None:
 def _require_journal_stays(roster: Roster, backup: Backup) -> None:
     if roster.witness and not roster.witness.is_in(backup.store, backup.variables):
         raise Refused(
-            "a witness cannot move to another store or S3 endpoint: run `corum witness remove` "
+            "a witness cannot move to another store or endpoint: run `corum witness remove` "
             "first, and `corum witness add` afterwards"
         )
 

@@ -74,7 +74,7 @@ class ThisMachine:
 
     def try_data(self, first: FirstList, roster: Roster) -> None:
         """Do the work of `create_data` in a temporary folder."""
-        raise Refused("--dry-run shows what would be kept of an old cluster: give --from")
+        raise Refused("--dry-run checks an old cluster's data or a store: give --from or --backup")
 
     def has_data(self) -> bool:
         return bool(self._data_folders())

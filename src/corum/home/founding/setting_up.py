@@ -61,12 +61,20 @@ def create(
 
 
 def try_out(
-    machine: ThisMachine, place: Place, supplied: Mapping[Side, Authority], names: Sequence[str]
+    home: Home,
+    machine: ThisMachine,
+    place: Place,
+    supplied: Mapping[Side, Authority],
+    store: str | None,
+    names: Sequence[str],
 ) -> None:
     """Make the first data as `create` would, and delete it. The old cluster may still run."""
     roster, _ = init_and_join.first_roster(place, {}, supplied, machine.now_s())
     roster.names = _checked_names(place, supplied, names)
-    machine.try_data(init_and_join.first_members(roster), roster)
+    if store is not None:
+        store_check.checked_backup(home, store, is_dry_run=True)
+    if store is None or machine.source:
+        machine.try_data(init_and_join.first_members(roster), roster)
 
 
 def _checked_names(

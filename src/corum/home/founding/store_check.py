@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -15,46 +15,51 @@ from corum.home.files import layout
 from corum.home.files.layout import Home, Refused
 from corum.home.founding.init_and_join import Backup
 from corum.home.runtime.service import Service
-from corum.stores.errors import StoreError, StoreUnavailable
+from corum.stores import checks, kinds
+from corum.stores.errors import StoreError
 from corum.stores.frames import read_key
 from corum.stores.store import open_store
 
-PROBE: Final = "corum-probe"
 _PRIVATE: Final = ("/tmp", "/var/tmp")
 
 
 def backup_at(location: str) -> Backup:
     """Return the settings of a store as this process reaches it."""
-    if location.startswith("s3://"):
-        return Backup(location, s3_variables())
     if location and "://" not in location:
         location = os.path.abspath(location)
-    return Backup(location, {})
+    return Backup(location, kinds.variables_for(location))
 
 
-def checked_backup(home: Home, location: str, current: str = "") -> Backup:
-    """Check that a store can be written, and is empty unless it is the `current` one.
+def checked_backup(
+    home: Home, location: str, current: str = "", *, is_dry_run: bool = False
+) -> Backup:
+    """Check that a store is safe and can be written, and is empty unless it is the `current` one.
 
-    Raises Refused, OSError.
+    A dry run creates no directory. Raises Refused, OSError.
     """
     backup = backup_at(location)
-    location = backup.store
-    is_bucket = location.startswith("s3://")
-    if location and "://" not in location:
-        if Path(location).is_relative_to(home.path):
-            raise Refused(f"{location} would be lost with this home: choose another disk, or S3")
+    location, path = backup.store, Path(backup.store)
+    is_directory = bool(location) and "://" not in location
+    if is_directory:
+        if path.is_relative_to(home.path):
+            raise Refused(
+                f"{location} would be lost with this home: choose another disk, or a bucket"
+            )
         _require_lasting(home, location)
+    if not is_dry_run:
         make_store(home, location)
     try:
+        if is_directory and not path.exists():
+            checks.check(open_store(str(next(filter(Path.exists, path.parents)))))
+            return backup
         store = open_store(location)
         if location != current and next(store.names("log"), None):
             raise Refused(
                 f"{location} holds a backup: choose an empty store, or to restore that one, run "
                 "`corum recover`"
             )
-        with nullcontext() if is_bucket or not home.path.exists() else home.as_owner():
-            store.write(PROBE, [b""])
-            store.delete([PROBE])
+        with home.as_owner() if is_directory and home.path.exists() else nullcontext():
+            checks.check(store, must_delete=True)
     except StoreError as error:
         raise Refused(str(error)) from None
     return backup
@@ -77,7 +82,7 @@ def _require_lasting(home: Home, location: str) -> None:
     if "://" not in location and is_temporary and Service(home).shows("PrivateTmp") == "yes":
         raise Refused(
             f"the service has a {location} of its own, which is deleted when it stops: choose a "
-            "directory outside /tmp and /var/tmp, or S3"
+            "directory outside /tmp and /var/tmp, or a bucket"
         )
 
 
@@ -109,9 +114,7 @@ def _probe(home: Home) -> str | None:
         _require_lasting(home, location := variables["CORUM_BACKUP_STORE"])
         store = open_store(location, create=True)
         Log(store, read_key(home.path / layout.BACKUP_KEY)).newest()
-        store.create(PROBE, [b""])
-        with suppress(StoreUnavailable):  # an agent may lack the permission to delete
-            store.delete([PROBE])
+        checks.check(store)
     except (StoreError, Refused, OSError) as error:
         return str(error)
     return None

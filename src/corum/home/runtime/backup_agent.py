@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import field
+from functools import partial
 from pathlib import Path
 from threading import Event, Lock
 from typing import Any, Final
@@ -19,10 +20,12 @@ from corum.client.options import FLAGS, Options
 from corum.common.values import value
 from corum.home.files import layout
 from corum.home.files.layout import Home, Refused
+from corum.home.runtime.alone import is_alone
 from corum.home.runtime.clones import require_original
 from corum.home.runtime.companions import RESTART_S
 from corum.stores.errors import StoreError
 from corum.stores.frames import read_key
+from corum.stores.kinds import endpoint_in
 from corum.stores.store import open_store
 from corum.telemetry import logs
 
@@ -84,11 +87,9 @@ def _parse(words: list[str]) -> dict[str, Any]:
         raise ValueError(f"CORUM_BACKUP_ARGS: {error.format_message()}") from None
 
 
-def _store_of(home: Home) -> set[str]:
+def _store_of(home: Home) -> tuple[str | None, str]:
     found = home.variables(layout.BACKUP_SETTINGS) if home.has(layout.BACKUP_SETTINGS) else {}
-    return {
-        found[name] for name in found if name.startswith(("CORUM_BACKUP_STORE", "AWS_ENDPOINT"))
-    }
+    return found.get("CORUM_BACKUP_STORE"), endpoint_in(found)
 
 
 class BackupAgent:
@@ -114,7 +115,8 @@ class BackupAgent:
         require_original(self._home)
         log = Log(open_store(settings.store, create=True), read_key(settings.key_file))
         with self._saving:
-            self._agent = Agent(log, Options.from_environment(settings.login), settings.saving)
+            login = Options.from_environment(settings.login)
+            self._agent = Agent(log, login, settings.saving, is_alone=partial(is_alone, self._home))
             if not self._stopped.is_set():
                 serve(self._agent, settings.metrics_address)
 

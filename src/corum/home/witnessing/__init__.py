@@ -2,5 +2,6 @@
 
 - `commands`: `corum witness add` and `remove`, after the checks of `placement`.
 - `agent`: the process that plays the witness on this machine. `supervisor` keeps it running.
-- `promise`: what doctor and the alerts check. `bucket`: how commands reach the journal.
+  `credentials` reach it without a quorum.
+- `promise`: what doctor and the alerts check. `bucket`: how commands try the bucket.
 """

@@ -1,4 +1,4 @@
-"""Runs a home's witness agent until the member ends, or the roster changes its settings.
+"""Runs a home's witness agent until the member ends, or its settings change.
 
 It outlives the steward that has started it, because the quorum may depend on it. A lock keeps a
 second one out.
@@ -24,7 +24,9 @@ from corum.common.values import value
 from corum.daemon.settings import settings_of
 from corum.home.files import derived, layout
 from corum.home.files.layout import Home, Refused
+from corum.home.runtime import alone
 from corum.home.trust.roster import Roster, Secrets, Witness
+from corum.home.witnessing import credentials
 from corum.stores.errors import StoreError
 from corum.telemetry import logs
 from corum.witness import admin, process
@@ -37,6 +39,8 @@ PORT_TAKEN: Final = os.EX_UNAVAILABLE
 LOOK_S: Final = 1.0
 STOP_S: Final = 2.0
 CLOSE_S: Final = 3.0
+_RESOLVER_OPTIONS: Final = "timeout:1 attempts:5"
+"""By default, each new connection waits 5 s for a lost name server, and the leader steps down."""
 
 
 @value
@@ -61,15 +65,21 @@ def duty_of(home: Home, roster: Roster) -> Duty | None:
     if secrets and not witness.is_in(roster.store, secrets.backup_variables):
         return None  # a recovery has named a copy of the store, and a copied journal must not vote
     secrets = secrets or Secrets()
-    return Duty(witness, location_of(witness, secrets), secrets.backup_variables)
+    variables = credentials.in_force(home, secrets.backup_variables)
+    return Duty(witness, location_of(witness, secrets), variables)
+
+
+def member_flags(home: Home, roster: Roster) -> config.Config:
+    """Raises Refused."""
+    try:
+        return config.parse([], derived.start_settings(home, roster))
+    except config.ConfigError as error:
+        raise Refused(f"{home.file(layout.SETTINGS)}: {error.text}") from None
 
 
 def settings_for(home: Home, roster: Roster, duty: Duty) -> Settings:
     """Raises Refused."""
-    try:
-        flags = config.parse([], derived.start_settings(home, roster))
-    except config.ConfigError as error:
-        raise Refused(f"{home.file(layout.SETTINGS)}: {error.text}") from None
+    flags = member_flags(home, roster)
     return Settings(
         location=duty.location,
         url=duty.witness.urls[0],
@@ -102,9 +112,11 @@ def _stop_when_due(home: Home, duty: Duty, stop: Event) -> None:
     seen = None
     while not select.select([sys.stdin], [], [], LOOK_S)[0]:  # the member holds the pipe
         with suppress(Refused, OSError):  # an unreadable file must not cost the quorum
-            if (document := home.read(layout.ROSTER)) != seen:
-                seen = document
-                if duty_of(home, derived.own_roster(home)) != duty:
+            if (files := (home.read(layout.ROSTER), home.read(credentials.FILE))) != seen:
+                seen, roster = files, derived.own_roster(home)
+                if secrets := derived.own_secrets(home, roster):
+                    credentials.discard_if_outdated(home, secrets.backup_variables)
+                if duty_of(home, roster) != duty:
                     break
     stop.set()
     time.sleep(STOP_S)  # the bucket may hang
@@ -120,11 +132,13 @@ def _close_after_recovery(settings: Settings, stop: Event) -> None:
 
 
 def _serve(home: Home) -> int:
-    roster, stop = derived.own_roster(home), Event()
+    roster, stop, active = derived.own_roster(home), Event(), Event()
     if (duty := duty_of(home, roster)) is None:
         return 0
     settings, urls = settings_for(home, roster, duty), duty.witness.urls
     os.environ.update(duty.variables)
+    os.environ.setdefault("RES_OPTIONS", _RESOLVER_OPTIONS)
+    Thread(target=alone.keep_signalling, args=(home, active), daemon=True).start()
     Thread(target=_stop_when_due, args=(home, duty, stop), daemon=True).start()
     if duty.location.key:
         Thread(target=_close_after_recovery, args=(settings, stop), daemon=True).start()
@@ -132,7 +146,7 @@ def _serve(home: Home) -> int:
         if len(urls) > 1:
             home.write(URL_FILE, url.encode())
         try:
-            process.run(replace(settings, url=url), stop)
+            process.run(replace(settings, url=url), stop, active)
             return 0
         except OSError as error:
             if error.errno != errno.EADDRINUSE:

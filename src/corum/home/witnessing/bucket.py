@@ -2,43 +2,84 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Generator, Mapping
-from contextlib import contextmanager
 from dataclasses import replace
+from typing import Final
 
 from corum.apps.doctor.facts import Cluster
+from corum.home.admin.roster_client import Report
 from corum.home.files import derived
-from corum.home.files.layout import Home
-from corum.home.witnessing.agent import duty_of
-from corum.stores.errors import StoreError
+from corum.home.files.layout import Home, Refused
+from corum.home.witnessing import credentials
+from corum.home.witnessing.agent import Duty, duty_of
+from corum.stores import kinds
+from corum.stores.errors import StoreError, StoreUnavailable
 from corum.witness import admin
+from corum.witness.server_check import RACES
+
+TRIAL_RACES: Final = 2
+FAR_TIMEOUTS: Final = 0.2
+TOO_FAR_TIMEOUTS: Final = 0.6
+"""With requests of over this many election timeouts, a lone leader keeps stepping down."""
+_REPORTED_RACES: Final = 5
+
+
+def require_fit(store: str, election_ms: int, report: Report) -> None:
+    """Measure and check the bucket for a new witness. Raises Refused, StoreError."""
+    report(f"Measuring {store}.")
+    request_ms = round(1_000 * admin.request_s(store))
+    fact = f"a request to the bucket takes {request_ms} ms"
+    if request_ms > TOO_FAR_TIMEOUTS * election_ms:
+        raise Refused(
+            f"{fact}, and with over {TOO_FAR_TIMEOUTS * election_ms:.0f} ms one machine cannot "
+            "serve alone: choose a nearer bucket, or raise ETCD_ELECTION_TIMEOUT on both machines"
+        )
+    start = "Warning:" if request_ms > FAR_TIMEOUTS * election_ms else "From here,"
+    report(f"{start} {fact}. While a machine is away, each write waits for two to four.")
+
+    def progress(races: int) -> None:
+        if races % _REPORTED_RACES == 0:
+            report(f"Checking concurrent writes: {races} of {RACES} rounds.")
+
+    admin.check_store(store, RACES, progress)
 
 
 def with_trial_of_bucket(cluster: Cluster, home: Home) -> Cluster:
-    """Read the journal now: an agent at rest looks only once a minute. Raises Refused, OSError."""
+    """Try the bucket now: an agent at rest looks only once a minute. Raises Refused, OSError."""
     duty = duty_of(home, derived.own_roster(home))
     if duty is None or not duty.location.key:
         return cluster
     try:
-        with s3_settings(duty.variables):
-            closed = admin.read_journal(duty.location).closed
+        closed = _trial(duty).closed
     except StoreError as error:
         return replace(cluster, journal_problem=str(error))
     return replace(cluster, journal_problem=closed and f"its journal is closed: {closed}")
 
 
-@contextmanager
-def s3_settings(variables: Mapping[str, str]) -> Generator[None]:
-    """Reach the bucket as the agents do. The shell's settings may lead to another server."""
+def give_credentials(home: Home, store: str, report: Report) -> None:
+    """Give this process's variables to the local agent if they work. Needs no quorum.
 
-    def exchange(new: Mapping[str, str]) -> dict[str, str]:
-        old = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("AWS_")}
-        os.environ.update({name: new[name] for name in new if name.startswith("AWS_")})
-        return old
-
-    before = exchange(variables)
+    Does nothing for another store than the witness's. Raises Refused, OSError.
+    """
+    roster, variables = derived.own_roster(home), kinds.variables_for(store)
+    duty, secrets = duty_of(home, roster), derived.own_secrets(home, roster)
+    if (
+        not (duty and secrets and duty.witness.is_in(store, variables))
+        or variables == duty.variables
+    ):
+        return
     try:
-        yield
-    finally:
-        exchange(before)
+        _trial(replace(duty, variables=variables))
+    except StoreUnavailable as error:
+        raise Refused(f"the witness cannot work with this shell's variables: {error}") from None
+    except StoreError as error:  # no credentials help this witness, but the backup may need them
+        report(f"Warning: {error}.")
+        return
+    credentials.replace(home, secrets.backup_variables, variables)
+    report("The witness's agent on this machine has the new credentials.")
+
+
+def _trial(duty: Duty) -> admin.Summary:
+    with kinds.using(duty.variables):  # the shell's may lead to another server
+        summary = admin.read_journal(duty.location)
+        admin.check_store(duty.location.store, TRIAL_RACES)
+    return summary

@@ -26,11 +26,12 @@ from corum.home.files import derived
 from corum.home.files.layout import Refused
 from corum.home.founding.admissions import member_at
 from corum.home.trust import certificates
-from corum.home.trust.roster import LOOPBACK_IPS, Place, Roster, Secrets, Witness, endpoint_in
+from corum.home.trust.roster import LOOPBACK_IPS, Place, Roster, Secrets, Witness
 from corum.home.witnessing import placement, promise
-from corum.home.witnessing.agent import location_of
-from corum.home.witnessing.bucket import s3_settings
+from corum.home.witnessing.agent import location_of, member_flags
+from corum.home.witnessing.bucket import require_fit
 from corum.stores.errors import StoreError
+from corum.stores.kinds import endpoint_in, is_bucket, using
 from corum.witness import admin
 from corum.witness.journal import JournalMissing
 
@@ -61,10 +62,11 @@ def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
     own, other = manager.repeat(partial(_two_voters, manager))
     roster = manager.repeat(manager.roster)
     secrets = manager.secrets(roster)
-    with s3_settings(secrets.backup_variables):
+    with using(secrets.backup_variables):
         _check(manager, roster, own, other)
         remove(manager)
         urls = placement.urls_for(own, [machine.place for machine in roster.machines], port)
+        manager.report("Starting the witness's agents on both machines.")
         member_id = manager.repeat(partial(_add_learner, manager, urls))
         cluster = manager.repeat(manager.client.status).header.cluster_id
         witness = Witness(cluster, member_id, urls, roster.store, endpoint_in(os.environ))
@@ -75,6 +77,7 @@ def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
         except (Refused, StoreError, ClientError):
             _discard(manager, witness)
             raise
+    manager.report("Giving the witness its vote.")
     manager.repeat(partial(_promote, manager, member_id))
     manager.repeat(partial(_require_agents, manager, member_id))
     return True
@@ -111,11 +114,11 @@ def listed_witnesses(manager: Manager) -> list[Member]:
 def _two_voters(manager: Manager) -> tuple[Place, Place]:
     """Return this machine and the other."""
     roster, members = manager.roster(), manager.client.members()
-    if not roster.store.startswith("s3://"):
+    if not is_bucket(roster.store):
         kept = f"in the directory {roster.store}" if roster.store else "nowhere"
         raise Refused(
-            f"a witness needs a backup in S3, but it is kept {kept}: run `corum backup use "
-            "s3://BUCKET/PREFIX`"
+            f"a witness needs a backup in S3, Azure or Google Cloud, but it is kept {kept}: run "
+            "`corum backup use s3://BUCKET/PREFIX`"
         )
     places = _require_two(roster)
     found = [member_at(members, place) for place in places]
@@ -159,7 +162,7 @@ def _check(manager: Manager, roster: Roster, own: Place, other: Place) -> None:
         for finding in promise.site_of_bucket(own, [other], endpoint_in(os.environ)):
             manager.report(f"Warning: {finding.summary}. {finding.meaning}")
     manager.repeat(partial(reconfiguring.require_newest_format, manager, roster, roster.machines))
-    admin.check_store(roster.store)
+    require_fit(roster.store, member_flags(manager.home, roster).election_timeout, manager.report)
 
 
 def _require_agents(manager: Manager, member_id: int) -> None:
@@ -266,7 +269,7 @@ def _end_journal(manager: Manager, witness: Witness) -> None:
     roster = manager.repeat(manager.roster)
     secrets = manager.secrets(roster)
     if witness.is_in(roster.store, secrets.backup_variables):
-        with s3_settings(secrets.backup_variables), suppress(JournalMissing):
+        with using(secrets.backup_variables), suppress(JournalMissing):
             if manager.repeat(manager.client.status).header.cluster_id == witness.cluster:
                 admin.delete_journal(location_of(witness, secrets))
             else:
