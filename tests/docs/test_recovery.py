@@ -8,8 +8,6 @@ import shutil
 
 import pytest
 
-from support import tools
-
 from .site import Site, section
 
 GREETING = "/app/greeting\nhello\n"
@@ -101,6 +99,8 @@ def test_machines_are_added_repaired_moved_and_removed(site: Site) -> None:
 
 def test_deleted_keys_come_back(site: Site) -> None:
     found_with_backup(site)
+    site.follow("backup.md#Take backups")
+    site.wait("m1", "corum backup list | grep 'last proven'")
     site.follow("backup.md#Check backups")
     mistake = json.loads(site.etcdctl("m1", "del /app/ --prefix -w json"))["header"]["revision"]
     site.follow("backup.md#Data was deleted by mistake", 0, {"5121": mistake})
@@ -117,14 +117,16 @@ def test_deleted_keys_come_back(site: Site) -> None:
 
 @pytest.mark.long
 def test_all_machines_are_lost_and_the_copy_of_the_store_lacks_its_end(site: Site) -> None:
-    tools.need("rsync")
     found_with_backup(site)
-    site.follow("backup.md#Keep a copy elsewhere", statuses=(0, 24))
+    site.follow("backup.md#Keep a copy elsewhere", 0)
+    site.run("m1", "cp /var/lib/etcd/backup.key .")
+    site.follow("backup.md#Keep a copy elsewhere", 1, {"m5$": "m1$"})
     site.etcdctl("m1", "put /app/late value")
     site.wait("m1", "corum history /app/ --store /mnt/backup | grep late")
-    site.run("m1", "cp /mnt/backup/corum-backup.head /mnt/offsite; cp /var/lib/etcd/backup.key .")
+    site.run("m1", "cp /mnt/backup/corum-backup.head /mnt/offsite")
     site.run("m1", "systemctl stop corum; find /var/lib/etcd /mnt/backup -mindepth 1 -delete")
-    site.follow("backup.md#Keep a copy elsewhere", statuses=(1,))  # the job runs once more
+    job = "corum backup copy /mnt/offsite --store /mnt/backup --key-file backup.key"
+    assert "holds no backup" in site.run("m1", job, statuses=(1,))
 
     drill = "corum init --home drill --address 127.0.0.1 --from /mnt/offsite --key-file backup.key"
     site.run("m1", f"{drill} || test $? = 1; test ! -e drill/etcd.env")
@@ -133,6 +135,8 @@ def test_all_machines_are_lost_and_the_copy_of_the_store_lacks_its_end(site: Sit
     said = site.follow("recovery.md#All machines are lost", replacing=from_copy)
     assert "which the backup had saved" in said
     assert site.etcdctl("m1", "get /app/ --prefix") == GREETING
+    site.follow("backup.md#After a recovery from the copy")
+    site.run("m1", "corum backup verify /mnt/offsite-2 --key-file backup.key --max-age 1h")
     site.wait("m1", "corum doctor")
 
 
