@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from corum.apps.backup.log import Log
+from corum.apps.backup.proof import PROOF, read_proof
 from corum.stores.frames import read_key
 from corum.stores.store import Directory
 from support.backups import command, restore
@@ -53,3 +54,13 @@ def test_format_2_is_restored(name: str, tmp_path: Path) -> None:
     assert "--forget-timeline 1" in command("backup", "list", store, *flags).output
     command("backup", "restore", store, "-o", tmp_path / "db", "--timeline=1", *flags)
     assert b"operators" in (tmp_path / "db").read_bytes()
+
+
+def test_a_proof_of_format_1_is_read(tmp_path: Path) -> None:
+    (tmp_path / PROOF).write_bytes(Path(__file__).with_name("backup-proof-1.bin").read_bytes())
+    proof = read_proof(Log(Directory(tmp_path)))
+    assert (proof.time_ns, proof.due_ns) == (10**18, 2 * 10**18)
+    assert [(loss.first, loss.last, loss.modified_ns) for loss in proof.losses] == [
+        (2, 4, None),
+        (7, 7, 5),
+    ]

@@ -22,9 +22,14 @@ from corum.apps.doctor.data_rules import backup, backup_files
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Shell
 from corum.cli.doctor import _read_backup
+from corum.home.files import derived
+from corum.home.files.layout import Home
+from corum.home.health import promises
+from corum.home.health.overview import overview
 from corum.stores.errors import StoreError, StoreUnavailable
+from corum.stores.frames import read_key
 from corum.stores.store import Directory
-from support import servers
+from support import homes, servers
 from support.backups import (
     add_snapshot,
     agent_thread,
@@ -244,6 +249,51 @@ def test_an_agent_that_stands_by_reads_nothing_back(
         idle_reads, busy_reads = idle.reads.total(), busy.reads.total()
         until(lambda: busy.reads.total() > busy_reads + 6)
         assert idle.reads.total() == idle_reads
+
+
+def test_a_store_that_is_emptied_counts_as_a_gap_and_is_proven_again(
+    server: Server, client: Client, store: Path, log: Log
+) -> None:
+    with agent_thread(log, server.endpoint, inspection_s=0.05) as agent:
+        until(lambda: log.head().sequence > 5)
+        log.store.delete([log_name(4)])
+        until(
+            lambda: (proof := read_proof(log)) and proof.losses and log.head().snapshot.sequence > 1
+        )
+        store.rename(store.with_name("gone"))
+        until(lambda: agent.metrics.errors.value > 2)
+        store.mkdir()
+        until(lambda: agent.metrics.gaps.value)
+        wait_proven(log)
+    assert not doctor_says(store)
+
+
+@pytest.mark.long
+def test_doctor_the_promise_the_console_and_list_agree(tmp_path: Path, store: Path) -> None:
+    with homes.Machines(tmp_path) as machines:
+        machines.found("m1", "--backup", store)
+        machines.settle("m1")
+        machines.add("m2")
+        machines.settle("m2")
+        log, home = (
+            Log(Directory(store), read_key(tmp_path / "m1/backup.key")),
+            Home(tmp_path / "m2"),
+        )
+        log.store.delete([lost := log.head().snapshot.name])
+        homes.ok("backup", "snapshot", *machines.at("m2"))
+        flaw = f"has lost history within its retention: {lost} is missing"
+        for each in (home, Home(tmp_path / "m1")):
+            until(
+                lambda each=each: overview(each)["backup"]["problem"] == f"the store {flaw}",
+                every_s=1,
+            )
+            assert overview(each)["backup"].keys() >= {"provenSeconds", "reachSeconds"}
+        with machines.client("m2") as root:
+            site = promises.Site(home, derived.own_roster(home), root, time.time())
+            until(lambda: flaw in str(promises.evaluate(site)), timeout_s=3 * WAIT_S, every_s=2)
+        assert flaw in homes.refused("backup", "list", *machines.at("m2"))
+        said = command("doctor", "--json", *machines.at("m2"), status=3).output
+        assert [flaw in str(one) for one in json.loads(said)["findings"]].count(True) == 1
 
 
 def test_an_old_proof_is_reported(server: Server, client: Client, store: Path, log: Log) -> None:

@@ -167,10 +167,11 @@ class Agent:
         if last is None or reason:
             if self._has_recorded and not (self._broken and self._broken[1] == reason):
                 self._pause_after_loss()
+            self._stop_reading_back()
             first = self._timelines.begin(member, last, end + 1, reason)
             self.metrics.note(first)
             self.metrics.cluster_id = first.timeline.cluster_id
-            if last:
+            if last or self._has_recorded:  # without `last`, the store was emptied
                 self.metrics.gaps.add()
                 timeline = first.timeline
                 logs.get().warn(

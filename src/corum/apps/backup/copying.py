@@ -262,7 +262,8 @@ class _Copier:
         return [Loss(one, str(Damaged(one))) for one in names if not self._target.store.exists(one)]
 
     def _put_back(self, loss: Loss, last: Header) -> bool:
-        names = map(log_name, range(loss.first, loss.last + 1)) if loss.is_in_log else [loss.name]
+        newest_first = range(loss.last, loss.first - 1, -1)  # the source may lack the oldest
+        names = map(log_name, newest_first) if loss.is_in_log else [loss.name]
         try:
             for done, name in enumerate(names):
                 self._replace(name, last)

@@ -112,7 +112,9 @@ def _in_words(found: list[Loss]) -> str:
 
 def examine(log: Log, spans: list[Span], proof: Proof | None, depth: Depth) -> Condition:
     """Raises StoreError, OSError."""
-    known = _unmended(log, proof.losses if proof else ())
+    recorded, end = proof.losses if proof else (), spans[-1].last.sequence
+    # The proof may have outlived a log that was deleted and begun anew.
+    known = _unmended(log, (loss for loss in recorded if loss.last <= end))
     found = losses.unexpired(log, spans, losses.merged(losses.missing(log, spans, depth), known))
     return Condition(spans[-1].last, proof, tuple(found), _whole_since_ns(log, spans, found))
 
