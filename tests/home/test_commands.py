@@ -22,6 +22,8 @@ from corum.home.founding import init_and_join, machine
 from corum.home.recovery.recovered_roster import Change, Given
 from corum.home.runtime import service
 from corum.home.trust.roster import Place
+from corum.wal import DataDir
+from home.model.world import Rows
 from support.homes import CORUM, Machines, free_ports, ok, refused, run
 from support.organisations import intermediate
 from support.servers import REPOSITORY, Server, ours
@@ -78,14 +80,14 @@ def test_a_change_outlasts_a_replay_of_the_roster_before_it(tmp_path: Path) -> N
     ok("init", *machines.place("m1"), *machines.at("m1"))
     home = machines.home("m1")
     earlier = home.read(layout.ROSTER)
-    unchanging = SimpleNamespace(
-        get=lambda _: SimpleNamespace(value=earlier), replace=lambda *_: True
-    )
+    rows = Rows([SimpleNamespace(value=earlier)])
+    rows.header = derived.own_roster(home).past
+    unchanging = SimpleNamespace(range=lambda _: rows, replace=lambda *_: True)
     manager = Manager(home, unchanging)
     manager.change(init_and_join.Backup("/store", {}).record)
     with pytest.raises(Blocked, match="not authentic"):
         manager.roster()
-    remember(home, earlier)
+    remember(home, earlier, rows.header.cluster_id)
     assert derived.own_roster(home).store == "/store"
 
 
@@ -167,7 +169,8 @@ def test_a_replica_that_was_off_becomes_a_voter_with_the_backups_newer_roster(
     replica.write(layout.SETTINGS, layout.lines_of(derived.settings(replica, roster, place)))
     roster.dismiss(roster.machines[:1])
     backups = SimpleNamespace(store=roster.store, newest_value=lambda *_: roster.sign_next(secrets))
-    Change(replica, Given("", backups, founder.path / layout.BACKUP_KEY)).set_up()
+    change = Change(replica, Given("", backups, founder.path / layout.BACKUP_KEY))
+    change.set_up(DataDir(founder.path / layout.DATA).backend, cluster_id=1, revision=1)
     assert [one.place.name for one in derived.own_roster(replica).machines] == ["r1"]
 
 

@@ -262,7 +262,7 @@ def test_a_command_and_the_steward_may_write_a_home_at_once(tmp_path: Path) -> N
     secrets = derived.own_secrets(home, roster)
 
     def adopt(document: bytes) -> None:
-        remember(home, document)
+        remember(home, document, roster.past.cluster_id)
         derived.install(home, derived.own_roster(home), time.time())
 
     for _ in range(20):

@@ -17,12 +17,12 @@ from cryptography import x509
 from corum.apps.doctor.findings import Finding
 from corum.client.results import Member
 from corum.common.retry import Blocked
-from corum.home.admin.roster_client import verified
 from corum.home.files import derived, layout
 from corum.home.files.layout import Home, Refused
 from corum.home.founding import admissions, init_and_join
 from corum.home.health import checkup, promises
 from corum.home.trust import certificates, keys
+from corum.home.trust.reconciling import authentic, reconcile
 from corum.home.trust.roster import KEY, Issued, Place, Program, Roster, request_key, signed
 
 NOW_S = 1_800_000_000.0
@@ -288,23 +288,28 @@ def test_a_removed_machine_joins_at_another_address_and_keeps_its_settings() -> 
     assert machine.read("data.removed") == b"data"
 
 
+def is_accepted(document: bytes | None, own: Roster) -> bool:
+    found = authentic(document, own)
+    return bool(found) and reconcile(own, found, own.past.cluster_id).leader is found
+
+
 def test_a_forged_or_older_or_foreign_roster_is_not_accepted() -> None:
     cluster = Cluster()
     older = cluster.keys[KEY]
     cluster.publish()
     forged = json.loads(cluster.keys[KEY])
     forged["roster"]["generation"] += 1
-    assert verified(cluster.keys[KEY], Roster.decode(older))
+    assert is_accepted(cluster.keys[KEY], Roster.decode(older))
     for stored in (older, json.dumps(forged).encode(), Cluster().keys[KEY], b"1", b"\xff", None):
-        assert verified(stored, cluster.roster) is None
+        assert not is_accepted(stored, cluster.roster)
 
 
 def test_of_two_rosters_of_one_generation_both_signers_keep_the_first() -> None:
     cluster = Cluster()
     first, second = (Roster.decode(cluster.keys[KEY]) for _ in range(2))
     documents = first.sign_next(cluster.secrets), second.sign_next(cluster.secrets)
-    assert [bool(verified(one, first)) for one in documents] == [True, False]
-    assert verified(documents[0], second)
+    assert [is_accepted(one, first) for one in documents] == [True, False]
+    assert is_accepted(documents[0], second)
 
 
 def test_a_wrong_clock_never_leaves_a_certificate_that_is_not_valid_yet() -> None:

@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import count
@@ -105,7 +104,7 @@ class TestACluster:
         roster = derived.own_roster(three.home("m1"))
         secrets = derived.own_secrets(three.home("m1"), roster)
         place = replace(derived.own_machine(three.home("far"), roster).place, name="renamed")
-        recovered_roster.rebuild(Home(tmp_path), roster, secrets, place, time.time())
+        recovered_roster.rebuild(Home(tmp_path), roster, secrets, place, moves=True)
         assert derived.own_roster(Home(tmp_path)).tiebreakers == ["renamed"]
 
     @pytest.mark.long

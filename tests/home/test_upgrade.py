@@ -1,6 +1,7 @@
 """A cluster of release 0.5.0 gets the promises' checks and new certificates by an upgrade alone."""
 
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from corum.home.trust import certificates
 from corum.home.trust.roster import LOOPBACK
 from support.homes import Machines, ok, refused, run
 from support.releases import released
+from support.servers import REPOSITORY
 from support.waiting import WAIT_S, until
 
 
@@ -66,3 +68,24 @@ def test_old_and_new_stewards_agree_and_the_upgrade_needs_no_command(tmp_path: P
         machines.kill("r1")
         until(lambda: "r1 is not connected" in run("access", "list", *m1).output, every_s=1)
         assert "r1 is not connected" not in run("doctor", *m1).output  # it says "does not answer"
+
+
+@pytest.mark.process
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_running_steward_of_0_7_0_outlasts_the_upgrade_of_its_package(tmp_path: Path) -> None:
+    package = tmp_path / "site-packages"
+    package.symlink_to(Path(released("c70b618").argv[0]).parents[2] / "src")
+    with Machines(tmp_path, {"PYTHONPATH": str(package)}) as machines:
+        m1 = machines.at("m1")
+        machines.found("m1", "--backup", tmp_path / "store")
+        machines.settle("m1")
+        ok("backup", "use", tmp_path / "store", *m1)
+        package.unlink()
+        package.symlink_to(REPOSITORY / "src")
+
+        # The steward probes its store like this, and starts itself again for a new one.
+        subprocess.run([sys.executable, "-P", "-m", "corum.home.stores", m1[1]], check=True)
+        ok("backup", "use", tmp_path / "other", *m1)
+        ok("backup", "verify", *m1)
+        assert "No module named" not in machines.log("m1")

@@ -3,11 +3,10 @@
 `test_home` has the earlier formats.
 """
 
-import shutil
 from pathlib import Path
 
-from corum.home.files.layout import Home
-from corum.home.recovery.recovered_roster import has_skipped_rotation
+from corum.home.recovery.recovered_roster import may_undo_rotation
+from corum.home.trust.reconciling import reconcile
 from corum.home.trust.roster import Roster
 
 
@@ -20,12 +19,23 @@ def test_format_3_is_read() -> None:
     assert sorted(roster.witness.urls) == ["https://127.0.0.1:24559", "https://127.0.0.1:26850"]
 
 
-def test_the_record_of_a_rebuilt_roster_is_read(tmp_path: Path) -> None:
-    """It says that a recovery has started from the roster of the other sample."""
-    samples, home = Path(__file__).parent, Home(tmp_path)
-    shutil.copy(samples / "rebuilt-from-format-1.txt", tmp_path / "rebuilt-from")
-    later = Roster.decode((samples / "roster-format-3.json").read_bytes())
-    later.generation += 1
-    assert not has_skipped_rotation(home, later)
-    later.trust["clients"] = later.trust["members"]
-    assert has_skipped_rotation(home, later)
+def sample(name: str) -> Roster:
+    document = Path(__file__).with_name(f"{name}.json").read_bytes()
+    return Roster.decode(document, Roster.decode(document).authority_keys())
+
+
+def test_a_rotation_that_a_recovery_of_0_7_0_has_skipped_is_noticed() -> None:
+    """An image of a home was recovered, after its original had rotated the clients' CA."""
+    recovered, rotated = sample("c70b618-roster-recovered"), sample("c70b618-roster-rotated")
+    assert may_undo_rotation(recovered, rotated)
+    rotated.generation = recovered.generation + 1  # as if the rotation had followed the recovery
+    assert not may_undo_rotation(rotated, recovered)
+
+
+def test_the_past_of_a_roster_is_read() -> None:
+    """It comes from the recovered sample, by a move and a rotation of the clients' CA."""
+    own, outdated = sample("roster-past-1"), sample("c70b618-roster-recovered")
+    outdated.generation = own.generation + 1
+    merged = reconcile(own, outdated, own.past.cluster_id).roster
+    assert (merged.trust, merged.machines) == (own.trust, [])
+    assert reconcile(outdated, own, own.past.cluster_id).roster == own

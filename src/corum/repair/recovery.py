@@ -48,11 +48,13 @@ class Operator(Protocol):
 class SetUp(Protocol):
     """Changes the machine's settings once the operator has agreed. Methods may raise to refuse."""
 
-    is_needed: bool
-    """Whether they change whatever the new data is."""
+    @property
+    def has_new_settings(self) -> bool:
+        """Whether the operator asks for another address, store or role."""
+        ...
 
     def claim(self) -> None: ...
-    def set_up(self, database: Path) -> None: ...
+    def set_up(self, database: Path, cluster_id: int, revision: int) -> None: ...
 
 
 def recover(
@@ -65,7 +67,7 @@ def recover(
     with operator.watching():
         seen = _survey(machine, wanted)
     operator.say(*seen.table().splitlines(), "")
-    asks_for_another = bool(wanted or (change and change.is_needed))
+    asks_for_another = bool(wanted or (change and change.has_new_settings))
     if machine.is_staged() or (seen.is_recovered and not asks_for_another):
         operator.say("This machine has been recovered already.")
         at_stake = beyond_recovery(seen, seen.local.successor) if seen.local.successor else {}
@@ -162,7 +164,7 @@ def carry_out(machine: Machine, seen: Survey, plan: Plan, change: SetUp | None =
     require_no_quorum(now)
     _require_unchanged(seen, now, plan.source)
     if change:
-        change.set_up(machine.new_database)
+        change.set_up(machine.new_database, built.successor.cluster, built.revision)
     machine.outside.fence()
     _stop_survivors(machine, now, built)
     machine.commit(built.successor)

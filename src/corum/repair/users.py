@@ -36,6 +36,12 @@ def users_in(database: Path) -> dict[str, set[str]]:
     return by_user
 
 
+def roles_in(database: Path) -> list[str]:
+    """Raises OSError, BboltError, BackendError."""
+    with open_saved(database) as saved:
+        return [decode_role(row).name for _, row in rows_in(saved, schema.AUTH_ROLES)]
+
+
 def changes(before: Mapping[str, set[str]], after: Mapping[str, set[str]]) -> Iterator[str]:
     """Yield a sentence for each user whose access differs."""
     for user in sorted({*before, *after}):

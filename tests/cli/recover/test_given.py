@@ -19,6 +19,7 @@ from corum.home.trust.roster import MACHINE_USER
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from corum.repair.users import users_in
+from corum.wal import DataDir
 from support.backups import wait_saved
 from support.homes import Machines, ok, refused, run
 from support.waiting import WAIT_S, until
@@ -92,9 +93,10 @@ def test_a_bucket_of_the_same_name_at_another_endpoint_is_another_store(
     home.write(layout.ROSTER, roster.sign_next(secrets))
     monkeypatch.setattr(Backups, "newest_value", lambda *_: None)
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
-    assert not Change(home, Given(backups=Backups("s3://b/p"))).is_needed
+    assert not Change(home, Given(backups=Backups("s3://b/p"))).new_store()
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:2")
-    Change(home, Given(backups=Backups("s3://b/p"))).set_up()
+    change = Change(home, Given(backups=Backups("s3://b/p"), is_default_store=True))
+    change.set_up(DataDir(home.path / layout.DATA).backend, cluster_id=1, revision=1)
     assert home.variables(layout.BACKUP_SETTINGS)["AWS_ENDPOINT_URL"] == "http://127.0.0.1:2"
 
 

@@ -223,13 +223,18 @@ def test_an_interrupted_recovery_from_older_data_does_not_undo_a_rotation(
 ) -> None:
     start_with_image(machines)
     ok("authority", "rotate", side, *machines.at("m1"))
+    rotated = derived.own_roster(machines.home("m1")).trust
     data = restore_image(machines)
     del machines.ports["m1"]
     words = ("recover", "--yes", *machines.place("m1"), *machines.at("m1"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Machine, "commit", fail)
         assert "disk has failed" in refused(*words, "--from=m1")
-    assert "CA has changed" in refused(*words, "--from", data)
+    if side == "members":  # the home cannot verify that copy's roster
+        assert "CA has changed" in refused(*words, "--from", data)
+    else:
+        ok(*words, "--from", data)
+        assert derived.own_roster(machines.home("m1")).trust == rotated
 
 
 def test_an_image_from_before_a_move_serves_at_its_own_address(machines: Machines) -> None:

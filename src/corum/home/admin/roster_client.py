@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from functools import partial
 from typing import Final, TypeVar
 
 from corum import Client, errors
@@ -16,10 +15,12 @@ from corum.client.sockets import connect_error
 from corum.common import retry as waiting
 from corum.common.files import write_file
 from corum.common.retry import Blocked
+from corum.common.values import value
 from corum.home.files import derived, layout
 from corum.home.files.layout import Home, Refused
 from corum.home.runtime.service import Service
 from corum.home.trust import certificates, keys
+from corum.home.trust.reconciling import authentic, ended_programs, reconcile
 from corum.home.trust.roster import (
     ADOPTED_ROLE,
     INVITED_USER,
@@ -29,6 +30,7 @@ from corum.home.trust.roster import (
     Roster,
     Secrets,
     applied_key,
+    marked_by,
     request_key,
     saving_key,
 )
@@ -95,19 +97,27 @@ class ClientMailbox:
         return client.put_if_absent(key, new) if old is None else client.replace(key, old, new)
 
 
-def verified(stored: bytes | None, own: Roster) -> Roster | None:
-    """Return the stored roster if it is authentic, and is the home's or outranks it."""
-    with suppress(ValueError):
-        found = Roster.decode(stored or b"", own.authority_keys())
-        if found.cluster == own.cluster and found.rank >= own.rank:
-            return found
-    return None
+@value
+class Stored:
+    """The roster's key in a running cluster, unverified."""
+
+    document: bytes | None
+    cluster_id: int
+
+    @staticmethod
+    def read(client: Client) -> Stored:
+        found = client.range(KEY)
+        return Stored(next((row.value for row in found), None), found.header.cluster_id)
 
 
-def remember(home: Home, document: bytes) -> None:
-    """Store a roster in the home, unless another process has stored a newer one."""
+def remember(home: Home, document: bytes, cluster_id: int) -> None:
+    """Store the cluster's roster in the home, unless another process has stored a newer one."""
     with home.updating():
-        if verified(document, derived.own_roster(home)):
+        own = derived.own_roster(home)
+        found = authentic(document, own)
+        if found and reconcile(own, found, cluster_id).leader is found:
+            if own.store and not found.store:  # that store would get a roster without its key
+                home.remove(layout.BACKUP_SETTINGS)
             home.write(layout.ROSTER, document)
 
 
@@ -126,21 +136,26 @@ class Manager(ClientMailbox):
     def roster(self) -> Roster:
         return self._read()[1]
 
-    def _read(self) -> tuple[bytes | None, Roster]:
+    def _read(self) -> tuple[Stored, Roster]:
         own = derived.own_roster(self.home)
         try:
-            stored = self.get(KEY)
+            stored = Stored.read(self.client)
         except errors.AUTH_PERMISSION_DENIED:
             raise Blocked("the cluster does not know this machine's login") from None
         except Unavailable:
             if connect_error(derived.own_machine(self.home, own).place.client_url):
                 raise Blocked(f"no member answers: {Service(self.home).advice()}") from None
             raise
-        if roster := verified(stored, own):
-            return stored, roster
+        if found := authentic(stored.document, own):
+            roster = reconcile(own, found, stored.cluster_id).roster
+            if roster == found:
+                return stored, found
+            # A recovery's roster counts before it is stored, which a full cluster refuses.
+            if roster == own and own.past.cluster_id == stored.cluster_id != found.past.cluster_id:
+                return stored, roster
         raise Blocked(
-            f"the key {KEY} is missing or not authentic, and no voter has repaired it: they must "
-            "run with `corum member run --home`"
+            f"the key {KEY} is outdated, missing or not authentic, and no voter has repaired it: "
+            "they must run with `corum member run --home`"
         )
 
     def secrets(self, roster: Roster) -> Secrets:
@@ -156,12 +171,18 @@ class Manager(ClientMailbox):
         before = asdict(roster), asdict(secrets)
         result = edit(roster, secrets)
         if (asdict(roster), asdict(secrets)) != before:
-            document = roster.sign_next(secrets)
-            if not self.swap(KEY, stored, document):
-                raise Blocked("another machine has changed the roster")
-            # A program may delete or overwrite the key before any steward has read it.
-            remember(self.home, document)
+            roster.continue_in(stored.cluster_id)
+            self.publish(stored, roster.sign_next(secrets))
         return result
+
+    def publish(self, stored: Stored, document: bytes) -> None:
+        """Replace the stored roster, and delete the users of the programs that this ends."""
+        for user in ended_programs(stored.document, Roster.decode(document)):
+            self.delete_user(user)
+        if not self.swap(KEY, stored.document, document):
+            raise Blocked("another machine has changed the roster")
+        # A program may delete or overwrite the key before any steward has read it.
+        remember(self.home, document, stored.cluster_id)
 
     def match_users(self) -> None:
         """Give each machine and invitation its user and role, and delete those that have ended."""
@@ -227,7 +248,7 @@ class Manager(ClientMailbox):
             if program.user in users:
                 self.delete_user(program.user)
         try:
-            self.change(partial(_strike, users))
+            self.change(lambda roster, _: roster.dismiss_users(users))
         except errors.NO_SPACE:
             for user in users:
                 with suppress(errors.ROLE_ALREADY_EXIST):
@@ -236,12 +257,11 @@ class Manager(ClientMailbox):
 
     def marked_users(self) -> list[str]:
         """Return the users whose removal waits for space."""
-        roles = self.client.auth.roles()
-        return [role.removeprefix(REMOVED_ROLE) for role in roles if role.startswith(REMOVED_ROLE)]
+        return marked_by(self.client.auth.roles())
 
     def finish_removals(self) -> None:
         if users := self.marked_users():
-            self.change(partial(_strike, users))
+            self.change(lambda roster, _: roster.dismiss_users(users))
             for user in users:
                 with suppress(errors.ROLE_NOT_FOUND):
                     self.client.auth.delete_role(REMOVED_ROLE + user)
@@ -257,13 +277,6 @@ class Manager(ClientMailbox):
                         f"{name} has not taken the change: start it with `corum member run "
                         f"--home`, or if it is lost, run `corum member remove {name}`"
                     )
-
-
-def _strike(users: Collection[str], roster: Roster, _: Secrets) -> None:
-    roster.dismiss(login for login in (*roster.machines, *roster.invited) if login.user in users)
-    for program in roster.programs.values():
-        if program.user in users:
-            roster.end(program)
 
 
 def connection(home: Home, roster: Roster) -> Options:

@@ -117,6 +117,7 @@ class Rotation:
             roster.trust[self._side] = Trust(trust.other, trust.current, 2)
         elif trust.step == step == 2:
             trust.step = 3
+            roster.past.retired.append(certificates.fingerprint(trust.other))
         elif trust.step == step:
             roster.trust[self._side] = Trust(trust.current)
 

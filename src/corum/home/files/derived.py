@@ -91,6 +91,17 @@ def own_secrets(home: Home, roster: Roster) -> Secrets | None:
     return roster.secrets(own_machine(home, roster).user, own_key(home, "sealing"))
 
 
+def is_listed(home: Home, roster: Roster) -> bool:
+    """Raises Refused."""
+    public = keys.public_of(own_key(home, "sealing"))
+    return any(machine.keys["sealing"] == public for machine in roster.machines)
+
+
+def secrets_if_listed(home: Home, roster: Roster) -> Secrets | None:
+    """Like `own_secrets`, for a roster that may not know this machine. Raises Refused."""
+    return own_secrets(home, roster) if is_listed(home, roster) else None
+
+
 def is_fresh(chain: str, name: str, machine: Machine, roster: Roster, now_s: float) -> bool:
     """Whether a new certificate would be no better than this one."""
     authority = roster.trust[SIGNERS[name]].current

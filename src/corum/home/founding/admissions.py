@@ -101,7 +101,7 @@ def tend(
     `done` has the users of the invitations whose machines have since used their own login.
     """
     roster.dismiss(one for one in roster.invited if now_s >= one.expires_s or one.user in done)
-    roster.revoked = [one for one in roster.revoked if one.matters(secrets, now_s)]
+    roster.forget_revocations(secrets, now_s)
     for machine in roster.machines:
         member = member_at(members, machine.place)
         # The leader has reached it at this address, which an invitation alone does not prove.

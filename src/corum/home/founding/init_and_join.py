@@ -122,7 +122,9 @@ def init(
         roster.names, roster.has_moved_in = list(names), bool(source)
         if backup:
             backup.record(roster, secrets)
-        host.create_data(first_members(roster), roster)
+        first = first_members(roster)
+        roster.past.cluster_id = first.cluster
+        host.create_data(first, roster)
         complete(home, roster.sign_next(secrets), host.now_s())
     roster = derived.own_roster(home)
     wanted = place, backup.store if backup else "", list(names), unfinished
@@ -160,16 +162,17 @@ def require_unused(home: Home) -> None:
         )
 
 
-def complete(home: Home, document: bytes, now_s: float) -> None:
+def complete(home: Home, document: bytes, now_s: float, *, moves: bool = True) -> None:
+    """Write a home's files. Existing settings get the roster's name and address if it `moves`."""
     with home.updating():
         home.write(layout.ROSTER, document)
     roster = derived.own_roster(home)
     derived.install(home, roster, now_s)
     place = derived.own_machine(home, roster).place
-    if home.has(layout.SETTINGS):
-        derived.move_settings(home, roster, place)
-    else:
+    if not home.has(layout.SETTINGS):
         home.write(layout.SETTINGS, lines_of(derived.settings(home, roster, place)))
+    elif moves:
+        derived.move_settings(home, roster, place)
 
 
 def require_same_cluster(home: Home, cluster: str) -> None:

@@ -1,8 +1,8 @@
 """The roster of a recovered cluster. What the user gives, an address or a store, replaces its own.
 
-A home may have missed changes, even its own removal. So the newest authentic roster counts, of the
-home, the backup, the running members and the new data. A rebuilt roster outranks them all, and is
-therefore written once, when all have been read.
+A home may have missed changes, even its own removal. So every recovery reconciles the rosters of
+the home, the backup, the running members and the new data, and signs the result for the new
+cluster.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import shlex
 import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -26,18 +25,19 @@ from corum.home.files.layout import Home, Refused, lines_of
 from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.founding.store_check import s3_variables
-from corum.home.trust.certificates import fingerprint, serial_of
-from corum.home.trust.keys import sealing_key
-from corum.home.trust.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets
+from corum.home.trust import certificates, keys
+from corum.home.trust.reconciling import authentic, descends, has_missed_rotation, reconcile
+from corum.home.trust.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets, marked_by
 from corum.mvcc.store import Store
 from corum.pb import kv
 from corum.repair.machine import Outside
 from corum.repair.sources import Backups
+from corum.repair.users import roles_in
 from corum.stores.errors import StoreError
 from corum.stores.frames import key_file_content
 
-REBUILT_AHEAD: Final = 1_000
-"""Generations to skip after a restore, because a surviving home may be ahead of the backup."""
+_RECOVERED_GENERATION_MIN: Final = 1_000
+"""No release has signed a lower generation in a recovery."""
 _START_ANEW: Final = (
     "Recover on another machine, or move this home aside. Then give --address with the newest "
     "--store and its --key-file, or make a new cluster with `corum init --from COPY`"
@@ -55,6 +55,8 @@ class Given:
     name: str | None = None
     port: int | None = None
     endpoints: Sequence[str] = ()
+    is_default_store: bool = False
+    """Whether `backups` is the home's own store, which the user has not named."""
 
 
 class Change:
@@ -65,27 +67,30 @@ class Change:
 
     def __init__(self, home: Home, given: Given) -> None:
         self._home, self._given, self._exists = home, given, home.has(layout.SETTINGS)
-        self._first = derived.own_roster(home) if self._exists else self._saved_roster()
+        first = (home.read(layout.ROSTER) or b"") if self._exists else self._saved_document()
+        self._documents = [first]
+        """The rosters of all copies, unverified."""
+        self._first = derived.own_roster(home) if self._exists else Roster.decode(first)
         """The roster that is trusted without proof."""
-        self._roster = deepcopy(self._first)
-        """The newest roster so far."""
-        self._has_read_backup = not self._exists
+        self._known = [self._first]
+        self._roster = self._first
+        """The result of reconciling the `_known` rosters."""
         self._own = own = derived.own_machine(home, self._first) if self._exists else None
         self._place = place = self._place_of(own and own.place)
         stored = home.settings() if own else {}
         was = stored.get("ETCD_NAME"), stored.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
         self.moves = bool(given.address) and was != (place.name, place.peer_url)
-        self.is_needed = self.moves or not (own and own.has_voted) or bool(self._other_store())
-        """Whether the roster must be rebuilt. Otherwise the steward adopts the newest."""
-        # Beside a witness, one machine suffices to remove the other while that is off.
-        if self.is_needed or self._first.witness:
-            self._consider_backup()
-        self.store = self._other_store() if self.is_needed else ""
-        """The given store if it is not the roster's, which may still be another cluster's."""
+        if self._exists and given.backups:
+            with suppress(StoreError, OSError):  # the table shows that the backup is unreadable
+                self.consider(given.backups.newest_value(KEY.encode()))
+
+    @property
+    def has_new_settings(self) -> bool:
+        return self.moves or not (self._own and self._own.has_voted) or bool(self.new_store())
 
     # ---- what the user has given
 
-    def _saved_roster(self) -> Roster:
+    def _saved_document(self) -> bytes:
         given = self._given
         if not (given.address and given.backups and given.key_file):
             raise Refused(
@@ -98,9 +103,10 @@ class Change:
                 "--home and --address, and give the member's settings, as to etcd"
             )
         try:
-            return _self_signed(saved)
+            _self_signed(saved)
         except (ValueError, KeyError) as error:
             raise Refused(f"the backup cannot be used to set up a home: {error}") from None
+        return saved
 
     def _place_of(self, own: Place | None) -> Place:
         """Without --name, it keeps its name, or takes that of the machine that had its address."""
@@ -112,9 +118,20 @@ class Change:
         old = None if given.name or own else self._roster.at(place)
         return replace(place, name=old.place.name) if old else place
 
-    def _other_store(self) -> str:
-        backups, old = self._given.backups, self._roster.store
-        variables = (self._opened(self._roster) or self._first_secrets()).backup_variables
+    def new_store(self) -> str:
+        """Return the given store if it replaces the roster's, which may be another cluster's."""
+        is_homes_own = self._given.is_default_store and not self._store_unlike(self._first)
+        if is_homes_own and self._roster.store and self._opened(self._roster):
+            return ""  # the home may have missed a `corum backup use`
+        return self._store_unlike(self._with_store())
+
+    def _with_store(self) -> Roster:
+        """Return the roster that gives the store. A copy without a backup does not turn it off."""
+        return self._roster if self._roster.store else self._first
+
+    def _store_unlike(self, roster: Roster) -> str:
+        backups, old = self._given.backups, roster.store
+        variables = (self._opened(roster) or self._first_secrets()).backup_variables
         if not (backups and old):
             return ""
         if "://" not in backups.store:
@@ -135,56 +152,55 @@ class Change:
         store = backups.store if backups else witness.store
         key = (self._opened(self._roster) or self._first_secrets()).backup_key
         location = Location(store, key.encode(), witness.cluster, witness.member)
-        return Journal(location, is_copy=bool(self.store))
+        return Journal(location, is_copy=bool(self.new_store()))
 
     # ---- the choice of the roster
 
-    def consider(self, document: bytes | None) -> None:
-        """Take account of a roster, if it is authentic."""
-        try:
-            found = Roster.decode(document or b"", self._roster.authority_keys())
-        except ValueError:
-            return
-        if found.cluster != self._roster.cluster:
-            return
-        older, newer = sorted((self._roster, found), key=lambda roster: roster.rank)
-        self._roster = _with_removals(newer, older, time.time())
-        votes_here = self._own and _has_voter(newer, self._place, self._own.keys)
-        if self._roster != newer or not votes_here:
-            self.is_needed = True
+    def consider(self, document: bytes | None, *, is_in_new_data: bool = False) -> None:
+        """Take account of a copy's roster, if it is authentic."""
+        if document and document not in self._documents:
+            self._documents.append(document)
+        for _ in self._documents:  # one roster may name the authority that has signed another
+            for found in filter(None, map(self._authentic, self._documents)):
+                if found not in self._known:
+                    self._known.append(found)
+                    self._reconcile(self._first)
+        if is_in_new_data and document:
+            self._reconcile(self._authentic(document) or self._first)
 
-    def _consider_backup(self) -> None:
-        """This may read a whole snapshot."""
-        if self._given.backups and not self._has_read_backup:
-            with suppress(StoreError, OSError):  # the table shows that the backup is unreadable
-                self.consider(self._given.backups.newest_value(KEY.encode()))
-                self._has_read_backup = True
+    def _authentic(self, document: bytes) -> Roster | None:
+        return authentic(document, self._roster)
 
-    def _is_listed_in(self, roster: Roster) -> bool:
-        return any(self._own and machine.keys == self._own.keys for machine in roster.machines)
+    def _reconcile(self, start: Roster) -> None:
+        """The newest roster that descends from `start` leads."""
+        self._known.sort(key=lambda roster: roster.rank, reverse=True)
+        self._roster = next(known for known in self._known if descends(known, start))
+        for known in self._known:
+            self._roster = reconcile(known, self._roster, None).roster
 
-    def _require_no_missed_rotation(self, document: bytes | None) -> None:
-        """The steward replaces a roster that it cannot verify or outranks, and with it the CAs."""
-        try:
-            found = _self_signed(document or b"")
-        except (ValueError, KeyError):
-            return
-        own = self._roster
-        is_missed = found.rank > own.rank or has_skipped_rotation(self._home, found)
-        if found.cluster == own.cluster and is_missed and found.trust != own.trust:
-            known = "this home" if self._exists else "the backup"
-            raise Refused(
-                f"nothing was recovered: in that copy a CA has changed, and {known} "
-                f"does not know the new one. {_START_ANEW}"
-            )
+    def _require_no_missed_rotation(self) -> None:
+        """A roster that cannot be verified is not taken, but shows that a CA may be retired."""
+        for document in self._documents:
+            try:
+                found = _self_signed(document)
+            except (ValueError, KeyError):
+                continue
+            if found.cluster == self._roster.cluster and may_undo_rotation(self._roster, found):
+                known = "this home" if self._exists else "the backup"
+                raise Refused(
+                    f"nothing was recovered: in another copy a CA has changed, and {known} "
+                    f"does not know the new one. {_START_ANEW}"
+                )
 
     # ---- the secrets
 
     def _opened(self, roster: Roster) -> Secrets | None:
         """A new machine or a replica gets the authorities' keys with the backup's key."""
         secrets = backup_secrets(roster, self._given.key_file)
-        if secrets is None and self._is_listed_in(roster):
-            return derived.own_secrets(self._home, roster)
+        if secrets is None and self._own:
+            # Reconciling may have removed this machine, but has left the secrets as they were.
+            signed = next(known for known in self._known if known.sealed == roster.sealed)
+            return derived.secrets_if_listed(self._home, signed)
         return secrets
 
     def _first_secrets(self) -> Secrets:
@@ -215,14 +231,18 @@ class Change:
             f"  {shlex.join(init)}"
         )
 
-    def _secrets_and_store(self) -> tuple[Secrets, str]:
-        """Return the newest secrets that will do, and the given store if it replaces theirs."""
-        if secrets := self._opened(self._roster):
-            return secrets, self.store
-        store = self.store if self._exists else self.store or self._first.store
-        has_unknown_store = BACKUP in self._roster.sealed and not store
-        if self._roster.trust == self._first.trust and not has_unknown_store:
-            return self._first_secrets(), store
+    def _secrets(self) -> Secrets:
+        """Return the keys of the authorities and of the store, from the rosters that open."""
+        store = self.new_store() or self._with_store().store
+        opened = [(known.store, self._opened(known)) for known in (self._roster, *self._known)]
+        secrets = next((found for name, found in opened if found and name == store), None)
+        if secrets is None and (self.new_store() or not store):
+            secrets = self._opened(self._with_store()) or self._first_secrets()
+        if secrets:
+            for _, further in opened:
+                secrets.authorities |= further.authorities if further else {}
+            if self._roster.authorities() <= secrets.authorities.keys():
+                return secrets
         remedy = _START_ANEW
         if self._exists and BACKUP in self._roster.sealed:
             remedy = f"Give --store {shlex.quote(self._roster.store)} and its key with --key-file"
@@ -240,92 +260,85 @@ class Change:
                 init_and_join.require_same_cluster(self._home, self._first.cluster)
                 ThisMachine(self._home).claim(self._place)
                 if not self._home.has(layout.ROSTER):  # without one, its data counts as foreign
-                    document = deepcopy(self._first).sign_next(self._first_secrets())
-                    self._home.write(layout.ROSTER, document)
+                    self._home.write(layout.ROSTER, self._documents[0])
 
-    def set_up(self, database: Path | None = None) -> None:
-        """Write the home for the new data. That founds nothing, so an interruption does no harm."""
-        home, document = self._home, database and _roster_in(database)
-        self.consider(document)
-        if self.is_needed:
-            self._consider_backup()  # it may have later removals
-        self._require_no_missed_rotation(document)
-        if self.is_needed:  # the lock of the data directory keeps a second recovery out
-            self.write_to(home)
+    def set_up(self, database: Path, cluster_id: int, revision: int) -> None:
+        """Write the home for the new data. That founds nothing, so an interruption does no harm.
+
+        The lock of the data directory keeps a second recovery out.
+        """
+        home = self._home
+        self.consider(_roster_in(database), is_in_new_data=True)
+        self._require_no_missed_rotation()
+        roster, secrets = self._draft()
+        roster.dismiss_users(marked_by(roles_in(database)))
+        roster.continue_in(cluster_id)
+        # Earlier releases compare only generations. Each change has taken a revision, so this
+        # generation is also above those of the rosters that no copy has shown.
+        roster.generation = max(revision, *(known.generation for known in self._known))
+        rebuild(home, roster, secrets, self._place, moves=self.moves)
         stored = home.settings()
         if stored.pop("ETCD_READ_REPLICA", None):
             home.write(layout.SETTINGS, lines_of(stored))
 
-    def write_to(self, home: Home) -> None:
-        roster, backups = deepcopy(self._roster), self._given.backups
-        secrets, store = self._secrets_and_store()
-        roster.store = store or roster.store
-        if backups and self.store:
+    def write_trial(self, home: Home) -> None:
+        """Make a temporary home, whose certificates the survivors accept."""
+        rebuild(home, *self._draft(), self._place, moves=True)
+
+    def _draft(self) -> tuple[Roster, Secrets]:
+        roster, backups = self._roster.copy(), self._given.backups
+        store, secrets = self.new_store(), self._secrets()
+        roster.store = store or self._with_store().store
+        if backups and store:
             secrets.backup_variables = s3_variables() if "://" in store else {}
             with suppress(StoreError, OSError):  # an earlier store has a key of its own
                 if backups.key_file and backups.end():
                     secrets.backup_key = pasted(key_file_content(backups.key_file))
-        rebuild(home, roster, secrets, self._place, time.time())
+        return roster, secrets
 
 
-def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, now_s: float) -> None:
+def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, *, moves: bool) -> None:
     """Make the home a voter's, in place of the machines with its keys, name or address."""
     init_and_join.require_same_cluster(home, roster.cluster)
-    keys, old = derived.make_keys(home), roster.at(place)
-    if not _has_voter(roster, place, keys):
+    public, old = derived.make_keys(home), roster.at(place)
+    if not (old and old.has_voted and (old.place, old.keys) == (place, public)):
         same = [
-            m for m in roster.machines if m is old or m.keys == keys or m.place.name == place.name
+            m for m in roster.machines if m is old or m.keys == public or m.place.name == place.name
         ]
         if any(machine.place.name in roster.tiebreakers for machine in same):
             roster.tiebreakers.append(place.name)
         roster.dismiss([*roster.invited, *same])
-        roster.machines.insert(0, init_and_join.new_machine(place, keys, has_voted=True))
-    base = b"%d %b\n" % (roster.generation, _authorities(roster))
-    home.write(layout.REBUILT_FROM, (home.read(layout.REBUILT_FROM) or b"format 1\n") + base)
-    roster.generation += REBUILT_AHEAD
-    init_and_join.complete(home, roster.sign_next(secrets), now_s)
+        roster.machines.insert(0, init_and_join.new_machine(place, public, has_voted=True))
+    roster.past.recovered_by = derived.own_machine(home, roster).user
+    init_and_join.complete(home, roster.sign_next(secrets), time.time(), moves=moves)
 
 
 def backup_secrets(roster: Roster, key_file: Path | None) -> Secrets | None:
-    return key_file and roster.secrets(BACKUP, sealing_key(pasted(key_file_content(key_file))))
+    return key_file and roster.secrets(BACKUP, keys.sealing_key(pasted(key_file_content(key_file))))
 
 
-def _authorities(roster: Roster) -> bytes:
-    chains = (chain for side in SIDES for chain in roster.trust[side].trusted)
-    return " ".join(sorted(map(fingerprint, chains))).encode()
-
-
-def has_skipped_rotation(home: Home, found: Roster) -> bool:
-    """Whether an earlier recovery has jumped over this roster, from one with other CAs."""
-    for line in (home.read(layout.REBUILT_FROM) or b"").splitlines():
-        base, _, authorities = line.partition(b" ")
-        is_skipped = base.isdigit() and 0 < found.generation - int(base) <= REBUILT_AHEAD
-        if is_skipped and authorities != _authorities(found):
+def may_undo_rotation(roster: Roster, found: Roster) -> bool:
+    """Whether `found` has, or seems to have, retired an authority on which `roster` relies."""
+    for side in SIDES:
+        if has_missed_rotation(roster, found, side):
+            return True
+        ours, theirs = roster.trust[side], found.trust[side]
+        is_shared = not set(ours.trusted).isdisjoint(theirs.trusted)
+        is_behind = has_missed_rotation(found, roster, side)
+        have_both_rotated = not set(roster.past.retired).isdisjoint(found.past.retired)
+        if is_shared or is_behind or have_both_rotated:
+            continue
+        # A release up to 0.7.0 has rotated, without a record. If one has also recovered, the
+        # generations prove nothing, and only the authorities' dates are left.
+        is_younger = certificates.start_s(theirs.current) > certificates.start_s(ours.current)
+        if not descends(roster, found) or (is_younger and _has_unrecorded_recovery(roster)):
             return True
     return False
 
 
-def _has_voter(roster: Roster, place: Place, keys: dict[str, str]) -> bool:
-    return any(one.has_voted and (one.place, one.keys) == (place, keys) for one in roster.machines)
-
-
-def _with_removals(newer: Roster, older: Roster, now_s: float) -> Roster:
-    """Add what only `older` has ended. An earlier recovery may have outranked it unseen."""
-    roster, serials = deepcopy(newer), {issued.serial for issued in older.revoked}
-    for name, program in older.programs.items():
-        known = roster.programs.setdefault(name, program)
-        # With --common-name, a removed program returns without a further life.
-        is_removed = not program.user and any(one.serial in serials for one in known.issued)
-        if is_removed or program.lives > known.lives:
-            roster.end(known)
-            roster.programs[name] = program
-    roster.dismiss(machine for machine in roster.machines if serial_of(machine.user) in serials)
-    serials -= {issued.serial for issued in roster.revoked}
-    trusted = {fingerprint(chain) for chain in roster.trust["clients"].trusted}
-    for issued in older.revoked:
-        if issued.serial in serials and issued.authority in trusted and now_s < issued.expires_s:
-            roster.revoked.append(issued)
-    return roster
+def _has_unrecorded_recovery(roster: Roster) -> bool:
+    unrecorded = roster.past.last_generation_in(0) if roster.past.cluster_id else roster.generation
+    return unrecorded > _RECOVERED_GENERATION_MIN
 
 
 def _self_signed(document: bytes) -> Roster:

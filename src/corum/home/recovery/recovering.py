@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
@@ -41,11 +40,10 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
         change = Change(home, given)
     with ExitStack() as stack:
         named = stack.enter_context(sources.named(given.wanted, given.key_file))
-        outside, asking = change.journal(), home
-        if change.store:
-            operator.say(f"The recovered cluster will save its backup to {change.store}.")
-        if change.is_needed:
+        with operator.watching():
             asking = stack.enter_context(_trial_home(change))
+        if store := change.new_store():
+            operator.say(f"The recovered cluster will save its backup to {store}.")
         flags = _settings(asking, home, moves=change.moves)
         login = stack.enter_context(as_root(asking, ROOT_LOGIN_S))
         machine = Machine(
@@ -54,7 +52,7 @@ def recover_home(home: Home, given: Given, operator: Operator) -> Copy | None:
             given.backups,
             [replace(one, fetch=partial(_fetch_own, asking, one)) for one in named],
             hidden_users=_ROSTER_USERS,
-            outside=outside,
+            outside=change.journal(),
         )
         with closing(machine):
             return recover(machine, operator, given.wanted, change)
@@ -72,10 +70,10 @@ def _trial_home(change: Change) -> Generator[Home]:
     """Yield a home whose certificates the survivors accept, without changing the real one."""
     with folder_for_keys() as folder:
         trial = Home(folder)
-        change.write_to(trial)
+        change.write_trial(trial)
         for document in _survivors_rosters(trial):
             change.consider(document)
-        change.write_to(trial)
+        change.write_trial(trial)
         yield trial
 
 
@@ -83,10 +81,9 @@ def _settings(asking: Home, home: Home, *, moves: bool) -> config.Config:
     """Return the settings of `home` as a voter's, with fresh certificates of `asking`."""
     roster = derived.own_roster(asking)
     settings = derived.start_settings(asking, roster)
-    derived.install(asking, roster, time.time())
     if not home.has(layout.SETTINGS):
         settings["ETCD_DATA_DIR"] = home.file(layout.DATA)
-    elif asking is not home:
+    else:
         del settings["ETCD_DATA_DIR"]
         replaced = ("_FILE", "_CLUSTER", "_NAME", "_URLS") if moves else ("_FILE", "_CLUSTER")
         for name, text in home.settings().items():

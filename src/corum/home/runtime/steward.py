@@ -18,18 +18,12 @@ from corum.client.options import Options
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
 from corum.home.admin import access
-from corum.home.admin.roster_client import (
-    ClientMailbox,
-    Manager,
-    as_root,
-    connection,
-    remember,
-    verified,
-)
+from corum.home.admin.roster_client import ClientMailbox, Manager, as_root, connection
 from corum.home.files import derived, layout, revocations
 from corum.home.files.layout import Home, Refused
 from corum.home.founding import admissions
 from corum.home.founding.init_and_join import REFUSAL, TAKEN
+from corum.home.runtime.catching_up import catch_up, take_handed_over
 from corum.home.trust.roster import (
     KEY,
     PREFIX,
@@ -178,7 +172,7 @@ class Steward:
             try:
                 return self._keep(Manager(self._home, self._client(own)), roster, machine, now_s)
             except errors.AUTH_PERMISSION_DENIED:
-                return self._repair_login(own, roster, machine)
+                return self._repair_login(own, machine)
             except ClientError:
                 self._follow(self._client(everyone), roster, machine)
                 raise
@@ -206,10 +200,9 @@ class Steward:
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
         state = self._revisions(client, KEY, prefix=False)
         if state != self._seen:
-            stored = ClientMailbox(client).get(KEY)
-            if stored is None or verified(stored, roster) is None:
-                raise Blocked(f"{KEY} is missing or not authentic. If that lasts, invite again")
-            if not self._adopt(stored):
+            if ClientMailbox(client).get(KEY) != self._document:
+                self._catch_up(client, may_sign=False)
+            else:
                 self._confirm(client, roster, machine)
                 self._seen = None if machine.has_voted else state
 
@@ -224,48 +217,40 @@ class Steward:
         self._seen = None
         found = client.range(PREFIX, prefix=True)
         stored = {one.key.decode(errors="replace"): one.value for one in found}
-        if verified(stored.get(KEY), roster) is None:
-            self._publish(manager, stored.get(KEY))
-        elif not self._adopt(stored[KEY]):
-            attend(manager, roster, stored, now_s)
-            self._confirm(client, roster, machine)
-            self._seen = state
+        if stored.get(KEY) != self._document:
+            self._catch_up(client, may_sign=True)
+            return
+        cluster_id = found.header.cluster_id
+        with suppress(errors.NO_SPACE):
+            if roster.past.cluster_id != cluster_id:  # an earlier release has signed it
+                manager.change(lambda new, _: new.continue_in(cluster_id))
+                return
+            if take_handed_over(manager, roster, stored):
+                return
+        attend(manager, roster, stored, now_s)
+        self._confirm(client, roster, machine)
+        self._seen = state
 
-    def _publish(self, manager: Manager, stored: bytes | None) -> None:
-        if manager.swap(KEY, stored, self._home.read(layout.ROSTER) or b""):
-            _log.info("stored this machine's roster in the cluster, which had no valid one")
-
-    def _adopt(self, document: bytes) -> bool:
-        """Store a verified roster, and return whether it is new."""
-        if document == self._document:
-            return False
-        if self._roster and Roster.decode(document).generation == self._roster.generation:
-            remedy = "check the last change with `corum doctor` and `corum access list`"
-            _log.warn("another machine's change of the roster has replaced one", remedy=remedy)
-        remember(self._home, document)
+    def _catch_up(self, client: Client, *, may_sign: bool) -> None:
         self._seen = None
+        catch_up(self._home, client, may_sign=may_sign)
         self._install(time.time())
-        return True
 
     def _confirm(self, client: Client, roster: Roster, machine: Machine) -> None:
         key, generation = applied_key(machine.user), b"%d" % roster.generation
         if ClientMailbox(client).get(key) != generation:
             client.put(key, generation)
 
-    def _repair_login(self, own: Options, roster: Roster, machine: Machine) -> None:
+    def _repair_login(self, own: Options, machine: Machine) -> None:
         """Make the machines' users again: a restore or an administrator has deleted this one."""
         _log.warn("this machine's login is refused; repairing it as root", user=machine.user)
         with (
             as_root(self._home, REPAIR_LOGIN_S) as root,
             Client.from_options(own.replace(tls=root.tls)) as client,
         ):
-            manager = Manager(self._home, client)
-            stored = manager.get(KEY)
-            if stored is None or verified(stored, roster) is None:
-                self._publish(manager, stored)
-            else:
-                self._adopt(stored)
-            manager.match_users()
+            with suppress(errors.NO_SPACE):
+                self._catch_up(client, may_sign=True)
+            Manager(self._home, client).match_users()
 
 
 def main(home: Home) -> None:

@@ -1,1 +1,3 @@
-"""The `roster`, which is the signed record of a cluster, built on `keys` and `certificates`."""
+"""`keys` and `certificates` are the cryptography. The `roster` is the cluster's signed record, and
+`reconciling` decides between two rosters.
+"""

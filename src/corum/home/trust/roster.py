@@ -6,10 +6,12 @@ import json
 import re
 import time
 from base64 import b64encode
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import asdict, dataclass, field
 from ipaddress import ip_address
+from secrets import token_hex
 from typing import Any, Final, Literal
 
 import msgspec
@@ -42,6 +44,9 @@ REMOVED_ROLE: Final = "corum-removed-"
 """Begins an empty role that marks a user for removal, while a full cluster refuses a new roster."""
 BACKUP: Final = "backup"
 """The recipient of the secrets that stands for the backup's key."""
+REMOVED_MAX: Final = 1_000
+EXPIRED_MAX: Final = 200
+"""So many revocations stay after their certificates have expired, because a clock may be ahead."""
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 _HOST: Final = re.compile(r"(?=.{1,253}$)([a-z0-9][a-z0-9-]{0,62}\.)*[a-z][a-z0-9-]{0,62}")
 
@@ -160,6 +165,8 @@ class Program:
     """Empty for a program that has brought certificates of its own."""
     permissions: list[str] | None = None
     """As `access add` left them. Release 0.5.0 ignores this field, and drops it when it signs."""
+    enrolment: str = field(default="", compare=False)
+    """A random word and the user, which alone may be added again, or in another history."""
 
 
 @dataclass
@@ -176,6 +183,10 @@ class Trust:
     @property
     def trusted(self) -> list[str]:
         return [self.current, self.other] if self.step in (1, 2) else [self.current]
+
+    @property
+    def oldest(self) -> str:
+        return self.other if self.step == 2 else self.current
 
     @property
     def newest(self) -> str:
@@ -218,6 +229,30 @@ def endpoint_in(variables: Mapping[str, str]) -> str:
 
 
 @dataclass
+class Past:
+    """A roster's origin, and what has ended in it; see `reconciling`.
+
+    Releases up to 0.7.0 ignore this record and `Program.enrolment`, and drop both when they sign.
+    """
+
+    format: Literal[1] = 1
+    cluster_id: int = 0
+    """The cluster for which the roster was signed, or 0 if that is unknown."""
+    ancestors: dict[str, int] = field(default_factory=dict[str, int])
+    """For each earlier cluster id, in hex, the generation from which this history went on."""
+    recovered_by: str = ""
+    """The user of the machine on which the last recovery ran."""
+    removed: list[str] = field(default_factory=list[str])
+    """The users of machines, and the enrolments of programs. They outlast a rotation."""
+    retired: list[str] = field(default_factory=list[str])
+    """The fingerprint of the authority that each rotation has ended."""
+
+    def last_generation_in(self, cluster_id: int) -> int:
+        """An ancestor of an unknown cluster stands for all that came before it."""
+        return self.ancestors.get(f"{cluster_id:x}", self.ancestors.get("0", 0))
+
+
+@dataclass
 class Roster:
     cluster: str
     """A random name, which outlasts the ids that recoveries give to the cluster."""
@@ -239,6 +274,16 @@ class Roster:
     tiebreakers: list[str] = field(default_factory=list[str])
     """The names of the voters that should neither lead nor serve programs."""
     witness: Witness | None = None
+    past: Past = field(default_factory=Past)
+
+    def copy(self) -> Roster:
+        return deepcopy(self)
+
+    def continue_in(self, cluster_id: int) -> None:
+        """Record for which cluster the next generation is signed."""
+        if self.past.cluster_id != cluster_id:
+            self.past.ancestors[f"{self.past.cluster_id:x}"] = self.generation
+            self.past.cluster_id = cluster_id
 
     @property
     def format(self) -> int:
@@ -266,7 +311,16 @@ class Roster:
     def end(self, program: Program) -> None:
         """Revoke a program's certificates, and forget its user."""
         self.revoked += program.issued
-        program.user, program.issued, program.permissions = "", [], None
+        if program.enrolment:
+            self.past.removed.append(program.enrolment)
+        program.user, program.issued, program.permissions, program.enrolment = "", [], None, ""
+
+    def forget_revocations(self, secrets: Secrets, now_s: float) -> None:
+        """Drop those of retired authorities, and of the expired ones all but `EXPIRED_MAX`."""
+        kept = [issued for issued in self.revoked if issued.authority in secrets.authorities]
+        expired = [issued for issued in kept if issued.expires_s <= now_s]
+        dropped = set(sorted(expired, key=lambda issued: issued.expires_s)[:-EXPIRED_MAX])
+        self.revoked = [issued for issued in kept if issued not in dropped]
 
     def dismiss(self, leaving: Iterable[Machine | Invited]) -> None:
         """Remove machines and invitations, and revoke their certificates for the client port.
@@ -281,9 +335,22 @@ class Roster:
                 end_s = one.expires_s
             else:
                 self.machines.remove(one)
+                self.past.removed.append(one.user)
                 if chain := one.certificates.get("client-port"):
                     serials.append(certificates.first_of(chain).serial_number)
             self.revoked += [Issued(n, end_s, certificates.fingerprint(authority)) for n in serials]
+
+    def dismiss_users(self, users: Container[str]) -> None:
+        """Remove the machines, invitations and programs that log in as these users."""
+        self.dismiss(login for login in (*self.machines, *self.invited) if login.user in users)
+        for program in self.programs.values():
+            if program.user in users:
+                self.end(program)
+
+    def authorities(self) -> set[str]:
+        """Return the fingerprints of the authorities whose keys the secrets hold."""
+        chains = [chain for trust in self.trust.values() for chain in (trust.current, trust.other)]
+        return {certificates.fingerprint(chain) for chain in chains if chain}
 
     def authority_keys(self) -> list[str]:
         """Return the public keys that may sign the next roster."""
@@ -299,8 +366,11 @@ class Roster:
         self.generation, self.signed_ns = self.generation + 1, time.time_ns()
         names = {login.place.name for login in (*self.machines, *self.invited)}
         self.tiebreakers = sorted(names.intersection(self.tiebreakers))
-        chains = [chain for one in self.trust.values() for chain in (one.current, one.other)]
-        used = {certificates.fingerprint(chain) for chain in chains if chain}
+        del self.past.removed[:-REMOVED_MAX]
+        for program in self.programs.values():
+            if program.user and not program.enrolment:
+                program.enrolment = f"{token_hex(8)} {program.user}"
+        used = self.authorities()
         secrets.authorities = {name: secrets.authorities[name] for name in sorted(used)}
         recipients = {one.user: one.keys["sealing"] for one in self.machines if one.has_voted}
         if secrets.backup_key:
@@ -332,13 +402,21 @@ class Roster:
             raise ValueError(f"the roster is damaged: {error}") from None
 
 
+def marked_by(roles: Iterable[str]) -> list[str]:
+    """Return the users that these roles mark for removal."""
+    return [role.removeprefix(REMOVED_ROLE) for role in roles if role.startswith(REMOVED_ROLE)]
+
+
 def request_key(user: str) -> str:
     """Return the key in which a machine or an invitation leaves its signed request."""
     return f"{PREFIX}requests/{user}"
 
 
 def applied_key(user: str) -> str:
-    """Return the key that holds the generation whose files a machine has written."""
+    """Return the key that holds the generation whose files a machine has written.
+
+    A machine that knows of removals which the cluster lacks puts its roster there instead.
+    """
     return f"{PREFIX}applied/{user}"
 
 

@@ -1,0 +1,160 @@
+"""The one rule for two rosters of a cluster. It reads no clock and does no I/O.
+
+A generation orders the rosters of one history. A recovery begins another history, with a new
+cluster id, and machines return to it with rosters that the recovery has never seen. So:
+
+1. One roster *leads*, and gives the machines, the store and the names. That is the newest roster
+   that was signed for the running cluster. If there is none, it is the roster in the data, unless
+   the other one descends from it.
+2. What has ended in either roster stays ended: machines, programs, certificates and authorities.
+   Only the machine on which the operator has recovered survives a removal in another history.
+
+Releases up to 0.7.0 drop a roster's `past` when they sign. Their rosters are ordered by generation,
+and their removals are recognised by the revoked certificates. `tests/home/model` checks the rule.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+
+from corum.common.values import NS_PER_S, value
+from corum.home.files.layout import Refused
+from corum.home.trust import certificates
+from corum.home.trust.roster import EXPIRED_MAX, REMOVED_MAX, SIDES, Program, Roster, Side
+
+
+@value
+class Reconciled:
+    leader: Roster
+    """One of the two rosters."""
+    roster: Roster
+    """The leader with what the other roster has ended. If the two differ, a voter must sign it."""
+
+
+def authentic(document: bytes | None, own: Roster) -> Roster | None:
+    """Return a roster of this cluster if `own` trusts its signer. Raises Refused."""
+    with suppress(ValueError):
+        found = Roster.decode(document or b"", own.authority_keys())
+        if found.cluster == own.cluster:
+            return found
+    return None
+
+
+def reconcile(own: Roster, found: Roster, cluster_id: int | None) -> Reconciled:
+    """Combine a machine's roster with the one `found` in the data, and change neither.
+
+    `cluster_id` is that of the running cluster, or None during a recovery.
+    """
+    if own == found:
+        return Reconciled(found, found)
+    leader, other = (own, found) if _own_leads(own, found, cluster_id) else (found, own)
+    roster, other = leader.copy(), other.copy()
+    if not leader.past.cluster_id and other.past.cluster_id == cluster_id:
+        roster.past.recovered_by = other.past.recovered_by
+    is_fork = not descends(leader, other)
+    _retire_authorities(roster, other)
+    if other.past.cluster_id not in (leader.past.cluster_id, cluster_id):
+        _spare_recovered_machine(roster, other)
+    _remove_machines(roster, other)
+    for name, program in other.programs.items():
+        _merge_program(roster, other, name, program, is_fork=is_fork)
+    _revoke(roster, other, is_fork=is_fork)
+    known = set(roster.past.removed)
+    unknown = [login for login in other.past.removed if login not in known]
+    roster.past.removed += unknown[: max(0, REMOVED_MAX - len(roster.past.removed))]
+    return Reconciled(leader, roster)
+
+
+def _own_leads(own: Roster, found: Roster, cluster_id: int | None) -> bool:
+    if own.past.cluster_id == cluster_id:
+        return found.past.cluster_id not in (0, cluster_id) or own.rank > found.rank
+    return found.past.cluster_id != cluster_id and descends(own, found)
+
+
+def descends(roster: Roster, other: Roster) -> bool:
+    """Whether `roster` is `other`, or was made from it by any number of changes and recoveries."""
+    if roster.past.cluster_id in (0, other.past.cluster_id):
+        return roster.rank >= other.rank
+    return other.generation <= roster.past.last_generation_in(other.past.cluster_id)
+
+
+def has_missed_rotation(roster: Roster, other: Roster, side: Side) -> bool:
+    """Whether `roster` relies on an authority that `other` has retired.
+
+    Retirements are counted, because a cluster may rotate back to an earlier authority.
+    """
+    oldest = roster.trust[side].oldest
+    if oldest in other.trust[side].trusted:
+        return False
+    name = certificates.fingerprint(oldest)
+    return other.past.retired.count(name) > roster.past.retired.count(name)
+
+
+def ended_programs(document: bytes | None, new: Roster) -> set[str]:
+    """Return the users of programs that the roster in `document` has, and `new` has removed.
+
+    Old data may have a roster of a retired authority. That counts only where `new` confirms it.
+    """
+    users: set[str] = set()
+    if old := authentic(document, new):
+        users = {program.user for program in old.programs.values()}
+    else:
+        with suppress(ValueError, Refused):
+            for program in Roster.decode(document or b"").programs.values():
+                if program.enrolment in new.past.removed:
+                    users.add(program.enrolment.partition(" ")[2])
+    return users - {"", *(program.user for program in new.programs.values())}
+
+
+def _retire_authorities(roster: Roster, other: Roster) -> None:
+    for side in SIDES:
+        if has_missed_rotation(roster, other, side):
+            roster.trust[side] = other.trust[side]
+    roster.past.retired += (Counter(other.past.retired) - Counter(roster.past.retired)).elements()
+
+
+def _spare_recovered_machine(roster: Roster, other: Roster) -> None:
+    user = roster.past.recovered_by
+    serial = certificates.serial_of(user)
+    other.revoked = [issued for issued in other.revoked if issued.serial != serial]
+    other.past.removed = [login for login in other.past.removed if login != user]
+
+
+def _remove_machines(roster: Roster, other: Roster) -> None:
+    revoked = {issued.serial for issued in other.revoked}
+    roster.dismiss(
+        login
+        for login in (*roster.machines, *roster.invited)
+        if login.user in other.past.removed or certificates.serial_of(login.user) in revoked
+    )
+
+
+def _merge_program(
+    roster: Roster, other: Roster, name: str, theirs: Program, *, is_fork: bool
+) -> None:
+    """Keep the other history's certificates on record, so that a later removal revokes them."""
+    program = roster.programs.setdefault(name, theirs)
+    revoked = [issued for issued in program.issued if issued in other.revoked]
+    if program.enrolment in other.past.removed or (revoked and program.user != theirs.user):
+        roster.end(program)
+    program.issued = [issued for issued in program.issued if issued not in revoked]
+    if not program.user and theirs.lives > program.lives:
+        roster.programs[name] = theirs
+    program.lives = max(program.lives, theirs.lives)
+    has_shared = any(issued in theirs.issued for issued in program.issued)
+    if is_fork and program.user and (has_shared or program.enrolment == theirs.enrolment):
+        known = {*program.issued, *roster.revoked}
+        if renewals := [issued for issued in theirs.issued if issued not in known]:
+            program.issued = sorted(program.issued + renewals, key=lambda issued: issued.expires_s)
+
+
+def _revoke(roster: Roster, other: Roster, *, is_fork: bool) -> None:
+    """Add no entry that a steward would drop again, or the two would take turns for ever."""
+    clients, serials = roster.trust["clients"], {issued.serial for issued in roster.revoked}
+    trusted = set(map(certificates.fingerprint, clients.trusted))
+    for issued in other.revoked:
+        has_expired = issued.expires_s <= roster.signed_ns / NS_PER_S
+        is_kept = not has_expired or (is_fork and len(roster.revoked) < EXPIRED_MAX)
+        if is_kept and issued.authority in trusted and issued.serial not in serials:
+            roster.revoked.append(issued)
