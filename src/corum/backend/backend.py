@@ -180,10 +180,12 @@ class Saved(Protocol):
 class IndexSizes:
     """The key index as of the last commit. A backend without a file reports zeros."""
 
-    live_keys: int = 0
-    names_bytes: int = 0
-    """The most that the names of those keys can take."""
-    history_bytes: int = 0
+    dead_keys: int = 0
+    name_bytes: int = 0
+    """An upper bound for the average length of a key's name."""
+    current_bytes: int = 0
+    leased_bytes: int = 0
+    """The pages of the buckets with these names."""
 
 
 class Backend(Protocol):

@@ -353,11 +353,15 @@ class LmdbBackend(LayeredBackend):
         tables, value_bytes = self._committed.tables, self._value_bytes()
         self._count_data(tables, value_bytes)
         keys = tables[schema.CURRENT].entries() + tables[OF_INDEX].entries()
-        live = keys - tables[schema.DEAD].entries()
+        current_bytes = self._bytes_of(schema.CURRENT, OF_INDEX)
         # Each name is stored in the index, and in at least one revision.
-        names = min(self._bytes_of(schema.CURRENT, OF_INDEX) - keys * _RECORD_BYTES, value_bytes)
-        live_names = names * live // max(keys, 1)
-        self.index_sizes = IndexSizes(live, live_names, self._bytes_of(schema.HISTORY))
+        names_bytes = min(current_bytes - keys * _RECORD_BYTES, value_bytes)
+        self.index_sizes = IndexSizes(
+            dead_keys=tables[schema.DEAD].entries(),
+            name_bytes=names_bytes // keys if keys else 0,
+            current_bytes=current_bytes,
+            leased_bytes=self._bytes_of(schema.LEASED),
+        )
 
     def _bytes_of(self, *tables: str) -> int:
         pages = sum(self._committed.tables[name].pages() for name in tables)

@@ -14,29 +14,39 @@ from corum.wal import DataDir
 
 _INTERNAL_BYTES: Final = 16 * MIB
 """ext4 reports this much as free that not even root can use."""
+_AMPLE_SEGMENTS: Final = 4
 
 
-def measure_disk(data: DataDir, log: LogFiles, wals_max: int) -> DiskReading:
+def is_short_of_space(data: DataDir, log: LogFiles) -> bool:
+    """Whether old log files take space that the next writes or deletions could need."""
+    database_bytes = data.backend.stat().st_size if _is_shared(data) else 0
+    return usable_bytes(data.wal) < _AMPLE_SEGMENTS * log.wal.segment_bytes + 2 * database_bytes
+
+
+def measure_disk(data: DataDir, log: LogFiles, *, is_log_purged: bool) -> DiskReading:
     """Runs in a worker, while the files grow. Raises OSError."""
     # The free space comes first, so that growth in between cannot cause a false alarm.
-    free_bytes, log_free_bytes = _free_bytes(data.snap), _free_bytes(data.wal)
-    database, segment_bytes = data.backend.stat(), log.wal.segment_bytes
-    left_bytes = segment_bytes - log.wal.offset
-    segments = sum(name.endswith(".wal") for name in os.listdir(data.wal))
-    return DiskReading(
-        database_bytes=database.st_size + free_bytes,
-        log_free_bytes=log_free_bytes,
-        is_shared=data.snap.stat().st_dev == data.wal.stat().st_dev,
-        segment_bytes=segment_bytes,
-        segment_left_bytes=left_bytes if left_bytes > 0 else segment_bytes,  # it is being cut
-        log_growth_bytes=max(wals_max + 1 - segments, 0) * segment_bytes,
-    )
+    free_bytes, log_free_bytes = usable_bytes(data.snap), usable_bytes(data.wal)
+    database_bytes, segment_bytes = data.backend.stat().st_size + free_bytes, log.wal.segment_bytes
+    if log_free_bytes < segment_bytes:
+        left_bytes = segment_bytes - log.wal.offset
+        is_switching = left_bytes <= 0  # to a new segment
+        return DiskReading(database_bytes, 0, segment_bytes if is_switching else left_bytes)
+    # An older segment gives its space to the next one.
+    segments = sum(name.endswith((".wal", ".tmp")) for name in os.listdir(data.wal))
+    has_claim = _is_shared(data) and not (is_log_purged and segments > 1)
+    return DiskReading(database_bytes, segment_bytes if has_claim else 0)
 
 
-def _free_bytes(folder: Path) -> int:
+def _is_shared(data: DataDir) -> bool:
+    return data.snap.stat().st_dev == data.wal.stat().st_dev
+
+
+def usable_bytes(folder: Path) -> int:
     disk = os.statvfs(folder)
     if not disk.f_blocks:
         raise OSError(errno.ENOTSUP, "the file system reports no size", str(folder))
-    if not disk.f_bavail and os.geteuid() == 0:  # root may go on in the reserved blocks
-        return max(disk.f_bfree * disk.f_frsize - _INTERNAL_BYTES, 0)
-    return disk.f_bavail * disk.f_frsize
+    available_bytes = disk.f_bavail * disk.f_frsize
+    if os.geteuid() == 0:  # root may also use the reserved blocks
+        return max(disk.f_bfree * disk.f_frsize - _INTERNAL_BYTES, available_bytes)
+    return available_bytes

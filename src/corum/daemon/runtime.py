@@ -10,10 +10,11 @@ import random
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from threading import Lock
 from typing import TYPE_CHECKING, Final
 
 from corum import _transport
@@ -23,7 +24,7 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.common import garbage, versions
 from corum.daemon import boot, descriptors, faults
 from corum.daemon.early_probes import EarlyProbes
-from corum.daemon.free_space import measure_disk
+from corum.daemon.free_space import is_short_of_space, measure_disk
 from corum.daemon.host import Host, Stored
 from corum.daemon.initial_members import first_list, members_again
 from corum.daemon.jobs import Jobs
@@ -37,13 +38,13 @@ from corum.datadir import markers
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
 from corum.raft import LogDiverged
-from corum.server.core.ports import NodeConfig
+from corum.server.core.ports import DiskReading, NodeConfig
 from corum.server.node import Node
 from corum.server.services.interface import Services
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.telemetry.metrics_file import MetricsFile
-from corum.wal import SnapshotFiles
+from corum.wal import DataDir, SnapshotFiles
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
@@ -80,6 +81,9 @@ class Runtime(Host[_transport.Transport]):
         self.settings = settings
         self._flags = settings.flags
         self._data = settings.data
+        self._purging = Lock()
+        self._purged_early: list[Path] = []
+        """The next regular purge logs these files."""
         self._logger = logger
         self._ready = ready
         self._embedded = embedded
@@ -169,7 +173,7 @@ class Runtime(Host[_transport.Transport]):
         if not booted.storage.last_index():
             listed = first.members if first else members_again(settings, members, sockets.dial_tls)
             others = [member for member in listed if member.id != members.local]
-        measure = partial(measure_disk, data, log, self._flags.max_wals)
+        measure = partial(self._measure_disk, data, log)
         config = replace(with_files(config, data, log), measure_disk=measure)
         return config, Stored(backend, log, booted, received, others)
 
@@ -255,7 +259,19 @@ class Runtime(Host[_transport.Transport]):
     def _purge(self) -> list[Path]:
         flags, data = self._flags, self._data
         recorded = self._raft_storage.snapshot().index
-        return data.purge(flags.max_snapshots, flags.max_wals, recorded) if data else []
+        with self._purging:
+            purged = data.purge(flags.max_snapshots, flags.max_wals, recorded) if data else []
+            earlier, self._purged_early = self._purged_early, []
+            return earlier + purged
+
+    def _measure_disk(self, data: DataDir, log: LogFiles) -> DiskReading:
+        """Runs in a worker. If space is short, first purge the log files that no start needs."""
+        is_log_purged = self._flags.max_wals > 0
+        with self._purging:
+            if is_log_purged and is_short_of_space(data, log):
+                with suppress(OSError):  # the regular purge reports errors
+                    self._purged_early += data.purge(snapshots_max=0, wals_max=1)
+            return measure_disk(data, log, is_log_purged=is_log_purged)
 
     def refuse_new_calls(self) -> None:
         self.transport.drain(self._config.finish_ms)

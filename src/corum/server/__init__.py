@@ -72,6 +72,7 @@ names another outcome. The request timeout is 5 s plus two election timeouts.
                                                               oldest times out
     early token      its log entry    auth.authenticator      EARLY_MAX: the token counts as
                                                               invalid; request timeout
+    range deletion   its key count    admission               COUNTING_MAX
     login            a worker         auth.logins             CHECKS_MAX
     write            its entry        core.proposals          PENDING_MAX, APPLY_GAP_MAX; request
                                                               timeout

@@ -15,7 +15,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from corum import errors
-from corum.common.values import value
+from corum.common.values import LeaseId, value
 from corum.pb import rpc
 from corum.pb.codec.requests import Delete, Plan, Put
 from corum.server.auth.authenticator import Auth, EarlyToken
@@ -31,6 +31,7 @@ from corum.server.core.callers import (
     is_http,
 )
 from corum.server.core.context import NodeContext
+from corum.server.core.deletion_room import TOO_LARGE, DeletionRoom, StillCounting
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.requests import Request
@@ -42,6 +43,8 @@ from corum.server.readiness import NotReady, Readiness
 KEEP_ALIVE: Final = LEASE + "LeaseKeepAlive"
 LIGHT_BYTES: Final = 4_096
 """Messages below this size are cheap to decode, whatever they contain."""
+COUNTING_MAX: Final = 10_000
+"""Limit on the deletions that wait while their keys are counted."""
 NEVER_SENT: Final = "there is no connection available"
 """With the code Unavailable, this text makes etcd's and corum's clients repeat even a write."""
 DISK_FULL: Final = "etcdserver: the disk of this member is full; use another member"
@@ -61,7 +64,13 @@ class Admission:
     """Checks requests. Raises EtcdError to refuse a call, or Postponed to delay it (see `wait`)."""
 
     def __init__(
-        self, context: NodeContext, auth: Auth, alarms: Alarms, space: Space, proposals: Proposals
+        self,
+        context: NodeContext,
+        auth: Auth,
+        alarms: Alarms,
+        space: Space,
+        deletions: DeletionRoom,
+        proposals: Proposals,
     ) -> None:
         self._members = context.members
         self.readiness = Readiness(context.state, context.members)
@@ -71,6 +80,8 @@ class Admission:
         self._state = context.state
         self._alarms = alarms
         self._space = space
+        self._deletions = deletions
+        self._counting: list[Again] = []
         self._proposals = proposals
         self._writable = False
         self._free_bytes = 0
@@ -173,7 +184,13 @@ class Admission:
             raise
         if policy.cost_bytes:
             self._space.admit(policy.cost_bytes)
+        if isinstance(request, rpc.LeaseRevokeRequest):
+            self._check_revocation(LeaseId(request.ID))
         return user
+
+    def _check_revocation(self, lease: LeaseId) -> None:
+        if not self._deletions.admits_revocation(lease):
+            raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
 
     def _denial(self, error: errors.EtcdError) -> errors.EtcdError:
         """Return the error for a write that this member's state does not permit."""
@@ -189,6 +206,12 @@ class Admission:
         self.task.is_ready = True
         if isinstance(reason, NotReady):
             self.readiness.wait(reason.is_local, size_bytes, again)
+        elif isinstance(reason, StillCounting):
+            self.task.wake()
+            if len(self._counting) < COUNTING_MAX:
+                self._counting.append(again)
+            else:
+                again(errors.TOO_MANY_REQUESTS())
         elif meta is not None and self.turns_away(meta):
             # the token's entry is far away, and a lease cannot wait
             again(self._unavailable(is_repeatable=True))
@@ -205,11 +228,17 @@ class Admission:
             self.readiness.resume(now_ns)
         if self._auth.early:
             self._auth.resume()
+        counting, self._counting = self._counting, []
+        while counting and not self._counting:  # only one unfinished count advances in a turn
+            counting.pop(0)(None)
+        self._counting += counting
         self.task.is_ready = self.readiness.waiting > 0 or bool(self._auth.early)
 
     def stop(self) -> None:
-        """Fail the calls that wait for the member to catch up."""
+        """Fail the calls that wait for the member to catch up, or for a count."""
         self.readiness.stop()
+        while self._counting:
+            self._counting.pop()(errors.STOPPED())
 
     def check_open(self, meta: Meta | None) -> None:
         """Raise STOPPED during shutdown, or NO_LEADER if the client requires a leader and none is
@@ -270,9 +299,12 @@ class Admission:
         self._check_writable(meta)
         self._check_before_permissions(DELETE_RANGE, message, meta, grows=False)
         try:
-            return self._auth.authorizer.delete(meta, request)
+            user = self._auth.authorizer.delete(meta, request)
         except DENIALS as error:
             raise self._denial(error) from None
+        if self._deletions.is_limited:
+            self._deletions.admit(request)
+        return user
 
     def authorize_txn(self, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> bytes:
         self.admit_current_txn(meta)
@@ -281,9 +313,12 @@ class Admission:
             self._space.admit(cost_bytes)
         self._check_before_permissions(TXN, message, meta, grows=cost_bytes > 0)
         try:
-            return self._auth.authorizer.txn(meta, plan)
+            user = self._auth.authorizer.txn(meta, plan)
         except DENIALS as error:
             raise self._denial(error) from None
+        if self._deletions.is_limited:
+            self._deletions.admit(plan)
+        return user
 
     def authorize_step(self, meta: Meta, request: Request, cost_bytes: int) -> bytes:
         """Check a transaction, deletion or lease grant on behalf of a lock or an election.

@@ -154,7 +154,8 @@ class Driver:
     @property
     def wants_turn(self) -> bool:
         """Whether work is waiting for the next turn."""
-        return not self._silent and (bool(self._applying) or self.raft.has_ready())
+        can_apply = bool(self._applying) and not self._state.awaits_commit
+        return not self._silent and (can_apply or self.raft.has_ready())
 
     @property
     def _silent(self) -> bool:

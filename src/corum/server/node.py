@@ -22,6 +22,7 @@ from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.compatibility import Compatibility
 from corum.server.core.context import NodeContext
 from corum.server.core.deadlines import Deadlines
+from corum.server.core.deletion_room import DeletionRoom
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Outbox
 from corum.server.core.ports import NodeConfig, Ports
@@ -81,9 +82,12 @@ class Node:
         self._make_queues(RequestIds(members.local, start_ms))
         proposals, reads = self.proposals, self.reads
         self.auth = auth = Auth(context, stores, proposals, reads)
-        self.admission = Admission(context, auth, stores.alarms, self.space, proposals)
+        self.deletions = deletions = DeletionRoom(context, stores, proposals)
+        self.admission = Admission(context, auth, stores.alarms, self.space, deletions, proposals)
         self.cluster = cluster = ClusterManagement(context, stores.v2, proposals, reads)
-        self.leases = Leases(context, stores.lessor, reads, proposals, cluster.leader_queries)
+        self.leases = Leases(
+            context, stores.lessor, reads, proposals, cluster.leader_queries, deletions
+        )
         self.v2 = V2(context, stores.v2, storage, proposals, cluster.info)
         self.slowness = slowness = Slowness(
             config.tick_ns,
@@ -140,14 +144,20 @@ class Node:
     def _make_disk_parts(self) -> None:
         """Create the parts that write the log and the backend."""
         context, stores, cluster = self.context, self.stores, self.cluster
-        self.disk = DiskSpace(context, self.leadership, stores.alarms, self.alarm_requests)
+        self.disk = DiskSpace(context, self.leadership, self.alarm_requests)
         self.commits = commits = Commits(context, self.space.free_bytes, self.disk.commit_ended)
         self.maintenance = Maintenance(
             context, stores, self.space, commits, self.proposals, self.applier
         )
-        reserve = DiskReserve(context, stores.kv, self.space)
+        reserve = DiskReserve(context, self.space, self.deletions)
         self.disk_poll = DiskPoll(
-            context, self.space, reserve, self.disk, self.maintenance.defragmentation
+            context,
+            stores.alarms,
+            self.space,
+            self.deletions,
+            reserve,
+            self.disk,
+            self.maintenance.defragmentation,
         )
         self.installation = Installation(
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions
@@ -211,7 +221,7 @@ class Node:
         context, cluster, maintenance = self.context, self.cluster, self.maintenance
         alarms, requests = self.stores.alarms, self.alarm_requests
         corruption = Corruption(context, self.reads, maintenance.hashing, alarms, requests)
-        space_recovery = SpaceRecovery(context, self.space, alarms, requests)
+        space_recovery = SpaceRecovery(context, self.space, self.disk_poll, alarms, requests)
         promotion = SelfPromotion(context, self.reads, cluster.reconfiguration)
         return [
             health,  # times the log's write, before `disk` repeats it

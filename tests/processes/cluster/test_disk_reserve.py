@@ -14,8 +14,9 @@ import pytest
 from chaos.full_disks import NO_SPACE, fill, make_room, on_small_disks, small_keys
 from corum.common.values import MIB, NS_PER_S
 from corum.pb import rpc
+from corum.server.core.deletion_room import TOO_LARGE
 from corum.server.upkeep.disk_poll import INTERVAL_NS, SILENCE_NS
-from support.build import get, put
+from support.build import delete, get, put
 from support.homes import run
 from support.rpc import Client, Refused, method_of
 from support.servers import Program, Server, go_newest
@@ -23,6 +24,8 @@ from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.usefixtures("small_disk")]
 LONG = pytest.mark.long
+COMPACTION_S = 120
+"""With the least room, a compaction takes hundreds of small commits."""
 
 
 def large_value(rng: Random) -> Any:
@@ -58,7 +61,7 @@ def has_alarm(member: Server) -> bool:
         pytest.param((8, 500), overwrites, marks=LONG),
     ],
 )
-def test_writes_stop_while_all_keys_can_still_be_deleted(
+def test_writes_stop_while_a_small_store_can_still_be_deleted(
     our_program: Program, tmp_path: Path, sizes: tuple[int, ...], draw: Any
 ) -> None:
     with on_small_disks(tmp_path, [(our_program, mib) for mib in sizes]) as (members, _):
@@ -67,6 +70,49 @@ def test_writes_stop_while_all_keys_can_still_be_deleted(
         assert not make_room(members)
         until(lambda: serves(members[-1], put("again")))
         assert not any("failed to commit" in member.log() for member in members)
+
+
+def delete_in_parts(member: Server) -> None:
+    """Delete all `small_keys`, and compact when a part is refused."""
+    with Client(member.endpoint) as client:
+
+        def compact() -> None:
+            revision = client.ask(get("k")).header.revision
+            request = rpc.CompactionRequest(revision=revision, physical=True)
+            assert not isinstance(client.call("KV/Compact", request, COMPACTION_S), Refused)
+
+        for part in range(256):
+            request = delete(f"k/{part:02x}", f"k/{part:02x}g")
+            if isinstance(client.call(method_of(request), request), Refused):
+                compact()
+                until(lambda again=request: serves(member, again))
+        compact()
+        assert client.ask(get("k/", "k0", count_only=True)).count == 0
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(3, marks=LONG)])
+def test_a_large_store_fills_most_of_its_disk_and_is_deleted_in_parts(
+    our_program: Program, tmp_path: Path, count: int
+) -> None:
+    with on_small_disks(tmp_path, [(our_program, 48)] * count) as (members, _):
+        assert set(fill(members * (6 // count), small_keys)) == {NO_SPACE}
+        for member in members:
+            with Client(member.endpoint) as client:
+                assert client.ask(get("k", "l", count_only=True)).count > 90_000
+                assert client.call("KV/DeleteRange", delete("k", "l")).text == TOO_LARGE
+        delete_in_parts(members[-1])
+        until(lambda: serves(members[0], put("again")))
+        assert not any("failed to commit" in member.log() for member in members)
+
+
+def test_old_log_files_give_way_to_writes(our_program: Program, tmp_path: Path) -> None:
+    with (
+        on_small_disks(tmp_path, [(our_program, 160)], with_log=True) as ((member,), _),
+        Client(member.endpoint) as client,
+    ):
+        for _ in range(40):
+            answers = [client.ask(put("k", bytes(MIB))) for _ in range(5)]
+            client.ask(rpc.CompactionRequest(revision=answers[-1].header.revision, physical=True))
 
 
 @LONG

@@ -168,7 +168,7 @@ def test_the_alarm_stays_active_briefly_after_space_is_freed() -> None:
     assert member.node.stores.alarms.no_space
 
 
-def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
+def test_a_member_ends_its_own_alarm_beside_an_etcd_member() -> None:
     class WithEtcd(NoPeers):
         def go_versions(self) -> list[str]:
             return ["3.7.3"]
@@ -176,7 +176,7 @@ def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
     member = full_member()
     member.peers = WithEtcd()
     free(member)
-    assert member.node.stores.alarms.no_space
+    assert not member.node.stores.alarms.no_space
 
 
 def test_a_member_does_not_clear_another_members_alarm() -> None:

@@ -10,14 +10,14 @@ from corum import errors
 from corum.common.values import GIB, MIB
 from corum.server.core.ports import DiskReading
 from corum.server.policies import MAINTENANCE
-from corum.server.upkeep.disk_poll import SPARE_PATH
+from corum.server.upkeep.disk_poll import FULL, SPARE_PATH
 from server.nodes import Nodes
 
 SHORT, AMPLE, GO, DOWN = (200, b"-1"), (200, b"%d" % GIB), (404, b"404 page not found"), (0, b"")
 
 
 def on_disks(size_bytes: int, voters: int, learners: int = 0) -> Nodes:
-    reading = DiskReading(size_bytes, GIB, False, 64 * MIB, 64 * MIB, 0)
+    reading = DiskReading(size_bytes)
     return Nodes(voters, learners, measure_disk=lambda: reading, recovers_space=True)
 
 
@@ -93,3 +93,22 @@ def test_a_write_that_would_take_the_reserve_is_refused() -> None:
     nodes.put(1, b"small")
     assert nodes.put(1, bytes(MIB * 3 // 4))() == errors.NO_SPACE.text
     assert nodes.value(1) == b"small"
+
+
+@pytest.mark.parametrize(("raiser", "stays"), [(AMPLE, True), ((200, b"%d" % FULL), False)])
+def test_the_leader_ends_the_alarm_of_a_member_that_cannot_write(raiser: Any, stays: bool) -> None:
+    nodes = on_disks(GIB, 3)
+    nodes.cut_off(3)
+    nodes.ask(1, MAINTENANCE + "Alarm", action="ACTIVATE", memberID=3, alarm="NOSPACE")
+    assert has_alarm(nodes, SHORT, raiser)
+    assert has_alarm(nodes, AMPLE, raiser) == stays
+
+
+@pytest.mark.parametrize(("leader", "stays"), [(AMPLE, True), (GO, False)])
+def test_a_follower_decides_only_for_a_leader_that_cannot(leader: Any, stays: bool) -> None:
+    nodes = on_disks(GIB, 3)
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
+    nodes.cut_off(3)
+    del nodes[1].peers.since[3]
+    nodes.ask(1, MAINTENANCE + "Alarm", action="ACTIVATE", memberID=3, alarm="NOSPACE")
+    assert has_alarm(nodes, leader, DOWN) == stays

@@ -42,12 +42,17 @@ def test_the_alarm_ends_after_a_pause_below_ninety_per_cent(member: Member) -> N
 
 
 @pytest.mark.parametrize("recovers", [True, False])
-def test_the_alarm_of_a_member_that_is_down_ends_with_its_removal(recovers: bool) -> None:
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_the_leader_ends_the_alarm_of_a_member_that_is_gone(
+    recovers: bool, is_removed: bool
+) -> None:
     nodes = Nodes(recovers_space=recovers)
     nodes.cut_off(3)
     nodes.ask(1, ALARM, action="ACTIVATE", memberID=3, alarm="NOSPACE")
     nodes.run(6_000)
     assert nodes.ask(1, ALARM)().alarms
-    assert len(nodes.ask(1, CLUSTER + "MemberRemove", ID=3)().members) == 2
-    nodes.run(1_000)
+    if is_removed:
+        assert len(nodes.ask(1, CLUSTER + "MemberRemove", ID=3)().members) == 2
+    del nodes[1].peers.since[3]
+    nodes.run(4_000)
     assert bool(nodes.ask(1, ALARM)().alarms) != recovers

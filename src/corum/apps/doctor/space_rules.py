@@ -41,7 +41,7 @@ SPARE: Final = "corum_disk_spare_bytes"
 SPARE_BYTES_MIN: Final = 16 * MIB
 """With less, NOSPACE may not end."""
 CAPACITY_WARNING: Final = 0.5
-LOG_NEEDS: Final = "# The log alone grows to six files of 64 MB (--max-wals, plus one)."
+LOG_NEEDS: Final = "# The log alone needs two files of 64 MB, and ever more with --max-wals=0."
 
 
 def quota(cluster: Cluster, shell: Shell) -> Iterator[Finding]:

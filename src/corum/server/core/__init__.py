@@ -3,8 +3,8 @@
 Start with `context`, which leads to `ports` and `peering` (the outside), `state`, `outbox` and
 `streams`. Then:
 
-- `stores` holds the state machines. `space` and `alarm_requests` guard the quota, and `key_waiters`
-  reports changed keys to locks and elections.
+- `stores` holds the state machines. `space` and `alarm_requests` guard the quota, and
+  `deletion_room` the disks. `key_waiters` reports changed keys to locks and elections.
 - `proposals`, `linearizable` and `deadlines` hold waiting calls; `callers` describes their clients.
 - `operations`, `requests`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log
   entries.

@@ -41,15 +41,10 @@ class DiskReading:
 
     database_bytes: int
     """The size that the database file could reach: its present one, plus the free space."""
-    log_free_bytes: int
-    """The free space of the log's file system."""
-    is_shared: bool
-    """Whether both are on one file system."""
-    segment_bytes: int
-    segment_left_bytes: int
-    """The unwritten part of the log's current segment, which is already allocated."""
-    log_growth_bytes: int
-    """What the log will add until it has all the segments that are kept."""
+    log_claim_bytes: int = 0
+    """The part of that free space which the log needs for its next segment."""
+    log_left_bytes: int | None = None
+    """The unwritten part of the log's current segment, if there is no space for another."""
 
 
 @value

@@ -133,8 +133,6 @@ class Space:
         self.written_bytes = written_bytes
         self.written_bytes_max = UNLIMITED
         """The value of that counter at which no majority has its reserve left."""
-        self.has_lacked_disk = False
-        """Whether that was ever the reason for an alarm."""
         self.disk_room_bytes = UNLIMITED
         """What a commit can write to this member's disk, including the reserve."""
         self.is_disk_nearly_full = False
@@ -173,7 +171,6 @@ class Space:
         """Return whether a majority can take these bytes. If not, request the alarm."""
         if cost_bytes <= self.disks_spare_bytes():
             return True
-        self.has_lacked_disk = True
         self.raise_alarm()
         return False
 

@@ -25,7 +25,9 @@ class NodeState:
         "_raft",
         "applied_index",
         "applied_term",
+        "awaits_commit",
         "backend_full",
+        "commit_rows_max",
         "conf_state",
         "consistent_index",
         "consistent_term",
@@ -62,6 +64,10 @@ class NodeState:
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False
         """The backend's disk is full."""
+        self.commit_rows_max = 1 << 60
+        """The index rows that one commit may write, because the disk has room for their pages."""
+        self.awaits_commit = False
+        """That many rows are pending, so no entry is applied until the running commit ends."""
         self.leader = 0
         """Id of the leader; 0: none is known."""
         self.role = Role.FOLLOWER

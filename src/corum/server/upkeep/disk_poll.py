@@ -1,6 +1,6 @@
-"""Learns how much the disks of a majority can take, and gives that limit to `Space`.
+"""Learns how much the disks of a majority can take, and tells `Space` and `DeletionRoom`.
 
-Every voter measures its own disk and asks the other voters, so it does not matter which one leads,
+Every member measures its own disk and asks the voters, so it does not matter which one leads,
 or which one a client writes to. Go etcd and earlier releases do not know the question, and count as
 having space. Learners do not count, nor does a voter that has stopped answering the leader.
 """
@@ -14,8 +14,9 @@ from typing import Final
 
 from corum.common.values import KIB, NS_PER_S
 from corum.server.core.context import NodeContext
+from corum.server.core.deletion_room import DeletionRoom
 from corum.server.core.ports import DiskReading
-from corum.server.core.space import UNLIMITED, Space
+from corum.server.core.space import UNLIMITED, Alarms, Space
 from corum.server.core.tasks import Task
 from corum.server.upkeep.defragmentation import Defragmentation
 from corum.server.upkeep.disk_reserve import DiskReserve
@@ -44,7 +45,10 @@ class _Report:
         self.spare_bytes = UNLIMITED
         self.written_bytes = 0
         """The writes that `spare_bytes` includes, by the counter of `Space`."""
+        self.dead_keys = 0
+        """The deletions that it includes."""
         self.is_awaited = False
+        self.knows_question = True
         self.expires_ns = UNLIMITED
         """Set by the first question that gets no answer."""
 
@@ -55,7 +59,9 @@ class DiskPoll:
     def __init__(
         self,
         context: NodeContext,
+        alarms: Alarms,
         space: Space,
+        deletions: DeletionRoom,
         reserve: DiskReserve,
         disk: DiskSpace,
         defragmentation: Defragmentation,
@@ -64,7 +70,9 @@ class DiskPoll:
         self._ports = context.ports
         self._config = context.config
         self._local = context.members.local
+        self._alarms = alarms
         self._space = space
+        self._deletions = deletions
         self._reserve = reserve
         self._disk = disk
         self._defragmentation = defragmentation
@@ -74,7 +82,17 @@ class DiskPoll:
 
     def own_report(self) -> int:
         """Return the answer for `SPARE_PATH`."""
-        return FULL if self._disk.is_full else self._reserve.spare_bytes()
+        if self._disk.is_full:
+            return FULL
+        return self._reserve.spare_bytes() if self._space.quota_bytes else UNLIMITED
+
+    def is_full(self, member: int) -> bool:
+        return self._reports[member].spare_bytes == FULL
+
+    @property
+    def decides(self) -> bool:
+        """Whether this member leads, or acts for a leader that knows nothing of disks."""
+        return self._state.is_leader or not self._reports[self._state.leader].knows_question
 
     def _step(self, now_ns: int) -> None:
         written = self._space.written_bytes()
@@ -84,8 +102,9 @@ class DiskPoll:
         included, self._round_bytes = self._round_bytes, written
         self._next_ns, self._next_bytes = now_ns + INTERVAL_NS, UNLIMITED
         voters = self._state.conf_state.voters
-        has_limit = self._config.measure_disk is not None or self._disk.is_full
-        asked = list(voters) if has_limit and self._local in voters else [self._local]
+        asked = [self._local]
+        if self._config.measure_disk is not None or self._disk.is_full or self._alarms.no_space:
+            asked += [member for member in voters if member != self._local]
         self._reports = defaultdict(_Report, {member: self._reports[member] for member in asked})
         for member in asked:
             report = self._reports[member]
@@ -110,7 +129,7 @@ class DiskPoll:
 
     def _answered(self, report: _Report, included: int, status: int, body: bytes) -> None:
         if status:
-            report.expires_ns = UNLIMITED
+            report.expires_ns, report.knows_question = UNLIMITED, status != _HTTP_NOT_FOUND
         else:
             report.expires_ns = min(report.expires_ns, self._state.now_ns + SILENCE_NS)
         spare = UNLIMITED if status == _HTTP_NOT_FOUND else report.spare_bytes
@@ -121,6 +140,7 @@ class DiskPoll:
 
     def _record(self, report: _Report, included: int, spare_bytes: int) -> None:
         report.spare_bytes, report.written_bytes, report.is_awaited = spare_bytes, included, False
+        report.dead_keys = self._deletions.dead_keys
         space, voters = self._space, self._state.conf_state.voters
         reports = [self._reports[member] for member in voters] or [_Report()]
         reports.sort(key=lambda each: each.written_bytes + each.spare_bytes, reverse=True)
@@ -128,11 +148,17 @@ class DiskPoll:
         present = [each for each in reports if self._state.now_ns < each.expires_ns]
         if len(present) <= last:  # this member is cut off, or nothing can be written anyway
             present = reports
-        # A member that a follower cannot reach may still take the leader's entries.
-        last_of_majority = present[last] if self._state.is_leader else reports[last]
-        space.written_bytes_max = last_of_majority.written_bytes + last_of_majority.spare_bytes
-        step_bytes = max(last_of_majority.spare_bytes // SPARE_PARTS, STEP_BYTES_MIN)
+        is_full = present[last].spare_bytes == FULL
+        # Without any space, deletions stay in memory, and there is no compaction to protect.
+        room = UNLIMITED if is_full else present[last].spare_bytes + self._reserve.deletion_bytes()
+        self._deletions.update(room, present[last].dead_keys)
+        step_bytes = max(present[last].spare_bytes // SPARE_PARTS, STEP_BYTES_MIN)
         self._next_bytes = self._round_bytes + step_bytes
-        self._disk.majority_reported(is_full=present[last].spare_bytes == FULL)
+        if self._local not in voters:
+            return
+        # A member that a follower cannot reach may still take the leader's entries.
+        last_of_majority = present[last] if self.decides else reports[last]
+        space.written_bytes_max = last_of_majority.written_bytes + last_of_majority.spare_bytes
+        self._disk.majority_reported(is_full=is_full)
         if last_of_majority.spare_bytes < 0 and self._state.leader:
             space.check_disks(0)  # writes also enter through members that do not check

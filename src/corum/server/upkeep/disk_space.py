@@ -6,7 +6,6 @@ from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
-from corum.server.core.space import NOSPACE, Alarms
 from corum.server.core.tasks import Task
 
 
@@ -18,13 +17,11 @@ class DiskSpace:
     """
 
     def __init__(
-        self, context: NodeContext, leadership: Leadership, alarms: Alarms, requests: AlarmRequests
+        self, context: NodeContext, leadership: Leadership, requests: AlarmRequests
     ) -> None:
         self._state = context.state
         self._leadership = leadership
-        self._alarms = alarms
         self._requests = requests
-        self._local = context.members.local
         self._is_commit_stuck = self._is_majority_full = False
         self._logger = context.ports.logger
         self._full_gauge = context.ports.metrics.disk.full
@@ -84,6 +81,5 @@ class DiskSpace:
 
     @property
     def _is_needed(self) -> bool:
-        """Whether the others lack a quorum without this member, or it has an alarm to end."""
-        has_alarm = bool(self._alarms.get(self._local, NOSPACE))
-        return self._state.votes_alone or self._is_majority_full or has_alarm
+        """Whether the others lack a quorum without this member."""
+        return self._state.votes_alone or self._is_majority_full

@@ -1,7 +1,8 @@
 """Warns as the database nears its quota, and clears NOSPACE once there is space again.
 
-Every member raises and ends its own NOSPACE alarm, each time by a proposal in the log. So all
-members stop and resume writes at the same entry, whatever the size of their own database.
+An alarm begins and ends by a proposal in the log. So all members stop and resume writes at the same
+entry, whatever the size of their own database. A member ends its own alarm, because only it knows
+its quota. The leader decides for a member that cannot.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from corum.common.values import MIB, NS_PER_S
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
 from corum.server.core.space import NOSPACE, Alarms, Space
+from corum.server.upkeep.disk_poll import DiskPoll
 
 WARNINGS: Final = (90, 80)
 """Percentages of the quota at which a warning is logged."""
@@ -36,12 +38,14 @@ class SpaceRecovery:
         self,
         context: NodeContext,
         space: Space,
+        disks: DiskPoll,
         alarms: Alarms,
         requests: AlarmRequests,
     ) -> None:
         self._state = context.state
         self._backend = context.backend
         self._space = space
+        self._disks = disks
         self._alarms = alarms
         self._requests = requests
         self._logger = context.ports.logger
@@ -59,24 +63,26 @@ class SpaceRecovery:
         space.measure()
         percent = space.used_bytes * 100 // quota if quota > 0 else 0
         self._warn(percent)
-        if percent >= RECOVERED or not self._alarms.no_space or self._are_disks_short():
+        raisers = [member for member, _ in self._alarms.get(0, NOSPACE) if self._acts_for(member)]
+        if percent >= RECOVERED or not raisers or self._are_disks_short():
             self._next_ns = now_ns + PAUSE_NS
-        elif self._enabled and now_ns >= self._next_ns and self._may_end():
-            self._end_alarm(now_ns)
+        elif self._enabled and now_ns >= self._next_ns and self._can_propose():
+            self._next_ns = now_ns + PAUSE_NS
+            self._logger("info", "there is space again: ending the alarm NOSPACE")
+            self._requests.end_no_space(raisers[0])
 
     def _are_disks_short(self) -> bool:
         margin_bytes = self._backend.size_in_use * (100 - RECOVERED) // 100
         return self._space.disks_spare_bytes() < min(margin_bytes, SPARE_BYTES_ENOUGH)
 
-    def _end_alarm(self, now_ns: int) -> None:
-        """End this member's alarm. The leader also ends those of removed members."""
+    def _acts_for(self, member: int) -> bool:
+        """Whether it is up to this member to end the alarm of `member`."""
         members = self._members
-        for member, _ in self._alarms.get(0, NOSPACE):
-            if member == members.local or (self._state.is_leader and member in members.removed):
-                self._next_ns = now_ns + PAUSE_NS
-                self._logger("info", "there is space again: ending the alarm NOSPACE")
-                self._requests.end_no_space(member)
-                return
+        if member == members.local:
+            return True
+        is_known = member in members.by_id or member in members.removed
+        is_absent = not self._network.peers.active_since(member) or self._disks.is_full(member)
+        return is_known and is_absent and self._disks.decides
 
     def _warn(self, percent: int) -> None:
         level = next((level for level in WARNINGS if percent >= level), 0)
@@ -90,15 +96,6 @@ class SpaceRecovery:
         if level > self._warned or percent < self._warned - MARGIN:
             self._warned = level
 
-    def _may_end(self) -> bool:
-        """Whether this member can write, and has reached no Go etcd member since its start.
-
-        An etcd member counts the free pages of its file as used, and would raise the alarm again.
-        That does not concern an alarm for the disks.
-        """
+    def _can_propose(self) -> bool:
         state = self._state
-        return (
-            state.leader != 0
-            and not (state.log_full or state.backend_full or state.stopping)
-            and (self._space.has_lacked_disk or not any(self._network.peers.go_versions()))
-        )
+        return state.leader != 0 and not (state.log_full or state.backend_full or state.stopping)

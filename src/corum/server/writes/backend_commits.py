@@ -4,7 +4,7 @@ The log has already made the writes durable, and a commit costs as much as dozen
 writes go on, one starts every second, or after 10,000 operations (`--backend-batch-limit`). It
 starts sooner at a tick that finds `EAGER_BYTES` pending or no new write, so that the file's size is
 recent and a copy of an idle member's file is complete. `--backend-batch-interval` replaces the
-second and these two rules.
+second and these two rules. On a nearly full disk, `NodeState.commit_rows_max` limits each commit.
 
 Only one commit runs at a time. Each batch carries the applied index and its term, so a restart
 replays the log from there and applies nothing twice.
@@ -101,6 +101,13 @@ class Commits:
         if self.due(now_ns):
             self.run(*self._state.backend_position, now_ns)
         self.task.is_ready = self.paused
+        is_writing = self.in_flight and not self.is_full and not self._state.replaying
+        self._state.awaits_commit = is_writing and self._is_index_due
+
+    @property
+    def _is_index_due(self) -> bool:
+        """Whether more index rows might not fit on the disk."""
+        return self._backend.own_pending >= self._state.commit_rows_max
 
     def due(self, now_ns: int) -> bool:
         """Whether the next batch should be committed now."""
@@ -109,7 +116,8 @@ class Commits:
         if self._stuck is not None:
             return now_ns >= self._next_ns
         pending = self._backend.pending_operations
-        if not pending and now_ns >= self._idle_at_ns and self._backend.own_pending:
+        is_idle = not pending and now_ns >= self._idle_at_ns
+        if self._is_index_due or (is_idle and self._backend.own_pending):
             self._backend.flush_own()
             return True
         return (

@@ -117,12 +117,14 @@ class CommittedEntries:
         An exception ends the member before any effect of this slice is on its disk.
         """
         queue = self._queue
+        if self._state.awaits_commit:
+            return not queue
         if self._unfinished is None:
             self._began_ns = self._clock_ns()
         self._guard()
         self._changes.begin_batch()
         applier = self._applier
-        limit = applier.written_total + self._slice_keys
+        limit = applier.written_total + min(self._slice_keys, self._state.commit_rows_max // 2)
         last: Entry | None = None
         until_ns = self._clock_ns() + SLICE_NS
         try:

@@ -1,0 +1,115 @@
+"""Near a full disk, only the deletions that fit reach the log."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from corum.backend.thresholds import DEFAULT
+from corum.common.values import GIB, MIB
+from corum.pb import rpc
+from corum.server.core.callers import http_meta
+from corum.server.core.deletion_room import FEW_KEYS, KEY_BYTES, TOO_LARGE
+from corum.server.core.ports import DiskReading
+from corum.server.policies import KV, LEASE
+from server.services.members import run_for
+from support.build import delete, op, put
+from support.lone_member import Member
+
+KEYS, FITTING, TTL_S = 2_000, 600, 10
+LARGE, SMALL = 1, 2
+"""Leases. The small one has the first 100 keys."""
+
+
+class Filled(Member):
+    """A member whose disk has room to delete `FITTING` of its `KEYS`."""
+
+    def __init__(self, keys: int = KEYS, **options: Any) -> None:
+        self.disk_bytes = GIB
+        super().__init__(measure_disk=lambda: DiskReading(self.disk_bytes), **options)
+        for lease in (LARGE, SMALL):
+            self.ask(LEASE + "LeaseGrant", ID=lease, TTL=TTL_S)
+        for first in range(0, keys, 100):
+            lease = LARGE if first else SMALL
+            puts = [op(put(f"{first + n:05}", lease=lease)) for n in range(100)]
+            self.ask(KV + "Txn", success=puts)
+        run_for(self, 2_000)
+        self.resize(self.backend.size_in_use + MIB // 2 + FITTING * KEY_BYTES)
+
+    def resize(self, size_bytes: int) -> None:
+        self.disk_bytes = size_bytes
+        run_for(self, 1_100)
+
+    def delete(self, first: int, end: int) -> int | str:
+        self.turn(1)
+        answer = self.ask(KV + "DeleteRange", key=b"%05d" % first, range_end=b"%05d" % end)
+        return answer if isinstance(answer, str) else answer.deleted
+
+    def compact(self) -> None:
+        self.ask(KV + "Compact", revision=self.node.stores.kv.revision)
+        run_for(self, 1_100)
+
+    @property
+    def keys(self) -> int:
+        return self.node.stores.kv.keys_total
+
+
+def test_a_deletion_that_cannot_fit_is_refused_in_every_form() -> None:
+    member = Filled()
+    logged = member.node.state.applied_index
+    halves = [op(delete("00000", "00400")), op(delete("00400", "00800"))]
+    assert member.delete(0, KEYS) == TOO_LARGE
+    assert member.ask(KV + "Txn", success=[op(rpc.TxnRequest(success=halves))]) == TOO_LARGE
+    assert member.ask(LEASE + "LeaseRevoke", ID=LARGE) == TOO_LARGE
+    assert member.node.state.applied_index == logged
+    assert member.ask(KV + "Txn", success=halves[:1], failure=halves[1:]).succeeded
+
+
+def test_parts_add_up_until_a_compaction() -> None:
+    member = Filled()
+    parts = [member.delete(at, at + 250) for at in (0, 250, 500)]
+    assert parts == [250, 250, TOO_LARGE]
+    member.compact()
+    assert member.delete(500, 750) == 250
+
+
+def test_parts_that_arrive_together_add_up() -> None:
+    member = Filled()
+    method, meta = member.calls.index[KV + "DeleteRange"], http_meta("", None)
+    for at in range(0, KEYS, 250):
+        request = delete(f"{at:05}", f"{at + 250:05}")
+        member.calls.call(10_000 + at, method, request.SerializeToString(), meta)
+    member.turn()
+    assert member.keys == KEYS - 500
+
+
+def test_a_range_that_takes_several_turns_to_count_is_answered() -> None:
+    member = Filled(3 * DEFAULT.inline_keys_max)
+    assert member.delete(member.keys - 400, member.keys) == 400
+
+
+def test_a_few_keys_can_be_deleted_after_each_compaction() -> None:
+    member = Filled()
+    member.resize(0)
+    for first in (0, FEW_KEYS):
+        assert member.delete(first, first + FEW_KEYS) == FEW_KEYS
+        assert member.delete(1_000, 1_000 + FEW_KEYS) == TOO_LARGE
+        member.compact()
+
+
+def test_an_expired_lease_waits_for_room_and_delays_no_other() -> None:
+    member = Filled()
+    run_for(member, TTL_S * 1_000)
+    assert member.keys == KEYS - 100
+    assert sum("an expired lease stays" in line for line in member.lines) == 1
+    member.resize(GIB)
+    run_for(member, 4_000)
+    assert member.keys == 0
+
+
+@pytest.mark.parametrize(("quota_bytes", "has_reserve"), [(0, True), (-1, False)])
+def test_a_negative_quota_turns_the_reserve_off(quota_bytes: int, has_reserve: bool) -> None:
+    member = Filled(quota_bytes=quota_bytes)
+    assert isinstance(member.ask(KV + "Put", key=b"k"), str) == has_reserve
+    assert member.delete(0, KEYS) == (TOO_LARGE if has_reserve else KEYS)
