@@ -1,7 +1,8 @@
 """Both servers give each watcher the same responses to the same requests.
 
 Servers may batch events differently, so each watcher's events are concatenated. Their order and
-content, and the watcher's control responses, must be equal.
+content, and the watcher's control responses, must be equal. No event may follow a header that has
+claimed its revision.
 """
 
 import queue
@@ -91,6 +92,7 @@ def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
     """The answers to each watcher: notices with their positions, and all events joined."""
     by_watch: dict[int, Any] = defaultdict(lambda: {"notices": [], "events": []})
     seen = {"notices": 0, "events": 0, "asked": 0}
+    claimed: dict[int, int] = defaultdict(int)
 
     def take(timeout_s: float) -> bool:
         try:
@@ -100,6 +102,10 @@ def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
         assert not isinstance(answer, Refused), answer
         assert answer is not None, "the stream ended"
         if answer.events:
+            assert claimed[answer.watch_id] < answer.events[0].kv.mod_revision
+            assert answer.events[-1].kv.mod_revision <= answer.header.revision
+            if not answer.fragment:
+                claimed[answer.watch_id] = answer.header.revision
             seen["events"] += len(answer.events)
             by_watch[answer.watch_id]["events"] += [masked(event) for event in answer.events]
         else:

@@ -81,6 +81,9 @@ BUGS: dict[str, dict[str, str]] = {
     "a lease is renewed while its revocation is under way": {
         "or lease.deadline_ns <= arrived_ns:": ":",
     },
+    "a watcher that catches up is told the newest revision": {
+        "hits[start:stop], form, reached)": "hits[start:stop], form, self._watchers.revision)",
+    },
 }
 """By name: the texts of the source, and what replaces each. A text occurs exactly once."""
 BUGS |= witness_bugs.FOR_SEEDS

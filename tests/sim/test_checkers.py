@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from corum.pb import rpc
-from corum.sim.checkers.kv import Attribution
+from corum.sim.checkers.kv import Attribution, check
 from corum.sim.checkers.kv_model import Event, History
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import GAVE_UP, Operation
@@ -48,3 +48,14 @@ def test_a_transaction_applied_twice_is_detected() -> None:
     txn = written_or_deleted(1, b"v")
     with pytest.raises(Violation, match="nobody made revision 3"):
         Attribution(auditor(Event(b"k", b"v"), Event(b"k", None)), [txn])
+
+
+def test_a_renewal_at_the_revision_of_its_expiry_is_detected() -> None:
+    seen = auditor(Event(b"k", b"v", 7), Event(b"k", None))
+    put = unknown(1, "KV/Put", rpc.PutRequest(key=b"k", value=b"v", lease=7))
+    request, response = rpc.LeaseKeepAliveRequest(ID=7), rpc.LeaseKeepAliveResponse(ID=7, TTL=5)
+    renewal = Operation("client", "Lease/LeaseKeepAlive", request, 3, 0, 4, 0, response, revision=2)
+    check(seen, [put, renewal])
+    renewal.revision = 3
+    with pytest.raises(Violation, match="ended at revision 3"):
+        check(seen, [put, renewal])

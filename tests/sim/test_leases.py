@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
+from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -14,6 +17,7 @@ from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
 from corum.server.core.operations import LEASE_GRANT
 from corum.server.leases import renewals
 from corum.server.leases.lifetimes import REVOKES_PER_CHECK
+from corum.sim.checkers.headers import living_leases
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.sessions import INDEX, Client, Operation
 
@@ -330,3 +334,29 @@ def test_connections_to_the_leader_leave_most_descriptors_free() -> None:
     scene = with_leases(1, 60, descriptors_max=1_200)
     delay_links(scene, 150)
     assert CONNECTIONS_USUAL + 10 < most_requests(scene, ttl_queries(scene, 600), 600) < 160
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("method", ["LeaseKeepAlive", "LeaseTimeToLive"])
+def test_a_lease_is_not_reported_alive_at_the_revision_that_revoked_it(method: str) -> None:
+    """The leader's reply reaches the follower after the revocation."""
+    scene = with_leases(1, 60)
+    scene.put(b"k", b"", lease=1)
+    follower, replies, answers = scene.followers[0], [], []
+    peers = follower.node.context.ports.peers
+    post = peers.post
+
+    def post_and_hold(*arguments: Any) -> None:
+        *request, done = arguments
+        post(*request, lambda *reply: replies.append(partial(done, *reply)))
+
+    request = getattr(rpc, f"{method}Request")(ID=1)
+    with patch.object(peers, "post", post_and_hold):
+        client = Client(scene.world, follower.network, "client", [])
+        client.ask(f"Lease/{method}", request)(answers.append)
+        scene.until(lambda: bool(replies), "the leader does not reply")
+    revoked = scene.ask(follower, "Lease/LeaseRevoke", rpc.LeaseRevokeRequest(ID=1))
+    follower.post(replies[0])
+    scene.until(lambda: bool(answers), "the client gets no answer")
+    assert living_leases(answers[0]) == [1]
+    assert answers[0].revision < revoked.revision

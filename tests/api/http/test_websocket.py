@@ -69,3 +69,7 @@ def test_a_token_can_be_sent_as_a_subprotocol() -> None:
     other = HANDSHAKE | {"sec-websocket-protocol": "soap, wamp"}
     assert websocket.authorization(other) is other
     assert len(websocket.accepted(other)) == 3
+
+
+def test_a_cookie_is_not_a_login() -> None:
+    assert "authorization" not in websocket.authorization(HANDSHAKE | {"cookie": "token=abc.5"})

@@ -18,6 +18,9 @@ const (
 	sentinelID = 1 << 40 // a watcher on each stream that tells when all before it has come
 )
 
+// Go's etcd cuts a response after this many revisions, and still gives it the newest revision.
+const etcdBatchRevisions = 1000
+
 var sentinelKey = []byte("~settle")
 
 // stream is one Watch stream of one server, with what has come for each watch id since the
@@ -32,6 +35,7 @@ type stream struct {
 	live     map[int64]*pb.WatchCreateRequest
 	creating *pb.WatchCreateRequest
 	last     map[int64]int64 // revision of the last event, unless it was a fragment
+	claimed  map[int64]int64 // revision in the header of the last complete response with events
 	sentinel int64           // revision up to which the sentinel watcher has seen
 	progress int64           // newest progress revision
 	ended    bool
@@ -52,7 +56,7 @@ func (s *Side) openStream(slot int, user string) []string {
 		cancel()
 		return s.renderError(err)
 	}
-	st := &stream{side: s, cancel: cancel, rpc: rpc, created: make(chan []string, 4), log: map[int64][]string{}, live: map[int64]*pb.WatchCreateRequest{}, last: map[int64]int64{}}
+	st := &stream{side: s, cancel: cancel, rpc: rpc, created: make(chan []string, 4), log: map[int64][]string{}, live: map[int64]*pb.WatchCreateRequest{}, last: map[int64]int64{}, claimed: map[int64]int64{}}
 	go st.receive()
 	s.streams[slot] = st
 	return st.create(&pb.WatchCreateRequest{Key: sentinelKey, WatchId: sentinelID})
@@ -134,6 +138,7 @@ func (st *stream) take(r *pb.WatchResponse) {
 	if r.Created {
 		if !r.Canceled {
 			st.live[id] = st.creating
+			delete(st.claimed, id)
 		}
 		st.created <- st.side.render("", r.ProtoReflect())
 		return
@@ -145,6 +150,7 @@ func (st *stream) take(r *pb.WatchResponse) {
 		return
 	}
 	st.side.sab.watch(r)
+	st.checkHeader(r)
 	for i, e := range r.Events {
 		if i == 0 && st.last[id] == e.Kv.ModRevision {
 			st.log[id] = append(st.log[id], fmt.Sprintf("revision %d split over responses that are no fragments", e.Kv.ModRevision))
@@ -163,6 +169,25 @@ func (st *stream) take(r *pb.WatchResponse) {
 		st.log[id] = append(st.log[id], fmt.Sprintf("canceled %q compact_revision %d", r.CancelReason, r.CompactRevision))
 	case len(r.Events) == 0:
 		st.progress = max(st.progress, r.Header.GetRevision())
+	}
+}
+
+// checkHeader logs events that are newer than their header, or that an earlier header has claimed.
+func (st *stream) checkHeader(r *pb.WatchResponse) {
+	if len(r.Events) == 0 {
+		return
+	}
+	id, header := r.WatchId, r.Header.GetRevision()
+	first, last := r.Events[0].Kv.ModRevision, r.Events[len(r.Events)-1].Kv.ModRevision
+	if first <= st.claimed[id] || last > header {
+		st.log[id] = append(st.log[id], fmt.Sprintf("revisions %d to %d under header %d, after header %d", first, last, header, st.claimed[id]))
+	}
+	if r.Fragment {
+		return
+	}
+	st.claimed[id] = header
+	if header-first >= etcdBatchRevisions {
+		st.claimed[id] = last
 	}
 }
 

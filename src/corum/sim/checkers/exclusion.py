@@ -8,8 +8,11 @@ it waiting when its key was gone and a successor had the lock.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 
+from corum import errors
+from corum.pb.codec.requests import RangeOptions
 from corum.pb.kv import KeyValue
 from corum.sim.checkers.service import Service
 from corum.sim.environment.machines import Machine
@@ -66,9 +69,20 @@ class Exclusion:
                 other.successor = claim.key
                 self._service.world.counts["waiters passed over"] += 1
 
+    def check_header(self, name: bytes, key: bytes, revision: int, *, is_first: bool) -> None:
+        """Check that an answer's key was in the queue at its revision. Raises Violation."""
+        if (newest := self._service.newest()) is None:
+            return
+        with suppress(errors.COMPACTED, errors.FUTURE_REV):
+            queue = _queue(newest, name, revision)
+            if key not in (queue[:1] if is_first else queue):
+                raise Violation(f"{key} is named at revision {revision}, with the queue {queue}")
 
-def _queue(machine: Machine, name: bytes) -> list[bytes]:
+
+def _queue(machine: Machine, name: bytes, revision: int = 0) -> list[bytes]:
     """Return the keys of a lock as this member has them, the oldest first."""
-    stored = machine.node.stores.kv.range(name + b"/", name + b"0").kvs
+    stored = machine.node.stores.kv.range(
+        name + b"/", name + b"0", RangeOptions(revision=revision)
+    ).kvs
     found = sorted(map(KeyValue.FromString, stored), key=lambda kv: kv.create_revision)
     return [kv.key for kv in found]

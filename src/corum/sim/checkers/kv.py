@@ -14,6 +14,7 @@ from typing import Any, Final
 from corum import errors
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
+from corum.sim.checkers.headers import check_headers
 from corum.sim.checkers.kv_model import Event, History, Step
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Operation
@@ -29,6 +30,7 @@ def check(auditor: Auditor, operations: Sequence[Operation], fastest: float = 1.
     """Run all checks except those of watches and hashes. `fastest` is the highest clock rate.
     Raises Violation."""
     owners = Attribution(auditor, operations)
+    check_headers(operations, auditor.history.revision, owners.lease_ends())
     _check_reads(auditor.history, operations, owners)
     _check_order(operations, owners)
     _check_compactions(operations)
@@ -71,6 +73,17 @@ class Attribution:
     def owns(self, operation: Operation) -> bool:
         """Whether this request created a revision."""
         return operation.invoked in self._owned
+
+    def lease_ends(self) -> dict[int, int]:
+        """Return the revision that deleted each lease's keys, where nothing else can have."""
+        ends = {lease: revision for revision, lease in self.expired.items()}
+        doubtful = [each for each in self._operations if each.is_unknown and each.name != _REVOKE]
+        for revision, owner in self.by_revision.items():
+            if owner.name == _REVOKE and not any(
+                self._deletes(each, revision) for each in doubtful
+            ):
+                ends[owner.request.ID] = revision
+        return ends
 
     def _own(self, revision: int, operation: Operation) -> None:
         if operation.invoked in self._owned:
@@ -216,8 +229,6 @@ def _check_reads(history: History, operations: Sequence[Operation], owners: Attr
     for operation in operations:
         if not operation.succeeded or operation.name not in _MODELLED or owners.owns(operation):
             continue
-        if operation.revision > history.revision:
-            raise Violation(f"from a revision that never was: {operation}")
         if operation.name == "KV/Put":
             raise Violation(f"an acknowledged write is lost: {operation}")
         base = operation.revision

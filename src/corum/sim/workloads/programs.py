@@ -14,6 +14,7 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import electionpb, lockpb, rpc
 from corum.server.leases.lifetimes import GRACE_NS
 from corum.sim.checkers.exclusion import Exclusion
+from corum.sim.checkers.headers import check_living, living_leases
 from corum.sim.checkers.service import Service
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import Violation
@@ -22,6 +23,7 @@ from corum.sim.workloads.sessions import INDEX, Later, Operation, Process, Steps
 NAMES: Final = (b"a", b"a", b"b", b"b")
 """What the contenders at each member want. With two for a lock, one of them mostly waits."""
 EXPIRY_CHECK_NS: Final = 500 * NS_PER_MS
+CALLS_PER_REVOCATION: Final = 12
 HTTP_TIMEOUT_NS: Final = 2_500 * NS_PER_MS
 HTTP_ATTEMPTS: Final = 3
 
@@ -80,9 +82,11 @@ def _contenders(service: Service, *, campaigns: bool) -> list[Process]:
             exclusion.failed(claim)
             return
         exclusion.granted(claim)
+        exclusion.check_header(name, claim.key, taken.revision, is_first=not campaigns)
         world.counts["locks granted"] += 1
         yield service.sleep(world.between(0, 200 * NS_PER_MS))
         if campaigns:
+            spawn(_ask_who_leads(service, exclusion, name))
             resign = electionpb.ResignRequest(leader=taken.response.leader)
             yield from service.ask(machine, "Election/Resign", resign)
         else:
@@ -95,6 +99,15 @@ def _contenders(service: Service, *, campaigns: bool) -> list[Process]:
             yield from hold_once(machine, name)
 
     return [contend(machine, name) for machine in service.cluster.machines for name in NAMES]
+
+
+def _ask_who_leads(service: Service, exclusion: Exclusion, name: bytes) -> Process:
+    method = service.world.rng.choice(("Election/Leader", "Election/Observe"))
+    client, request = service.client(_any(service)), electionpb.LeaderRequest(name=name)
+    named: Operation = yield client.ask(method, request, service.patience_ns)
+    if named.succeeded:
+        exclusion.check_header(name, named.response.kv.key, named.revision, is_first=True)
+        service.world.counts[f"answers of {method}"] += 1
 
 
 def _locks(service: Service) -> list[Process]:
@@ -113,7 +126,38 @@ def _expiries(service: Service) -> list[Process]:
 
 
 def _renewals(service: Service) -> list[Process]:
-    return [_renew(service, machine) for machine in service.cluster.machines]
+    def ask(lease: int) -> Steps[int]:
+        calls = (
+            ("Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=lease)),
+            ("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=lease)),
+            ("Lease/LeaseLeases", rpc.LeaseLeasesRequest()),
+        )
+        answer = yield from service.ask(_any(service), *service.world.rng.choice(calls))
+        return answer.revision if answer.succeeded and lease in living_leases(answer) else 0
+
+    revocations = _every(service, NS_PER_S, lambda: _revoke_in_use(service, ask))
+    return [revocations, *[_renew(service, machine) for machine in service.cluster.machines]]
+
+
+def _revoke_in_use(service: Service, ask: Callable[[int], Steps[int]]) -> Process:
+    """Revoke a lease amid calls of `ask`, which returns a revision at which it lives, or 0."""
+    world, revisions = service.world, [0]
+    if not (lease := (yield from _grant(service, _any(service), 600))):
+        return
+    request = rpc.PutRequest(key=b"leased/%x" % lease, lease=lease)
+    put = yield from service.ask(_any(service), "KV/Put", request)
+
+    def use() -> Process:
+        yield service.sleep(world.between(0, put.returned_ns - put.invoked_ns))
+        revisions.append((yield from ask(lease)))
+
+    for _ in range(CALLS_PER_REVOCATION):
+        spawn(use())
+    revoke = rpc.LeaseRevokeRequest(ID=lease)
+    revoked = yield from service.ask(_any(service), "Lease/LeaseRevoke", revoke)
+    yield service.sleep(service.patience_ns)
+    if put.succeeded and revoked.succeeded:
+        check_living(max(revisions), revoked.revision, f"lease {lease:x}")
 
 
 def _abandon(service: Service, machine: Machine) -> Process:
@@ -219,7 +263,15 @@ def _gateway(service: Service) -> list[Process]:
         ):
             raise Violation(f"the gateway reads {read} after {written}")
 
-    return [_every(service, 200 * NS_PER_MS, program)]
+    def renew(lease: int) -> Steps[int]:
+        answer = yield from post("lease/keepalive", ID=lease)
+        is_alive = answer and "TTL" in answer["result"]
+        return int(answer["result"]["header"]["revision"]) if is_alive else 0
+
+    return [
+        _every(service, 200 * NS_PER_MS, program),
+        _every(service, 2 * NS_PER_S, lambda: _revoke_in_use(service, renew)),
+    ]
 
 
 def _v2(service: Service) -> list[Process]:

@@ -147,6 +147,8 @@ class Client:
             index, message = INDEX[path], request.SerializeToString()
             if METHODS[index][1] == "unary":
                 call = self.network.unary(index, message, answered, end, self.token)
+            elif METHODS[index][1] == "server_stream":
+                call = self.network.unary(index, message, answered_once, end, self.token)
             else:
                 call = self.network.stream(index, answered_once, end)
                 call.send(message)

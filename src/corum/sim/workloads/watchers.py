@@ -1,8 +1,8 @@
 """Watch clients that reconnect after every failure, and check each response as it arrives.
 
-They check that events are ordered, unique and atomic: after a complete response, no event of its
-revisions or earlier ones may arrive. The events are kept, so that the checkers can compare them
-with the full history and detect missing ones.
+They check that events are ordered, unique and atomic: after a complete response, no event up to its
+header's revision may arrive, and a watch resumes after that revision. The events are kept, so that
+the checkers can compare them with the full history and detect missing ones.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Watch:
         if revision > header:
             raise Violation(f"event of {revision} under a header of {header}")
         self.received += events
-        self.next = revision + 1
+        self.next = header + 1
 
     def progress(self, revision: int) -> None:
         """Record that all events up to `revision` have arrived."""
