@@ -20,6 +20,8 @@ from support.tools import need
 from support.waiting import WAIT_S, beside, until
 
 USER, SECRET, REGION = "tester", "test-secret", "us-east-1"
+REQUESTS_PER_CONNECTION = 100
+"""As at Amazon. Each new connection needs a look-up."""
 HANG_UP = -1
 """Instead of an error status: close the connection without an answer."""
 
@@ -115,6 +117,7 @@ class _Handler(BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
     timeout = WAIT_S  # a machine that loses power closes no connection
     server: Relay
+    _answers = 0
 
     def log_message(self, *_: object) -> None:
         pass
@@ -165,6 +168,9 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_response_only(status)
         for name, text in ({"Content-Length": str(len(body))} | headers).items():
             self.send_header(name, text)
+        self._answers += 1
+        if self._answers == REQUESTS_PER_CONNECTION:
+            self.send_header("Connection", "close")
         self.end_headers()
         if self.command != "HEAD":
             self.wfile.write(body)

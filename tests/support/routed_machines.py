@@ -27,6 +27,7 @@ from support.waiting import WAIT_S, beside
 ROUTER = "10.0.0.254"
 SERVICES = "10.0.0.253"
 """A second address of the router, for servers that a machine can lose apart from its clients."""
+NAME_SERVERS = (ROUTER, SERVICES)
 DROPPED, DELAYED = 1, 2
 """Routing tables, and the priorities of the rules that lead to them."""
 CLONE_NEWNET, TUNSETIFF, TUN_WITHOUT_HEADER = 0x40000000, 0x400454CA, 0x1001
@@ -51,6 +52,10 @@ echo "$NAME" > /proc/sys/kernel/hostname
 mount -t tmpfs none /run; mkdir /run/disk /run/net; mount --bind "$DISK" /run/disk
 mount -t tmpfs none /var/lib; mkdir /var/lib/etcd; mount --bind /run/disk/etcd /var/lib/etcd
 if [ -e /etc/machine-id ]; then mount --bind /run/disk/machine-id /etc/machine-id; fi
+printf 'nameserver %s\\n' $NAME_SERVERS > /run/resolv.conf
+resolv=$(readlink -m /etc/resolv.conf)
+case $resolv in /run/*) mkdir -p "${resolv%/*}"; touch "$resolv";; esac
+mount --bind /run/resolv.conf "$resolv"
 cat /proc/sys/kernel/random/uuid > /run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 mount -t sysfs none /sys; mount --bind /sys/class/net /run/net; mount -t tmpfs none /sys/class
@@ -140,6 +145,7 @@ class Machine:
         if self._init:
             return
         variables = {"NAME": self.name, "DISK": str(self.disk), "HARDWARE": str(self.hardware)}
+        variables["NAME_SERVERS"] = " ".join(NAME_SERVERS)
         self._init = subprocess.Popen(
             [need("unshare"), *NAMESPACES, "bash", "-ec", BOOT],
             env=os.environ | variables,

@@ -27,14 +27,24 @@ from corum.client.errors import ClientError
 from corum.home.files.layout import DEFAULT, Home
 from support import buckets, homes, servers
 from support.minio import Relay, account, minio, relaying
-from support.routed_machines import DELAYED, DROPPED, SERVICES, Machine, delay_line, ip, router
+from support.name_servers import NameServer, name_server
+from support.routed_machines import (
+    DELAYED,
+    DROPPED,
+    NAME_SERVERS,
+    SERVICES,
+    Machine,
+    delay_line,
+    ip,
+    router,
+)
 from support.waiting import WAIT_S, until
 
 PAIR = ("m1", "m2")
 BUCKET = "bucket"
 """Stands for a machine's name in `cut` and `mend`."""
 STORE = "s3://bucket/etcd"
-S3_PORT = 9000
+S3_HOST, S3_PORT = "s3.example.test", 9000
 MINIO = f"127.0.0.1:{S3_PORT}"
 AGENT = "witness"
 """Part of the command line of the witness's agent."""
@@ -50,14 +60,14 @@ def other(name: str) -> str:
 
 
 class TwoSites:
-    def __init__(self, folder: Path, bucket: Relay) -> None:
-        self.folder, self.bucket = folder, bucket
+    def __init__(self, folder: Path, bucket: Relay, first_name_server: NameServer) -> None:
+        self.folder, self.bucket, self.first_name_server = folder, bucket, first_name_server
         self.machines: dict[str, Machine] = {}
         self.members: dict[str, subprocess.Popen[bytes]] = {}
         self._cuts: set[str] = set()
         inherited = servers.plain_environment().items()
         self.environment = {key: text for key, text in inherited if not buckets.is_s3_setting(key)}
-        self.environment |= account(f"{SERVICES}:{S3_PORT}")
+        self.environment |= account(f"{S3_HOST}:{S3_PORT}")
         self.environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         self.environment.pop("CORUM_HOME", None)
 
@@ -307,4 +317,5 @@ def two_sites(folder: Path, bucket_round_trip_s: float = 0.03) -> Iterator[TwoSi
         stack.enter_context(router())
         stack.enter_context(minio(folder, MINIO))
         bucket = stack.enter_context(relaying(SERVICES, S3_PORT, MINIO, bucket_round_trip_s))
-        yield stack.enter_context(closing(TwoSites(folder, bucket)))
+        first, _ = (stack.enter_context(name_server(at, S3_HOST, SERVICES)) for at in NAME_SERVERS)
+        yield stack.enter_context(closing(TwoSites(folder, bucket, first)))

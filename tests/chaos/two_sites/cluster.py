@@ -82,6 +82,7 @@ class Homes(Cluster):
         super().__init__(seed, setup, {}, judge, sites.folder)
         del self.machines[len(PAIR)]  # no step needs the spare
         self.replicas = self.machines[len(PAIR) :]
+        self.lost_requests = 0
         self.bucket_faults: dict[str, Fault] = {}
         """By the sender's address."""
         sites.bucket.before = sites.bucket.after = self._bucket_fault

@@ -18,6 +18,7 @@ from support.minio import HANG_UP, Fault, Request
 from support.two_sites import BUCKET
 
 LATE_S_MAX = 8
+LOST_S = 35
 
 
 @contextmanager
@@ -127,6 +128,29 @@ def late_bucket(cluster: Homes, rng: Random, member: HomeMember) -> Iterator[Non
 
 
 @contextmanager
+def lost_requests(cluster: Homes, rng: Random, member: HomeMember) -> Iterator[None]:
+    """Some requests get no answer. Half of them still arrive, long after their duplicates."""
+    own = Random(rng.random())
+
+    def lose(request: Request) -> int:
+        if "/witness/" not in request.name or own.random() > 0.02:
+            return 0
+        cluster.lost_requests += 1
+        time.sleep(LOST_S)
+        return own.choice((0, HANG_UP))
+
+    with _in_relay(cluster, member, lose):
+        yield
+
+
+@contextmanager
+def slow_look_ups(cluster: Homes, rng: Random, member: HomeMember) -> Iterator[None]:
+    cluster.sites.first_name_server.ignored.add(member.machine.address)
+    yield
+    cluster.sites.first_name_server.ignored.remove(member.machine.address)
+
+
+@contextmanager
 def killed_agent(cluster: Homes, rng: Random, member: HomeMember) -> Iterator[None]:
     """The home must restart it."""
     member.machine.signal(signal.SIGKILL, cluster.sites.agent_pids(member.name))
@@ -142,4 +166,6 @@ def paused_agent(cluster: Homes, rng: Random, member: HomeMember) -> Iterator[No
 
 OF_MACHINE = (power, kill, stop, pause, paused_member, hanging_disk)
 OF_LINK = (cut_link, slow_link)
-OF_WITNESS = (lost_bucket, failing_bucket, late_bucket, killed_agent, paused_agent)
+TOLERATED = (lost_requests, slow_look_ups)
+"""A machine still serves alone with these."""
+OF_WITNESS = (*TOLERATED, lost_bucket, failing_bucket, late_bucket, killed_agent, paused_agent)

@@ -85,6 +85,8 @@ def run_seed(seed: int, setup: Setup, steps: Iterable[str], folder: Path) -> Out
             checks.leases_expire(cluster)
             sites.run("m1", "corum backup verify")
             checked["hand-backs"] = sum(member.log().count(HAND_BACK) for member in cluster.members)
+            checked["lost requests"] = cluster.lost_requests
+            checked["unanswered look-ups"] = sites.first_name_server.unanswered
         checked |= judge.call("verdict", report=str(folder / "linearizability.html"))["counts"]
         findings = list(dict.fromkeys(findings + judge.findings))
     cluster.note("\n".join(findings) or "no findings")

@@ -16,6 +16,7 @@ from chaos.two_sites.cluster import HomeMember, Homes
 
 STEPS_PER_SEED = 10
 CHANGES_PER_STORM = 10
+BAD_DAY_S, BAD_DAY_PAUSE_MAX_S = 15, 10
 LINK = "link"
 Fault = Callable[[Homes, Random, HomeMember], AbstractContextManager[None]]
 
@@ -77,6 +78,22 @@ def hand_backs(cluster: Homes, rng: Random) -> None:
     member.launch()
 
 
+def bad_day(cluster: Homes, rng: Random) -> None:
+    """A site is lost with the first name server, and some of the other's requests are lost."""
+    survivor = rng.choice(cluster.members)
+    stopwatch, since = cluster.stopwatch(), cluster.judge.call("poll")["now"]
+    with ExitStack() as active:
+        for fault in faults.TOLERATED:
+            active.enter_context(fault(cluster, rng, survivor))
+        _run_alone(cluster, rng, survivor)
+        cluster.run_for(BAD_DAY_S)
+    longest_s = cluster.judge.call("outage", names=[survivor.name], since=since)["longest"]
+    cluster.note(text := f"  no write for {longest_s:.1f} s (CPU wait {stopwatch.delay_s():.1f} s)")
+    if longest_s > BAD_DAY_PAUSE_MAX_S + stopwatch.delay_s():
+        raise Finding(f"availability: {text.strip()}")
+    cluster.other(survivor).launch()
+
+
 def blackout(cluster: Homes, rng: Random) -> None:
     """All machines lose power, and at first only one returns."""
     cluster.sites.power_off(*(member.name for member in cluster.serving))
@@ -131,9 +148,9 @@ def storm(cluster: Homes, rng: Random) -> None:
 STEPS: dict[str, Callable[[Homes, Random], None]] = {
     **{f.__name__: partial(_machine_fails, f) for f in (*faults.OF_MACHINE, faults.isolation)},
     **{f.__name__: partial(_both_machines_work, f) for f in (*faults.OF_LINK, *faults.OF_WITNESS)},
-    **{step.__name__: step for step in (hand_backs, blackout, lost_disk, storm)},
+    **{step.__name__: step for step in (hand_backs, bad_day, blackout, lost_disk, storm)},
 }
-WEIGHTS = {"storm": 8, "hand_backs": 3, "power": 2, "isolation": 2, "cut_link": 2}
+WEIGHTS = {"storm": 8, "bad_day": 4, "hand_backs": 3, "power": 2, "isolation": 2, "cut_link": 2}
 
 
 def draw_steps(seed: int) -> list[str]:
