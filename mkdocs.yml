@@ -54,6 +54,7 @@ nav:
       - docs/operating/two-sites.md
       - docs/operating/replicas.md
       - docs/operating/backup.md
+      - docs/operating/stores.md
       - docs/operating/recovery.md
       - Upgrade: docs/operating/upgrade.md
       - docs/operating/capacity.md

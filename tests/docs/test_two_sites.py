@@ -19,8 +19,11 @@ def test_two_machines_get_a_witness_a_replacement_and_a_tiebreaker(site: Site) -
         for machine in ("m1", "m2"):
             site.run(machine, f"export {name}={text}")
 
+    site.follow("stores.md#Use a bucket")
     site.follow("two-sites.md#Add a witness")
     site.etcdctl("m1", "put /k 1")
+    site.run("m1", f"export AWS_DEFAULT_REGION={minio.REGION}")  # this MinIO has only one login
+    site.follow("two-sites.md#Revoke a lost machine's credentials")
     site.follow("two-sites.md#Replace a machine")
     site.wait("m1", "corum doctor --can-stop | grep 'keeps serving'")
     site.run("m1", "systemctl kill corum")

@@ -38,6 +38,7 @@ from corum.home.runtime.service import Service
 from corum.home.trust import certificates
 from corum.home.trust.certificates import DAY_S
 from corum.home.trust.roster import Machine, Place, Program, Roster
+from corum.stores.kinds import token_in
 
 REPORT_S: Final = 60
 """The time that voters get to report on the store after a change of the roster."""
@@ -176,9 +177,9 @@ def _backup(site: Site) -> Iterator[Finding]:
         return
     use = f"corum backup use {shlex.quote(roster.store)}"
     secrets = derived.own_secrets(site.home, roster)
-    if secrets and any(map(secrets.backup_variables.get, ("AWS_SESSION_TOKEN", "AWS_TOKEN"))):
+    if secrets and (token := token_in(secrets.backup_variables)):
         yield Finding(
-            "warning", "backup", "", "the store's credentials are temporary (AWS_SESSION_TOKEN)",
+            "warning", "backup", "", f"the store's credentials are temporary ({token})",
             "The backup stops when they expire, often within hours.",
             ("# In a shell with lasting keys, or with none if the machines have a role:", use),
         )  # fmt: skip
