@@ -20,18 +20,17 @@ from corum.cli.connection import cluster_options, connection_of, home_backup, re
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
 from corum.common.values import NS_PER_S
+from corum.stores import kinds
 from corum.stores.errors import Damaged, StoreError
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Mapping
+    from collections.abc import Generator, Iterable
 
     from corum.apps.backup.log import Header, Log
     from corum.apps.backup.losses import Loss
 
 REVISION: Final = click.IntRange(1, 2**63 - 2)
 STORE_VARIABLE: Final = "CORUM_BACKUP_STORE"
-_S3_GROUPS: Final = (("AWS_ACCESS_KEY", "AWS_SECRET", "AWS_SESSION", "AWS_TOKEN"), "AWS_ENDPOINT")
-"""The prefixes of the variables that make a login, and an endpoint."""
 
 key_file_option = click.option(
     "--key-file",
@@ -74,18 +73,6 @@ def _store_or_own(context: click.Context, parameter: click.Parameter, store: str
 store_argument = click.argument("store", required=False, callback=_store_or_own)
 
 
-def use_s3_settings(variables: Mapping[str, str]) -> None:
-    """Set the AWS_* variables that the shell lacks. The service can write a home, so no others.
-
-    A login or an endpoint in the shell replaces the home's as a whole: new keys fail beside an old
-    session token.
-    """
-    given = [group for group in _S3_GROUPS if any(name.startswith(group) for name in os.environ)]
-    for name, text in variables.items():
-        if name.startswith("AWS_") and not any(map(name.startswith, given)):
-            os.environ.setdefault(name, text)
-
-
 @contextmanager
 def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
     """Open a backup store, and convert errors raised in the block to ClickException."""
@@ -96,7 +83,7 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
     own = home_backup()
     if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):
         key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
-        use_s3_settings(own)
+        kinds.fill_in(own)
     try:
         key = read_key(key_file) if key_file else None
         log = Log(open_store(store, create=create), key)
@@ -133,7 +120,8 @@ def check_output(path: Path, *, force: bool) -> None:
 def backup() -> None:
     """Save every change of a cluster, and restore any revision or time.
 
-    STORE is a directory or s3://bucket/prefix. On a member's machine it defaults to its own.
+    STORE is a directory, s3://bucket/prefix, az://container/prefix or gs://bucket/prefix. On a
+    member's machine it defaults to its own.
     """
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option, use_s3_settings
+from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option
 from corum.cli.connection import connection_of, current_home, home_backup, member_options
 from corum.cli.homes import plain_errors
 from corum.cli.progress import progress_bar
@@ -20,6 +20,7 @@ from corum.common.plain_text import printable
 from corum.common.values import value
 from corum.home.files import layout
 from corum.home.files.layout import Home
+from corum.stores import kinds
 
 if TYPE_CHECKING:
     from corum.home.recovery.recovered_roster import Given
@@ -94,7 +95,7 @@ def _given(options: dict[str, Any], home: Home | None) -> Given:
         key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
     elif home and key_file:
         own = backup_in_roster(home, key_file)
-    use_s3_settings(own)
+    kinds.fill_in(own)
     store, time_ns = options["store"] or own.get(STORE_VARIABLE), options["time_ns"]
     if time_ns is not None and (not store or wanted not in (None, BACKUP)):
         raise click.UsageError("--time is a point of the backup: give --store, and no --from")

@@ -120,10 +120,10 @@ def token_in(variables: Mapping[str, str]) -> str:
 
 
 def fill_in(variables: Mapping[str, str]) -> None:
-    """Set the variables of stores that this process lacks, and no others.
+    """Set the variables of stores that this process lacks.
 
     A login or an endpoint that the process has stays as a whole: new keys fail beside an old
-    session token.
+    session token. Other variables are ignored, because the service can write a home.
     """
     groups = [group for kind in KINDS for group in (kind.logins, kind.endpoints)]
     present = [group for group in groups if any(name.startswith(group) for name in os.environ)]

@@ -33,21 +33,24 @@ def pauses_s(first_s: float, size_bytes: int, usual_s: float = 0.0) -> list[floa
 class Resender:
     def __init__(self, first_s: float) -> None:
         self._first_s = first_s
-        self._usual_s = {False: 0.0, True: 0.0}
-        """The time that the last answered copy took, by whether it was small."""
+        self._last = {False: (0.0, 0), True: (0.0, 0)}
+        """The time and size of the last answered copy, by whether it was small."""
 
     def send(self, request: Callable[[], T], size_bytes: int) -> T:
         """Run `request` on one or more threads. It must have a timeout of its own."""
         is_small = size_bytes <= SMALL_BYTES
         began_s: dict[Future[T], float] = {}
-        pauses = iter(pauses_s(self._first_s, size_bytes, self._usual_s[is_small]))
+        usual_s, last_bytes = self._last[is_small]
+        if SMALL_BYTES < size_bytes < last_bytes:
+            usual_s *= size_bytes / last_bytes
+        pauses = iter(pauses_s(self._first_s, size_bytes, usual_s))
         ended: set[Future[T]] = set()
         while not ended:
             began_s[_started(request)] = time.monotonic()
             ended = wait(began_s, next(pauses, None), FIRST_COMPLETED).done
         first = ended.pop()
         result = first.result()
-        self._usual_s[is_small] = time.monotonic() - began_s[first]
+        self._last[is_small] = time.monotonic() - began_s[first], size_bytes
         return result
 
 

@@ -18,7 +18,7 @@ from corum.telemetry import logs
 from corum.witness.bucket import Bucket, open_bucket
 from corum.witness.link import SNAPSHOT_PATH, Link
 from corum.witness.packs import Limits
-from corum.witness.requests import BucketRequest, Done, SaveNote, WitnessError
+from corum.witness.requests import BucketRequest, Check, Done, SaveNote, WitnessError
 from corum.witness.settings import Settings
 
 EVENTS_MAX: Final = 1_024
@@ -116,6 +116,8 @@ class _Machine:
                 return write_file(settings.note, [request.data])
             except OSError as error:
                 raise WitnessError(f"cannot write {settings.note}: {error.strerror}") from None
+        if isinstance(request, Check):  # its many connections could go stale in the journal's pool
+            return open_bucket(settings.location).perform(request)
         return self._bucket.perform(request)
 
     @cached_property

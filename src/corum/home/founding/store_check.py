@@ -86,15 +86,6 @@ def _require_lasting(home: Home, location: str) -> None:
         )
 
 
-def s3_variables() -> dict[str, str]:
-    """Return the shell's settings with absolute paths: the agent runs in another directory."""
-    return {
-        name: os.path.abspath(text) if text and name.endswith(("_BUNDLE", "_FILE")) else text
-        for name, text in os.environ.items()
-        if name.startswith("AWS_")
-    }
-
-
 def read_back(home: Home, location: str) -> None:
     """Read the store's newest snapshot to its end, with the home's key. Raises Blocked."""
     try:

@@ -24,7 +24,6 @@ from corum.home.files import derived, layout
 from corum.home.files.layout import Home, Refused, lines_of
 from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
-from corum.home.founding.store_check import s3_variables
 from corum.home.trust import certificates, keys
 from corum.home.trust.reconciling import authentic, descends, has_missed_rotation, reconcile
 from corum.home.trust.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets, marked_by
@@ -35,6 +34,7 @@ from corum.repair.sources import Backups
 from corum.repair.users import roles_in
 from corum.stores.errors import StoreError
 from corum.stores.frames import key_file_content
+from corum.stores.kinds import endpoint_in, variables_for
 
 _RECOVERED_GENERATION_MIN: Final = 1_000
 """No release has signed a lower generation in a recovery."""
@@ -137,8 +137,7 @@ class Change:
         if "://" not in backups.store:
             is_same = os.path.realpath(backups.store) == os.path.realpath(old)
             return "" if is_same else os.path.abspath(backups.store)
-        differences = variables.items() ^ s3_variables().items()
-        is_elsewhere = any(name.startswith("AWS_ENDPOINT") for name, _ in differences)
+        is_elsewhere = endpoint_in(variables) != endpoint_in(variables_for(backups.store))
         return backups.store if backups.store != old or is_elsewhere else ""
 
     def journal(self) -> Outside | None:
@@ -290,7 +289,7 @@ class Change:
         store, secrets = self.new_store(), self._secrets()
         roster.store = store or self._with_store().store
         if backups and store:
-            secrets.backup_variables = s3_variables() if "://" in store else {}
+            secrets.backup_variables = variables_for(store)
             with suppress(StoreError, OSError):  # an earlier store has a key of its own
                 if backups.key_file and backups.end():
                     secrets.backup_key = pasted(key_file_content(backups.key_file))

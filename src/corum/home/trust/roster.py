@@ -20,7 +20,7 @@ from corum.common.values import value
 from corum.home.files.layout import Refused
 from corum.home.trust import certificates, keys
 from corum.home.trust.certificates import Authority
-from corum.stores.variables import S3_ENDPOINT_VARIABLES
+from corum.stores.kinds import endpoint_in
 
 FORMAT: Final = 3
 _ADDED_FIELDS: Final = {2: ("names", "has_moved_in"), 3: ("tiebreakers", "witness")}
@@ -221,11 +221,6 @@ class Witness:
 
     def is_in(self, store: str, variables: Mapping[str, str]) -> bool:
         return (store, endpoint_in(variables)) == (self.store, self.endpoint)
-
-
-def endpoint_in(variables: Mapping[str, str]) -> str:
-    """Return the S3 server that these variables name, or "" for Amazon's."""
-    return next(filter(None, map(variables.get, S3_ENDPOINT_VARIABLES)), "")
 
 
 @dataclass
