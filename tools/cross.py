@@ -46,9 +46,14 @@ def _has_library(target: str) -> bool:
     return found.returncode == 0 and any(Path(found.stdout.strip()).glob("libstd-*"))
 
 
+def conda_platform(machine: str) -> str:
+    """Return conda-forge's name of Linux on `machine`."""
+    return "linux-64" if machine == "x86_64" else f"linux-{machine}"
+
+
 def python_headers(version: str, machine: str) -> Path:
     """Return the headers of a Python for Linux on `machine`. Raises StepFailed."""
-    platform = f"--platform=linux-{'64' if machine == 'x86_64' else machine}"
+    platform = f"--platform={conda_platform(machine)}"
     prefix = FOLDER / f"python-{version}-{machine}"
     conda(prefix, platform, "--no-deps", f"python={version}")
     return prefix / f"include/python{version}"

@@ -16,6 +16,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -42,7 +43,7 @@ def build(wheel: Path, out: Path) -> Path:
         root = Path(folder) / "root"
         site = root / HOME / "lib/python3/site-packages"
         site.mkdir(parents=True)
-        for needed in _download(wheel, machine, Path(folder)):
+        for needed in download(wheel, machine, Path(folder), PYTHONS):
             with zipfile.ZipFile(needed) as archive:
                 archive.extractall(site)
         _add_environment(root)
@@ -57,15 +58,15 @@ def build(wheel: Path, out: Path) -> Path:
     return package
 
 
-def _download(wheel: Path, machine: str, folder: Path) -> list[Path]:
-    """Fetch the wheels of corum and of all that it needs, for every Python."""
+def download(wheel: Path, machine: str, folder: Path, pythons: Sequence[str]) -> list[Path]:
+    """Fetch the wheels of corum and of all that it needs, for each of these Pythons."""
     platforms = [f"manylinux_2_{minor}_{machine}" for minor in range(5, GLIBC_MINOR_MAX + 1)]
     platforms.append(f"manylinux2014_{machine}")
     words = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
     words += ["--only-binary=:all:", f"--constraint={ROOT / 'tools/constraints.txt'}"]
     words += [f"--platform={platform}" for platform in platforms]
     found: dict[str, Path] = {}
-    for python in PYTHONS:
+    for python in pythons:
         target = folder / python
         where = [f"--python-version={python}", f"--dest={target}"]
         subprocess.run([*words, *where, f"{wheel.resolve()}[backup,templating]"], check=True)

@@ -1,4 +1,4 @@
-"""Build the files of a release into dist/: an sdist, wheels and Debian packages (`make dist`).
+"""Build a release into dist/: an sdist, wheels, Debian packages and archives (`make dist`).
 
 Zig, a package of PyPI, links the wheels, so that they run on systems older than the one that built
 them, and on other processors. The default targets are x86_64 and aarch64 with glibc. Their wheels
@@ -8,6 +8,7 @@ also get the compiled modules, for every supported Python.
 from __future__ import annotations
 
 import argparse
+import hashlib
 import os
 import shlex
 import shutil
@@ -18,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+import archive
 import cross
 import debian_package
 from record_commit import record_commit
@@ -54,11 +56,7 @@ def missing_tools() -> list[str]:
     if shutil.which("dpkg-deb") is None:
         missing.append("dpkg-deb is missing: install your system's package dpkg.")
     if shutil.which("micromamba") is None:
-        missing += [
-            f"Python {version} is missing: install it with venv, or install micromamba to fetch it."
-            for version in PYTHONS
-            if not _is_installed(version)
-        ]
+        missing.append("micromamba is missing: install it. It fetches the archives' Python.")
     return missing
 
 
@@ -153,6 +151,19 @@ def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
         if target.endswith("-gnu"):
             print(f"Debian package for {target}", flush=True)
             debian_package.build(wheel, out)
+            if archive.PYTHON in pythons:
+                print(f"archive for {target}", flush=True)
+                archive.build(wheel, out)
+            else:
+                print(f"no archive for {target}: it needs the modules for Python {archive.PYTHON}")
+    write_checksums(out)
+
+
+def write_checksums(out: Path) -> None:
+    """Write SHA256SUMS, for `sha256sum --check`."""
+    files = sorted(filter(Path.is_file, out.glob("corum[-_]*")))
+    lines = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in files]
+    (out / "SHA256SUMS").write_text("".join(lines))
 
 
 def main(words: Sequence[str] | None = None) -> int:

@@ -40,6 +40,8 @@ OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install", "doc
 TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
 READ_BY: Final = {
     "docs/operating/ansible.md": ("docs", "install"),
+    "docs/json.md": ("api",),
+    "docs/operating/install.md": ("docs", "install"),
     "docs/operating/moving.md": ("docs", "compat", "install"),
     "docs/operating/production.md": ("docs", "compat"),
     "docs/operating/security.md": ("docs", "home"),
@@ -130,7 +132,7 @@ STEPS: Final = {
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
     "packages": Step("the files in dist/ build", "make dist", built=DIST),
     "installs": Step(
-        "dist/ with pip, uv, pipx, apt, systemd, buildah and qemu",
+        "dist/ with tar, pip, uv, pipx, apt, systemd, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
         _only("install"),
         DIST,

@@ -1,4 +1,7 @@
-# Tests a tag, builds its files, and starts each of them. This workflow has not run on GitHub.
+# Tests a tag, builds its files, starts each of them, and attaches them to the tag's release.
+# This workflow has not run on GitHub. The repository's variables turn further publishing on:
+#   PUBLISH_WHEELS=true       to PyPI, which must trust this workflow and its environment `pypi`
+#   IMAGE=REGISTRY/PATH/NAME  the images, with the secrets REGISTRY_USER and REGISTRY_PASSWORD
 name: release
 
 on:
@@ -86,7 +89,7 @@ jobs:
         run: |
           docker build --file Containerfile --tag corum .
           docker build --file Containerfile --tag corum:drop-in --target drop-in .
-          docker save corum | gzip > "dist/corum-image-$(uname -m).tar.gz"
+          docker save corum:latest corum:drop-in | gzip > "dist/corum-image-$(uname -m).tar.gz"
       - name: Start the image
         run: |
           docker run --detach --name corum corum
@@ -101,6 +104,19 @@ jobs:
           wheel/bin/etcdctl --command-timeout=60s put key value
           kill $!
           wait # the next step needs its ports
+      - name: Start the archive, and its service
+        working-directory: ${{ runner.temp }}
+        run: |
+          tar -xzf "$GITHUB_WORKSPACE"/dist/*-linux-"$(dpkg --print-architecture)".tar.gz
+          cd corum-*-linux-*/
+          ./etcd &
+          ./etcdctl --command-timeout=60s put key value
+          kill $!
+          wait
+          sudo ./install-service
+          sudo systemctl start etcd
+          etcdctl --command-timeout=60s put key value
+          sudo ./install-service --remove
       - name: Start the Debian package
         run: |
           sudo apt-get install --yes ./dist/*_"$(dpkg --print-architecture)".deb
@@ -110,3 +126,67 @@ jobs:
         with:
           name: image-${{ matrix.runner }}
           path: dist/corum-image-*
+
+  attach:
+    if: github.ref_type == 'tag'
+    needs: start
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: "{packages,image-*}"
+          merge-multiple: true
+      - env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          sha256sum --check SHA256SUMS
+          sha256sum corum-image-* >> SHA256SUMS
+          gh release view "$GITHUB_REF_NAME" ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md."
+          gh release upload "$GITHUB_REF_NAME" --clobber corum[-_]* SHA256SUMS
+
+  publish-wheels:
+    if: vars.PUBLISH_WHEELS == 'true'
+    needs: attach
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+      - run: mkdir dist && mv corum-*.whl "corum-${GITHUB_REF_NAME#v}.tar.gz" dist/
+      - uses: pypa/gh-action-pypi-publish@release/v1
+
+  publish-images:
+    if: vars.IMAGE != ''
+    needs: attach
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: image-*
+          merge-multiple: true
+      - env:
+          IMAGE: ${{ vars.IMAGE }}
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: |
+          docker login "${IMAGE%%/*}" --username "$REGISTRY_USER" --password-stdin <<< "$REGISTRY_PASSWORD"
+          name=$IMAGE:${GITHUB_REF_NAME#v}
+          for machine in x86_64 aarch64; do
+            docker load --input "corum-image-$machine.tar.gz"
+            docker tag corum:latest "$name-$machine"
+            docker tag corum:drop-in "$name-drop-in-$machine"
+          done
+          docker push --all-tags "$IMAGE"
+          for tag in "$name" "$name-drop-in"; do
+            docker buildx imagetools create --tag "$tag" "$tag-x86_64" "$tag-aarch64"
+          done

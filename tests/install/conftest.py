@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from corum.common.versions import CORUM_VERSION
+from corum.common.versions import CORUM_VERSION, os_arch
 from install.machines import Machines, package_of
 from support.releases import RELEASES, released
 from support.servers import REPOSITORY
@@ -52,6 +52,12 @@ def package(dist: Path) -> Path:
     """The Debian package for this machine."""
     architecture = subprocess.check_output([need("dpkg"), "--print-architecture"], text=True)
     return dist / f"corum_{CORUM_VERSION}_{architecture.strip()}.deb"
+
+
+@pytest.fixture(scope="session")
+def archive(dist: Path) -> Path:
+    """The archive for this machine."""
+    return dist / f"corum-{CORUM_VERSION}-linux-{os_arch()[1]}.tar.gz"
 
 
 @pytest.fixture(scope="session")

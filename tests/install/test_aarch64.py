@@ -1,4 +1,4 @@
-"""The wheel for aarch64, under qemu's emulation of one process."""
+"""The archive for aarch64, and so the wheel in it, under qemu's emulation of one process."""
 
 import os
 import shlex
@@ -9,41 +9,27 @@ from pathlib import Path
 import pytest
 
 from corum.common.versions import CORUM_VERSION
+from install.archives import conda, unpack
 from support import production
 from support.installations import output
 from support.servers import REPOSITORY, Program
-from support.tools import need
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(6_000)]
-PYTHON = "3.12"
-PLATFORMS = ("manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, 29)))
 
 
 @pytest.fixture(scope="module")
 def emulated(dist: Path, tmp_path_factory: pytest.TempPathFactory) -> Program:
-    """The command `etcd` of the wheel."""
+    """The archive's `etcd`, on glibc 2.28."""
     if os.uname().machine != "x86_64":
         pytest.skip("does not apply: this machine needs no emulation")
-    need("micromamba")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(REPOSITORY / "tools")
-        from steps import conda
     folder = tmp_path_factory.mktemp("aarch64")
-    qemu = conda(folder / "qemu", "qemu-execve-aarch64") / "bin/qemu-execve-aarch64"
-    packages = (f"python={PYTHON}", "sysroot_linux-aarch64=2.28")
-    prefix = conda(folder / "python", "--platform=linux-aarch64", *packages)
-    (wheel,) = dist.glob(f"corum-{CORUM_VERSION}-*manylinux*_aarch64.whl")
-    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--no-compile"]
-    pip += [f"--python-version={PYTHON}", *(f"--platform={one}_aarch64" for one in PLATFORMS)]
-    pip += [f"--target={folder}/site", f"--constraint={REPOSITORY}/tools/constraints.txt"]
-    subprocess.run([*pip, wheel], check=True)
-    words = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={folder}/site"]
-    words += [f"QEMU_LD_PREFIX={prefix}/aarch64-conda-linux-gnu/sysroot", f"QEMU_EXECVE={qemu}"]
-    words += [str(qemu), f"{prefix}/bin/python{PYTHON}"]
-    # Emulated, the first import of everything would exceed a member's time to start.
-    subprocess.run([*words, "-c", "import corum.daemon.process"], check=True)
+    top = unpack(dist / f"corum-{CORUM_VERSION}-linux-arm64.tar.gz", folder / "unpacked")
+    qemu = conda("qemu", "qemu-execve-aarch64") / "bin/qemu-execve-aarch64"
+    glibc = conda("glibc-aarch64", "--no-deps", "sysroot_linux-aarch64=2.28")
+    variables = [f"QEMU_LD_PREFIX={glibc}/aarch64-conda-linux-gnu/sysroot", f"QEMU_EXECVE={qemu}"]
+    words = shlex.join(["env", *variables, str(qemu), str(top / "etcd")])
     script = folder / "etcd"
-    script.write_text(f'#!/bin/sh\nexec {shlex.join(words)} -m corum.cli.etcd "$@"\n')
+    script.write_text(f'#!/bin/sh\nexec {words} "$@"\n')
     script.chmod(0o755)
     return Program("aarch64", (str(script),))
 

@@ -50,7 +50,8 @@ def wait_for_doctors_approval(machines: Machines) -> None:
 
 
 def upgrade_as_the_manual_says(machines: Machines, machine: int) -> None:
-    before, install, after = re.findall(r"^m1\$ (.*)", UPGRADE.read_text(), re.MULTILINE)
+    section = UPGRADE.read_text().partition("### With the archive")[0]
+    before, install, after = re.findall(r"^m1\$ (.*)", section, re.MULTILINE)
     machines.run(machine, f"cp /shared/new.deb corum_{CORUM_VERSION}_amd64.deb")
     machines.run(machine, f"{before} || test $? = 3; {install}")
     report = machines.run(machine, f"{after} || test $? = 3")

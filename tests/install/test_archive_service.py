@@ -1,0 +1,96 @@
+"""The archive's install-service, on machines with systemd and without Python."""
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from install.machines import Machines
+from support import buckets
+from support.servers import REPOSITORY
+
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(6_000)]
+ALL = (1, 2, 3)
+AS_APP = "set -a; . /shared/site/app/env; ETCDCTL_ENDPOINTS=https://10.0.0.{}:2379 etcdctl"
+PID = "systemctl show --value --property=MainPID {}"
+INSTALL = "corum-*/install-service"
+
+
+def printed(page: str, heading: str, archive: Path) -> list[str]:
+    """Return what a section of the manual has the operator type on m1."""
+    section = (REPOSITORY / page).read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    section = section.replace("amd64", archive.name.removesuffix(".tar.gz").rpartition("-")[2])
+    return re.findall(r"^ *m1\$ (.*)", section, re.MULTILINE)
+
+
+def boot(machines: Machines, archive: Path, *numbers: int) -> None:
+    shutil.copy(archive, machines.shared)
+    machines.control("up", *numbers)
+    for machine in numbers:
+        machines.run(machine, f"rm /usr/bin/python3*; ln -s /shared/{archive.name} .")
+
+
+def test_the_readmes_cluster_lives_through_an_upgrade_and_a_reboot(
+    machines: Machines, archive: Path, tmp_path: Path
+) -> None:
+    unpack, install = printed("docs/operating/install.md", "Install the service", archive)
+    boot(machines, archive, *ALL)
+    for machine in ALL:
+        older = "sed -i s/$/-older/ corum-*/RELEASE"
+        machines.run(machine, f"umask 077; {unpack}; {older}; {install}; rm -r corum-*/")
+    with machines.on_bridge(), buckets.serving(tmp_path / "bucket", host="10.0.0.254") as bucket:
+        account = " ".join(f"{name}={text}" for name, text in bucket.environment.items())
+        for command in printed("README.md", "Why corum", archive):
+            machines.run(1, f"export {account}; {command}")
+        machines.run(1, "corum access add app --prefix /app/ --output /shared/site/app")
+        machines.wait(1, f"{AS_APP.format(1)} put /app/key kept")
+
+        for machine in ALL:
+            for command in printed("docs/operating/upgrade.md", "With the archive", archive):
+                machines.run(machine, command)
+            release = machines.run(machine, "cat corum-*/RELEASE")
+            assert machines.run(machine, "ls -A /opt/corum").split() == [release, "current"]
+            program = machines.run(machine, f"readlink /proc/$({PID.format('corum')})/exe")
+            assert program.startswith(f"/opt/corum/{release}/")
+            machines.wait(machine, f"{AS_APP.format(machine)} get /app/key | grep kept")
+
+        before = machines.run(2, PID.format("corum"))
+        machines.run(2, install)
+        assert machines.run(2, PID.format("etcd")) == before, "the second name, and no restart"
+        machines.reboot(2)
+        machines.wait(2, f"{AS_APP.format(2)} get /app/key | grep kept")
+
+        machines.run(3, "/opt/corum/current/install-service --remove; ! pgrep -u etcd")
+        assert not machines.run(3, "find /opt/corum /usr/local/{bin,lib/systemd} ! -type d")
+        assert not machines.run(3, "find /etc/systemd -name 'corum*' -o -name 'etcd*'")
+        machines.run(3, machines.run(3, install).rpartition(": ")[2])
+        machines.wait(3, f"{AS_APP.format(3)} get /app/key | grep kept")
+
+
+def test_another_etcd_stays_and_a_plain_member_can_replace_it(
+    machines: Machines, archive: Path
+) -> None:
+    unit, command = "/usr/lib/systemd/system/etcd.service", "/usr/local/bin/etcd"
+    boot(machines, archive, 1)
+    machines.run(1, f"printf '[Service]\\nExecStart={command} infinity\\n' > {unit}")
+    machines.run(1, f"cp /bin/sleep {command}; systemctl start etcd; tar -xzf {archive.name}")
+    state = f"cmp /bin/sleep {command}; systemctl cat etcd; {PID.format('etcd')}"
+    before = machines.run(1, state)
+    for step in (INSTALL, f"{INSTALL} --remove"):
+        machines.run(1, step)
+        assert machines.run(1, state) == before
+
+    machines.run(1, f"systemctl stop etcd; rm {unit} {command}; {INSTALL}")
+    machines.run(1, "systemctl enable --now etcd; etcdctl put key value; systemctl stop etcd")
+    machines.run(1, f"sed -i s/$/-newer/ corum-*/RELEASE; {INSTALL}; ! systemctl is-active etcd")
+
+
+def test_the_archive_and_the_debian_package_refuse_each_other(
+    machines: Machines, archive: Path
+) -> None:
+    boot(machines, archive, 1)
+    machines.run(1, f"tar -xzf {archive.name}; {INSTALL}")
+    assert "install-service --remove" in machines.run(1, "dpkg -i /shared/new.deb", fails=True)
+    machines.run(1, f"{INSTALL} --remove; dpkg --unpack /shared/new.deb")
+    assert "apt remove corum" in machines.run(1, INSTALL, fails=True)

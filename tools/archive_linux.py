@@ -1,0 +1,114 @@
+"""The steps of `archive.py` that are specific to Linux. Either processor builds for both."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import cross
+import debian_package
+from debian_package import ARCHITECTURES, GLIBC_MINOR_MAX
+from steps import ROOT, StepFailed, conda
+
+SOURCES: Final = ROOT / "tools/archive_files"
+INSTALLED: Final = "/opt/corum/current"
+"""Where install-service puts the archive's folder."""
+GLIBC: Final = re.compile(r"(lib(c|m|dl|rt|util|pthread)|ld-linux-[\w-]+)\.so\.\d")
+UNIT_MARK: Final = "# Written by corum's install-service. To change it, use `systemctl edit`.\n"
+
+
+class Linux:
+    """An `archive.System`."""
+
+    def __init__(self, machine: str, python: str) -> None:
+        self.name = f"linux-{ARCHITECTURES[machine]}"
+        self.library = f"lib/python{python}"
+        self._machine = machine
+        self._python = python
+        self._platform = cross.conda_platform(machine)
+
+    def fetch_python(self) -> Path:
+        # OpenSSL reads its settings and CAs below the prefix, so that must be a path of root's.
+        options = (f"--platform={self._platform}", f"--relocate-prefix={INSTALLED}/runtime")
+        folder = cross.FOLDER / f"runtime-{self._python}-{self._machine}"
+        packages = (f"python={self._python}", "libstdcxx")  # protobuf links the second
+        return conda(folder, *options, "--no-pyc", *packages)
+
+    def fetch_wheels(self, wheel: Path, folder: Path) -> list[Path]:
+        return debian_package.download(wheel, self._machine, folder, [self._python])
+
+    def add_binaries(self, python: Path, runtime: Path) -> None:
+        """The interpreter's RPATH is runtime/lib, which also serves every module that it loads."""
+        (runtime / "bin").mkdir()
+        interpreter = Path(shutil.copy(python / f"bin/python{self._python}", runtime / "bin"))
+        files = [interpreter, *runtime.rglob("*.so"), *runtime.rglob("*.so.*")]
+        present = {file.name for file in files}
+        while files:
+            file = files.pop()
+            for name in self._libraries_of(file) - present:
+                if not (python / "lib" / name).exists():
+                    raise StepFailed(f"{file.name} needs {name}, which the archive's Python lacks.")
+                files.append(Path(shutil.copy(python / "lib" / name, runtime / "lib")))
+                present.add(name)
+            self._binutil("strip", "--strip-unneeded", file)
+
+    def _libraries_of(self, file: Path) -> set[str]:
+        """Return what a binary links beside glibc. Raises StepFailed if it needs a newer glibc."""
+        listing = self._binutil("readelf", "--wide", "--dynamic", "--version-info", file)
+        minor = max(map(int, re.findall(r"Name: GLIBC_2\.(\d+)", listing)), default=0)
+        if minor > GLIBC_MINOR_MAX:
+            raise StepFailed(f"{file.name} needs glibc 2.{minor}, not 2.{GLIBC_MINOR_MAX}.")
+        needed = re.findall(r"\(NEEDED\).*\[(.*)\]", listing)
+        return {name for name in needed if not GLIBC.fullmatch(name)}
+
+    def _binutil(self, name: str, *words: str | Path) -> str:
+        tools = conda(cross.FOLDER / f"binutils-{self._machine}", f"binutils_impl_{self._platform}")
+        program = tools / f"bin/{self._machine}-conda-linux-gnu-{name}"
+        return subprocess.check_output([program, *words], env={"LC_ALL": "C"}, text=True)
+
+    def add_commands(self, top: Path, commands: Sequence[str]) -> None:
+        self._compile_launcher(top, "runtime/bin/python3", command="")
+        for command in commands:
+            self._compile_launcher(top, command, command)
+            (top / "runtime/bin" / command).symlink_to(f"../../{command}")  # as in a venv
+        add_service(top)
+
+    def _compile_launcher(self, top: Path, file: str, command: str) -> None:
+        names = {"PYTHON": f"python{self._python}", "FOLDER": top.name, "COMMAND": command}
+        target = f"{self._machine}-linux-gnu.2.{GLIBC_MINOR_MAX}"
+        words = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-target", target]
+        words += [f'-D{name}="{text}"' for name, text in names.items()]
+        subprocess.run([*words, SOURCES / "launcher.c", "-o", top / file], check=True)
+
+    def pack(self, top: Path, out: Path) -> Path:
+        path = out / f"{top.name}.tar.gz"
+        with tarfile.open(path, "w:gz", compresslevel=6) as archive:
+            archive.add(top, top.name, filter=_readable_by_all)
+        return path
+
+
+def add_service(top: Path) -> None:
+    """Add install-service, and the Debian package's units with the archive's paths."""
+    shutil.copy(SOURCES / "install-service", top)
+    folder = top / "service"
+    folder.mkdir()
+    for name in ("claim-disk", "default", "logrotate"):
+        shutil.copy(debian_package.SOURCES / name, folder)
+    for unit in debian_package.SOURCES.glob("*.service"):
+        text = unit.read_text().replace("/usr/bin/corum", f"{INSTALLED}/corum")
+        text = text.replace("/usr/lib/corum/", f"{INSTALLED}/service/")
+        (folder / unit.name).write_text(UNIT_MARK + text)
+
+
+def _readable_by_all(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+    entry.uid = entry.gid = 0
+    entry.uname = entry.gname = "root"
+    entry.mode = 0o755 if entry.mode & 0o100 else 0o644
+    entry.mtime = int(entry.mtime)  # a fraction would take a further header for each file
+    return entry
