@@ -21,9 +21,10 @@ from corum.home.files import derived, layout
 from corum.home.files.layout import Home, Refused
 from corum.home.founding import admissions, init_and_join
 from corum.home.health import checkup, promises
+from corum.home.recovery.recovered_roster import may_undo_rotation
 from corum.home.trust import certificates, keys
 from corum.home.trust.reconciling import authentic, reconcile
-from corum.home.trust.roster import KEY, Issued, Place, Program, Roster, request_key, signed
+from corum.home.trust.roster import KEY, Issued, Place, Program, Roster, Trust, request_key, signed
 
 NOW_S = 1_800_000_000.0
 M1, M2 = Place("m1", "10.0.0.1"), Place("m2", "10.0.0.2")
@@ -302,6 +303,15 @@ def test_a_forged_or_older_or_foreign_roster_is_not_accepted() -> None:
     assert is_accepted(cluster.keys[KEY], Roster.decode(older))
     for stored in (older, json.dumps(forged).encode(), Cluster().keys[KEY], b"1", b"\xff", None):
         assert not is_accepted(stored, cluster.roster)
+
+
+def test_a_recovery_notices_a_half_finished_rotation_whose_roster_it_cannot_verify() -> None:
+    own = Cluster().roster
+    found, new = own.copy(), certificates.Authority.create("members", NOW_S)
+    found.generation += 2
+    found.trust["members"] = Trust(new.chain, own.trust["members"].current, step=2)
+    assert may_undo_rotation(own, found)
+    assert not may_undo_rotation(found, own)
 
 
 def test_of_two_rosters_of_one_generation_both_signers_keep_the_first() -> None:

@@ -322,6 +322,9 @@ def may_undo_rotation(roster: Roster, found: Roster) -> bool:
         if has_missed_rotation(roster, found, side):
             return True
         ours, theirs = roster.trust[side], found.trust[side]
+        has_new_signer = theirs.oldest in ours.trusted and theirs.current not in ours.trusted
+        if side == "members" and has_new_signer and not descends(roster, found):
+            return True
         is_shared = not set(ours.trusted).isdisjoint(theirs.trusted)
         is_behind = has_missed_rotation(found, roster, side)
         have_both_rotated = not set(roster.past.retired).isdisjoint(found.past.retired)

@@ -39,9 +39,9 @@ class AgentSettings:
     store: str
     key_file: Path
     metrics_address: str
+    saving: Settings
     login: dict[str, str] = field(repr=False)
     """The ETCDCTL_* variables."""
-    saving: Settings
     variables: dict[str, str] = field(repr=False)
     """The store's endpoint and credentials, which its library reads from the environment."""
 
