@@ -8,10 +8,13 @@ import pytest
 
 from corum import errors
 from corum.common.values import GIB, MIB
+from corum.server.core.callers import http_meta
+from corum.server.core.deletion_room import PAGE_BYTES
 from corum.server.core.ports import DiskReading
-from corum.server.policies import MAINTENANCE
+from corum.server.policies import KV, MAINTENANCE
 from corum.server.upkeep.disk_poll import FULL, SPARE_PATH
 from server.nodes import Nodes
+from support.build import put
 
 SHORT, AMPLE, GO, DOWN = (200, b"-1"), (200, b"%d" % GIB), (404, b"404 page not found"), (0, b"")
 
@@ -112,3 +115,18 @@ def test_a_follower_decides_only_for_a_leader_that_cannot(leader: Any, stays: bo
     del nodes[1].peers.since[3]
     nodes.ask(1, MAINTENANCE + "Alarm", action="ACTIVATE", memberID=3, alarm="NOSPACE")
     assert has_alarm(nodes, leader, DOWN) == stays
+
+
+def test_on_a_small_disk_entries_wait_until_the_index_is_committed() -> None:
+    """Each of the 2,000 keys could rewrite a page, which one commit has no room for."""
+    member = on_disks(4 * MIB, 1)[1]
+    loop, method = member.node.loop, member.calls.index[KV + "Put"]
+    for call in range(2_000):
+        member.calls.call(call, method, put(f"k{call}").SerializeToString(), http_meta("", None))
+    for _ in range(50):  # no worker runs
+        loop.begin(member.now_ns)
+        loop.end()
+    assert 0 < member.node.stores.kv.keys_total * PAGE_BYTES < 4 * MIB
+    assert loop.wait_ms(member.now_ns) > 0
+    member.turn()
+    assert member.node.stores.kv.keys_total == 2_000
