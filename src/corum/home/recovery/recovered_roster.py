@@ -121,7 +121,7 @@ class Change:
     def new_store(self) -> str:
         """Return the given store if it replaces the roster's, which may be another cluster's."""
         is_homes_own = self._given.is_default_store and not self._store_unlike(self._first)
-        if is_homes_own and self._roster.store and self._opened(self._roster):
+        if is_homes_own:
             return ""  # the home may have missed a `corum backup use`
         return self._store_unlike(self._with_store())
 
