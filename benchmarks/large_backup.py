@@ -4,21 +4,22 @@
 
 The log files are generated, with ten changes each, and all snapshots hold an empty database. The
 newest point is the worst case: six hours of log files after its snapshot. The bucket is the tests'
-S3 server, in this process. It needs 2 GB in TMPDIR, and about five minutes.
+S3 server, in this process. It lists every file, but makes an old one only when that is read. A real
+server may take longer for a listing.
 """
 
 import argparse
-import os
-import shutil
+import re
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from threading import Lock
 
 import measure
 from corum.apps.backup import records
@@ -26,6 +27,7 @@ from corum.apps.backup.log import HEAD, Header, Log, log_name
 from corum.common.values import NS_PER_S
 from corum.mvcc.revision import stored_key
 from corum.pb.kv import KeyValue
+from corum.stores import frames
 from corum.stores.store import Directory
 from support import buckets, servers
 from support.backups import agent_thread
@@ -39,73 +41,90 @@ KEYS = 10_000
 SOURCE, TARGET = f"{buckets.STORE}/source", f"{buckets.STORE}/target"
 
 
-class Unsynced(Directory):
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
-        path = self._root / name
-        path.parent.mkdir(exist_ok=True)
-        path.unlink(missing_ok=True)  # the target may have a link to it
-        path.write_bytes(b"".join(chunks))
+class Week(Directory):
+    """The files of a bucket with a source and a target, which have the same log up to `files`."""
 
+    def __init__(self, root: Path, seed: Log, files: int) -> None:
+        super().__init__(root)
+        self._first, self._files, self._end = seed.header(1), files, files
+        self._began_ns, self._lock = time.time_ns() - files * NS_PER_S, Lock()
+        snapshots = {
+            self._header(one).snapshot for one in (1, *range(files, 0, -FILES_PER_SNAPSHOT))
+        }
+        for store in ("source", "target"):
+            self._put(store, HEAD, [self._header(files).encode()])
+            for snapshot in snapshots:
+                self._put(store, snapshot.name, seed.read(self._first.snapshot.name))
+        for sequence in range(self._header(files).snapshot.sequence, files + 1):
+            self._put_log_file("source", sequence)
 
-def add_file(log: Log, last: Header, *, with_snapshot: bool) -> Header:
-    sequence, snapshot, time_ns = last.sequence + 1, last.snapshot, last.time_ns + NS_PER_S
-    if with_snapshot:
-        name = f"snapshots/{sequence:012}-00000000.corum-snapshot"
-        log.write(name, log.read(snapshot.name))
+    def extend_source(self, files: int) -> None:
+        for _ in range(files):
+            self._end += 1
+            self._put_log_file("source", self._end)
+
+    def prepare(self, name: str) -> None:
+        """Make an old log file that is about to be read."""
+        with self._lock:
+            if 0 < number_in(name) <= self._files and not self.exists(name):
+                self._put_log_file(name.partition("/")[0], number_in(name))
+
+    def names(self, folder: str, after: str = "") -> Iterator[str]:
+        store, _, rest = folder.partition("/")
+        if rest == "log":
+            for sequence in range(number_in(after) + 1, self._files + 1):
+                yield f"{store}/{log_name(sequence)}"
+            after = max(after, f"{store}/{log_name(self._files)}")
+        yield from super().names(folder, after)
+
+    def _header(self, sequence: int) -> Header:
+        periods = max(self._files - sequence, 0) // FILES_PER_SNAPSHOT + 1
+        start = max(self._files - periods * FILES_PER_SNAPSHOT + 1, 1)
         snapshot = replace(
-            snapshot,
-            name=name,
-            revision=last.revision,
-            time_ns=time_ns,
-            replay_from=sequence,
-            sequence=sequence,
+            self._first.snapshot,
+            name=f"snapshots/{start:012}-00000000.corum-snapshot",
+            revision=start * CHANGES_PER_FILE,
+            time_ns=self._began_ns + start * NS_PER_S,
+            replay_from=start,
+            sequence=start,
         )
-    header = replace(
-        last,
-        sequence=sequence,
-        snapshot=snapshot,
-        revision=last.revision + CHANGES_PER_FILE,
-        time_ns=time_ns,
-        complete_ns=time_ns,
-    )
-    with closing(records.Batch()) as batch:
-        for revision in range(last.revision + 1, header.revision + 1):
-            pair = KeyValue(
-                key=b"/app/%d" % (revision % KEYS),
-                value=bytes(100),
-                create_revision=revision,
-                mod_revision=revision,
-                version=1,
-            )
-            batch.add(records.CHANGE, stored_key(revision, 0), pair.SerializeToString())
-        log.write(log_name(sequence), [header.encode(), *batch.blocks()])
-    return header
+        time_ns = self._began_ns + sequence * NS_PER_S
+        return replace(
+            self._first,
+            sequence=sequence,
+            snapshot=snapshot,
+            revision=sequence * CHANGES_PER_FILE,
+            time_ns=time_ns,
+            complete_ns=time_ns,
+        )
+
+    def _put_log_file(self, store: str, sequence: int) -> None:
+        header = self._header(sequence)
+        with closing(records.Batch()) as batch:
+            for revision in range(header.revision - CHANGES_PER_FILE + 1, header.revision + 1):
+                key = b"/app/%d" % (revision % KEYS)
+                pair = KeyValue(key=key, value=bytes(100), mod_revision=revision, version=1)
+                batch.add(records.CHANGE, stored_key(revision, 0), pair.SerializeToString())
+            self._put(store, log_name(sequence), [header.encode(), *batch.blocks()])
+
+    def _put(self, store: str, name: str, blocks: Iterable[bytes]) -> None:
+        path = self._root / store / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(b"".join(frames.encode(name, KEY, blocks)))
 
 
-def extend(log: Log, files: int) -> None:
-    last = log.head()
-    for left in range(files, 0, -1):
-        last = add_file(log, last, with_snapshot=left % FILES_PER_SNAPSHOT == 0)
-    log.write(HEAD, [last.encode()])
+def number_in(name: str) -> int:
+    return int(found[1]) if (found := re.search(r"(\d+)\.corum-log", name)) else 0
 
 
-def generate(folder: Path, endpoint: str, files: int) -> Log:
-    folder.mkdir()
-    with agent_thread(Log(Directory(folder), KEY), endpoint):
-        pass
-    log, time_ns = Log(Unsynced(folder), KEY), time.time_ns() - files * NS_PER_S
-    first = replace(log.header(1), time_ns=time_ns, complete_ns=time_ns)
-    for name in (log_name(1), HEAD):
-        log.write(name, [first.encode()])
-    extend(log, files - 1)
-    return log
-
-
-def run(bucket: buckets.Bucket, words: list[str], expected: str) -> tuple[float, float, int]:
+def run(
+    bucket: buckets.Bucket, week: Week, words: list[str], expected: str
+) -> tuple[float, float, int]:
     """Return a command's seconds, CPU seconds and requests."""
     requests: list[str] = []
 
-    def delay(verb: str, _name: str) -> int:
+    def delay(verb: str, name: str) -> int:
+        week.prepare(name)
         requests.append(verb)
         time.sleep(ROUND_TRIP_S)
         return 0
@@ -137,8 +156,9 @@ def main() -> None:
         buckets.serving(Path(folder, "bucket")) as bucket,
     ):
         (bucket.folder / "key").write_bytes(KEY)
-        log = generate(bucket.folder / "source", member.endpoint, options.files)
-        shutil.copytree(bucket.folder / "source", bucket.folder / "target", copy_function=os.link)
+        with agent_thread(seed := Log(Directory(Path(folder))), member.endpoint):
+            pass
+        bucket.files = week = Week(bucket.folder, seed, options.files)
         copying = f"backup copy {TARGET} --store {SOURCE}"
         rows = (
             ("`doctor`", f"doctor --endpoints {member.endpoint} --store {SOURCE}", "reaches", 0),
@@ -151,8 +171,8 @@ def main() -> None:
         for label, line, expected, new_files in rows:
             results: list[tuple[float, float, int]] = []
             for _ in range(options.runs):
-                extend(log, new_files)
-                results.append(run(bucket, line.split(), expected))
+                week.extend_source(new_files)
+                results.append(run(bucket, week, line.split(), expected))
             seconds, cpu_s, requests = map(statistics.median, zip(*results, strict=True))
             print(f"| {label} | {seconds:.1f} | {cpu_s:.1f} | {requests:,.0f} |", flush=True)
 
