@@ -19,6 +19,7 @@ from compat.neighbours.conftest import FOLDER, Foreign, install
 from compat.neighbours.test_patroni import (
     Node,
     await_renewals,
+    base,  # noqa: F401
     fail_over,
     replicating,
     wait_for,
@@ -232,7 +233,7 @@ def configure(node: Node, reader: Reader, **tls: str) -> None:
 def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
     reader: Reader,
     go_program: Program,
-    base: Path,
+    base: Path,  # noqa: F811
 ) -> None:
     def patronictl(*words: str) -> str:
         return foreign.run(
@@ -283,7 +284,7 @@ def test_patroni_moves_in_with_its_password_and_keeps_its_primary(
 def test_patroni_moves_in_with_its_certificate_and_outlasts_rotations_and_restarts(
     reader: Reader,
     go_program: Program,
-    base: Path,
+    base: Path,  # noqa: F811
 ) -> None:
     """Patroni is a user of the old cluster, and no command of corum has named it."""
 
