@@ -58,6 +58,8 @@ def enrol(
     users, roles = set(auth.users()), set(auth.roles())
     if permissions is None and common_name is None:
         common_name = logins.unrecorded_user(manager, name)
+        if common_name is not None:  # first: a repeated call finds the user in the roster
+            _add_adopted_role(manager, common_name)
 
     def edit(roster: Roster, _: Secrets) -> str:
         program = roster.programs.setdefault(name, Program("", 0, []))
@@ -79,13 +81,18 @@ def enrol(
 
     user = manager.change(edit)
     if common_name is not None and not manager.roster().programs[name].issued:
-        with suppress(errors.ROLE_ALREADY_EXIST):
-            auth.add_role(ADOPTED_ROLE + user)
+        _add_adopted_role(manager, user)
     if permissions is not None:
         _grant(manager, user, permissions)
     if permissions is not None or common_name is not None:  # a renewal approves no change
         record_permissions(manager, user)
     return user
+
+
+def _add_adopted_role(manager: Manager, user: str) -> None:
+    require_common_name(user)
+    with suppress(errors.ROLE_ALREADY_EXIST):
+        manager.client.auth.add_role(ADOPTED_ROLE + user)
 
 
 def record_permissions(manager: Manager, user: str | None = None) -> None:
