@@ -7,40 +7,59 @@
   any_errors_fatal: true
   max_fail_percentage: 0 # or Ansible goes on after a machine has become unreachable
   tasks:
-    - name: Refuse a dry run
-      ansible.builtin.fail:
-        msg: The commands of corum cannot predict their changes. Leave out --check.
-      when: ansible_check_mode
-
     - name: Find out whether the machine has a complete home, and since when
       ansible.builtin.shell: |
         cd /var/lib/etcd || exit 0
         if [ -e etcd.env ] && [ ! -e founding ]; then stat --format=%Y tls/sealing.key; fi
       register: corum_home
+      check_mode: false
       changed_when: false
 
-    - name: Group the machines that have one
-      ansible.builtin.group_by:
-        key: "{{ 'corum_replica_homes' if corum_replica | default(false) | bool else 'corum_voter_homes' }}"
-      when: corum_home.stdout != ''
+- name: Choose the machine that manages the cluster
+  hosts: corum:corum_clients
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  run_once: true
+  vars:
+    left_out: "{{ groups.corum | reject('in', ansible_play_hosts) | list }}"
+    voters: "{{ groups.corum_voter_homes | default([]) | map('extract', hostvars) | list }}"
+  tasks:
+    - name: Ask the machines that --limit leaves out whether their members run, and since when
+      ansible.builtin.shell: |
+        if systemctl --quiet is-active corum; then stat --format=%Y /var/lib/etcd/tls/sealing.key; fi
+      loop: "{{ left_out }}"
+      delegate_to: "{{ item }}"
+      register: corum_others
+      ignore_unreachable: true
+      ignore_errors: true # or an unreachable machine ends the play all the same
+      check_mode: false
+      changed_when: false
+
+    - name: Group the machines that have a home
+      ansible.builtin.add_host:
+        name: "{{ item }}"
+        groups: "{{ 'corum_replica_homes' if hostvars[item].corum_replica | default(false) | bool else 'corum_voter_homes' }}"
+        corum_since: "{{ since }}"
+      vars:
+        answer: "{{ corum_others.results | selectattr('item', '==', item) | first if item in left_out else hostvars[item].corum_home }}"
+        since: "{{ answer.stdout | default('') }}"
+      loop: "{{ groups.corum }}"
+      when: since != ''
       changed_when: false
 
     # A machine that was left out may have the cluster, and a replica has its data.
     - name: Never create a second cluster
-      ansible.builtin.assert:
-        that:
-          - ansible_play_hosts | length == groups.corum | length
-          - groups.corum_replica_homes is undefined
-        fail_msg: No voter in this run has a home. Leave out --limit, or see `corum recover`.
-      when: groups.corum_voter_homes is undefined
-      run_once: true
+      ansible.builtin.fail:
+        msg: >-
+          {{ 'No running voter was found. Start one, or leave out --limit.' if left_out
+          else 'Only replicas have a home. If the voters are lost, see `corum recover`.' }}
+      when: voters == [] and (left_out != [] or groups.corum_replica_homes is defined)
 
     - name: Let the oldest voter manage the cluster, or the first machine create it
       ansible.builtin.add_host:
-        name: "{{ (voters | sort(attribute='corum_home.stdout') | map(attribute='inventory_hostname') | list + groups.corum) | first }}"
+        name: "{{ (voters | sort(attribute='corum_since') | map(attribute='inventory_hostname') | list + groups.corum) | first }}"
         groups: corum_manager
-      vars:
-        voters: "{{ groups.corum_voter_homes | default([]) | map('extract', hostvars) }}"
       changed_when: false
 
 - name: Install or upgrade one machine at a time
@@ -50,51 +69,35 @@
   any_errors_fatal: true
   max_fail_percentage: 0
   serial: 1
-  tasks:
-    - name: Copy the package
-      ansible.builtin.copy:
-        src: "{{ corum_package }}"
-        dest: /var/cache/corum.deb
-        mode: "0644"
-
-    - name: Compare its version with the installed one
-      ansible.builtin.shell: |
+  vars:
+    is_archive: "{{ corum_package.endswith('.tar.gz') }}"
+    kind: "{{ archive if is_archive | bool else debian }}"
+    debian:
+      file: /var/cache/corum.deb
+      compare: |
         wanted=$(dpkg-deb --field /var/cache/corum.deb Version) || exit
         found=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}' corum)
         if [ "$found" != "installed $wanted" ]; then echo differs; fi
-      register: corum_version
-      changed_when: false
-
-    - name: Change the package
-      when: corum_version.stdout == 'differs'
-      block:
-        # The new package's doctor answers, because releases up to 0.6.0 lack --can-stop.
-        - name: Check that the cluster keeps serving without this machine
-          ansible.builtin.shell: |
-            set -e
-            new=$(mktemp -d /var/cache/corum.XXXXXX)
-            trap 'rm -r "$new"' EXIT
-            dpkg-deb --extract /var/cache/corum.deb "$new"
-            "$new/usr/lib/corum/bin/python3" "$new/usr/bin/corum" doctor --can-stop
-          when: corum_home.stdout != ''
-          register: corum_can_stop
-          until: corum_can_stop is succeeded
-          retries: 2
-          delay: 10
-          changed_when: false
-          tags: can_stop
-
-        - name: Install the package, which restarts the member
-          ansible.builtin.command: >-
-            apt-get install --yes --no-remove -o DPkg::Lock::Timeout=300
-            -o Dpkg::Options::=--force-confold /var/cache/corum.deb
-          environment: { DEBIAN_FRONTEND: noninteractive }
-          changed_when: true
-
-        - name: Wait until the member serves again
-          corum:
-            command: [join, "-"]
-          when: corum_home.stdout != ''
+      unpack: dpkg-deb --extract /var/cache/corum.deb "$new"
+      corum: '"$new/usr/lib/corum/bin/python3" "$new/usr/bin/corum"'
+      install: >-
+        DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-remove -o DPkg::Lock::Timeout=300
+        -o Dpkg::Options::=--force-confold /var/cache/corum.deb
+    archive:
+      file: /var/cache/corum.tar.gz
+      compare: |
+        wanted=$(tar -xzOf /var/cache/corum.tar.gz --wildcards --no-wildcards-match-slash '*/RELEASE') || exit
+        found=$(cat /opt/corum/current/RELEASE)
+        if ! printf '%s\n' "${found%-*}" "${wanted%-*}" | sort --version-sort --check=quiet; then
+          echo "$found is installed, which is newer than $wanted" >&2; exit 1
+        fi
+        if [ "$found" != "$wanted" ]; then echo differs; fi
+      unpack: mkdir -m 755 "$new/files"; tar -xzf /var/cache/corum.tar.gz --strip-components=1 -C "$new/files"
+      corum: '"$new/files/corum"'
+      install: '"$new/files/install-service"'
+  tasks:
+    - name: Install
+      ansible.builtin.import_tasks: tasks/install.yml
 
 - name: Create the cluster
   hosts: corum_manager
@@ -132,18 +135,18 @@
         options: "{{ place | combine(role) }}"
       delegate_to: "{{ groups.corum_manager[0] }}"
       register: corum_invite
-      failed_when: false
-      no_log: true
+      failed_when: corum_invite is failed and ansible_check_mode
+      no_log: "{{ not ansible_check_mode }}"
 
     - name: Show why that has failed
       ansible.builtin.fail:
         msg: "{{ corum_invite.msg }}"
-      when: corum_invite.invitation is undefined
+      when: corum_invite.invitation is undefined and not ansible_check_mode
 
     - name: Join, and wait until the member serves
       corum:
         command: [join, "-"]
-        stdin: "{{ corum_invite.invitation }}"
+        stdin: "{{ corum_invite.invitation | default('') }}"
 
 - name: Configure the cluster
   hosts: corum_manager
@@ -163,6 +166,7 @@
     - name: Keep a backup. Copy /var/lib/etcd/backup.key to a safe place yourself
       corum:
         command: [backup, use, "{{ corum_backup }}"]
+        options: { keep-key: "{{ not corum_new_backup_key | default(false) | bool }}" }
         variables: "{{ corum_backup_variables | default({}) }}"
       when: corum_backup is defined
 
@@ -177,38 +181,59 @@
         options: { add: "{{ corum_client_names }}" }
       when: corum_client_names is defined
 
-    - name: Give the programs access
-      corum:
-        command: [access, add, "{{ item.key }}", "--output=/etc/corum/{{ item.key }}"]
-        options: "{{ item.value }}"
-      loop: "{{ corum_programs | default({}) | dict2items }}"
-
-- name: Hand out the programs' files
+# A program that gets its first files is not reloaded: it may not be installed yet.
+- name: Examine the programs' hosts
   hosts: corum_clients
   become: true
   gather_facts: false
+  ignore_unreachable: true
   tasks:
-    - name: Read the files
-      ansible.builtin.slurp:
-        src: /etc/corum/{{ item.0 }}/{{ item.1 }}
-      loop: "{{ corum_logins | product(['ca.crt', 'client.crt', 'client.key', 'env']) | list }}"
-      delegate_to: "{{ groups.corum_manager[0] }}"
-      register: corum_files
-      no_log: true
+    - name: List the certificates that they have
+      ansible.builtin.shell: ls /etc/corum/*/client.crt || true
+      register: corum_earlier
+      check_mode: false
+      changed_when: false
 
-    - name: Make their folders
-      ansible.builtin.file:
-        path: /etc/corum/{{ item }}
-        state: directory
-        mode: "0755"
-      loop: "{{ [''] + corum_logins | list }}"
+- name: Give the programs access
+  hosts: corum_manager:corum_clients
+  become: true
+  gather_facts: false
+  vars:
+    manager: "{{ groups.corum_manager[0] }}"
+    programs: "{{ hostvars[manager].corum_programs | default({}) }}"
+    days: "{{ hostvars[manager].corum_renewal_days | default(60) }}"
+    clients: "{{ groups.corum_clients | default([]) }}"
+  tasks:
+    - name: Make their users, and renew their certificates
+      corum:
+        command: [access, add, "{{ item.key }}", "--output=/etc/corum/{{ item.key }}", "--within={{ days }}"]
+        options: "{{ item.value }}"
+      vars:
+        logins: "{{ clients | intersect(ansible_play_hosts) | map('extract', hostvars, 'corum_logins') | list }}"
+      loop: "{{ programs | dict2items }}"
+      when: manager in ansible_play_hosts or item.key in logins | map('list') | flatten
+      delegate_to: "{{ manager }}"
+      run_once: true
+      register: corum_access
 
-    - name: Write them for the program's user
-      ansible.builtin.copy:
-        content: "{{ item.content | b64decode }}"
-        dest: "{{ item.source }}"
-        owner: "{{ corum_logins[item.item.0] }}"
-        mode: "0600"
-      loop: "{{ corum_files.results }}"
-      diff: false
-      no_log: true
+    - name: Hand out their files
+      ansible.builtin.include_tasks: tasks/hand_out.yml
+      vars:
+        folder: /etc/corum/{{ program }}
+        reload: "{{ corum_reload[program] | default('') }}"
+        # In a dry run, the manager has not written the new files.
+        results: "{{ corum_access.results | select('changed') | selectattr('item.key', '==', program) | list }}"
+        is_pending: "{{ ansible_check_mode and folder in results | map(attribute='msg') | join }}"
+      loop: "{{ corum_logins | list if inventory_hostname in clients else [] }}"
+      loop_control: { loop_var: program }
+
+    - name: Revoke the replaced certificates of the programs whose hosts have all reloaded
+      corum:
+        command: [access, remove, "{{ item }}", --expiring, "--within={{ days }}", "--keep=/etc/corum/{{ item }}"]
+      vars:
+        wanted: "{{ clients | map('extract', hostvars, 'corum_logins') | map('list') | flatten }}"
+        loaded: "{{ clients | map('extract', hostvars) | map(attribute='corum_loaded', default=[]) | flatten }}"
+      loop: "{{ programs | list }}"
+      when: item in loaded and loaded | select('==', item) | list == wanted | select('==', item) | list
+      delegate_to: "{{ manager }}"
+      run_once: true

@@ -11,3 +11,4 @@ corum_clients:
   hosts:
     m3:
       corum_logins: { app: www-data }
+      corum_reload: { app: systemctl try-restart app }

@@ -54,19 +54,23 @@ class Playbook:
             f"[defaults]\nhome = {folder}/state\nremote_user = root\ntimeout = 60\n"
             f"private_key_file = {machines.shared.parent}/key\nhost_key_checking = false\n"
             "interpreter_python = /usr/bin/python3\n[ssh_connection]\npipelining = true\n"
-            "ssh_args = -F none -o IdentityAgent=none -o UserKnownHostsFile=/dev/null\n"
+            "ssh_args = -F none -o IdentityAgent=none -o UserKnownHostsFile=/dev/null "
+            "-o ControlMaster=auto -o ControlPersist=10s -o ControlPath=%h.socket\n"
         )
 
     def define(self, **variables: object) -> None:
         (self._folder / "group_vars/corum.json").write_text(json.dumps(variables))
 
-    def list_hosts(self, hosts: dict[str, dict]) -> None:
-        (self._folder / "inventory.yml").write_text(json.dumps({"corum": {"hosts": hosts}}))
+    def list_hosts(self, hosts: dict[str, dict], clients: dict[str, dict] | None = None) -> None:
+        groups = {"corum": {"hosts": hosts}, "corum_clients": {"hosts": clients or {}}}
+        (self._folder / "inventory.yml").write_text(json.dumps(groups))
 
     def run(self, package: Path, *flags: str, fails: bool = False) -> str:
         """Return the verbose log, after checking that it has no secret."""
-        shutil.copy(package, self._folder / "corum.deb")
-        program, *words = re.search(r"^\$ (.*)", PAGE, re.MULTILINE)[1].split()
+        name = "corum.deb" if package.suffix == ".deb" else package.name
+        shutil.copy(package, self._folder / name)
+        command = re.search(r"^\$ (.*)", PAGE, re.MULTILINE)[1]
+        program, *words = command.replace("corum.deb", name).split()
         path = self._folder / "log"
         with self._machines.on_bridge(), path.open("w") as file:
             status = subprocess.call(
@@ -82,9 +86,9 @@ class Playbook:
         assert not [secret for secret in SECRETS if secret in log]
         return log
 
-    def changes(self, package: Path) -> list[int]:
+    def changes(self, package: Path, *flags: str) -> list[int]:
         """Run it, and return the number of changes on each machine."""
-        recap = self.run(package).rpartition("PLAY RECAP")[2]
+        recap = self.run(package, *flags).rpartition("PLAY RECAP")[2]
         return list(map(int, re.findall(r"changed=(\d+)", recap)))
 
 
@@ -201,6 +205,7 @@ def test_it_upgrades_a_cluster_of_the_last_release_and_brings_back_its_founder(
     machines.run(1, "corum init --address 10.0.0.1 --name m1")
     for n in (2, 3):
         machines.run(1, f"corum invite --address 10.0.0.{n} --name m{n} | ssh m{n} corum join -")
+    assert "After the upgrade, would run" in playbook.run(later, "--check")
     with losing_no_write(machines):
         playbook.run(later)
     assert upgraded(machines) == [1, 2, 3]
@@ -209,9 +214,10 @@ def test_it_upgrades_a_cluster_of_the_last_release_and_brings_back_its_founder(
     machines.control("wipe", 1)
     assert "PLAY [Install" not in playbook.run(later, fails=True)
     machines.control("up", 1)
-    assert "Leave out --limit" in playbook.run(later, "--limit=m1", fails=True)
-    playbook.run(later)
+    playbook.run(later, "--limit=m1")
     assert "/app/first" in keys_at(machines, 1)
+    machines.run(3, "systemd-run --unit=app sleep infinity")
+    playbook.run(later)  # the new manager has files of its own
     assert playbook.changes(later) == [0, 0, 0]
 
 
@@ -224,9 +230,10 @@ def test_it_sets_up_two_sites_and_replaces_their_witness_by_a_tiebreaker(
     playbook.define(corum_witness=True, **backup)
     playbook.run(package)
     machines.wait(2, "corum doctor --can-stop")
-    assert playbook.changes(package) == [0, 0]
+    assert playbook.changes(package) == playbook.changes(package, "--check") == [0, 0]
 
     playbook.define(corum_witness=False, **backup)
+    assert "Would remove the witness" in playbook.run(package, "--check")
     playbook.run(package)
     machines.run(2, "corum doctor --can-stop", fails=True)
 
@@ -236,3 +243,89 @@ def test_it_sets_up_two_sites_and_replaces_their_witness_by_a_tiebreaker(
         playbook.run(package)
         roster = json.loads(machines.run(1, "cat /var/lib/etcd/roster.json"))["roster"]
         assert (len(roster["machines"]), roster.get("tiebreakers", [])) == (3, marked)
+
+
+def host(number: int, **variables: object) -> dict[str, dict]:
+    return {f"m{number}": {"ansible_host": f"10.0.0.{number}", **variables}}
+
+
+def predicted(machines: Machines, playbook: Playbook, package: Path, *flags: str) -> str:
+    """Return the log of a dry run, which must change no file."""
+    places = "/etc/corum /opt /var/cache/corum* /var/lib/etcd/roster.json /var/lib/dpkg/status"
+    command = f"(find {places} -printf '%p %C@' 2> /dev/null || true) | sha256sum"
+    before = [machines.run(n, command) for n in ALL]
+    log = playbook.run(package, "--check", *flags)
+    assert [machines.run(n, command) for n in ALL] == before
+    return log
+
+
+def test_a_certificate_is_revoked_only_when_all_hosts_have_loaded_its_successor(
+    machines: Machines, playbook: Playbook, package: Path
+) -> None:
+    def reloads() -> list[int]:
+        return [int(machines.run(n, "touch /reloads; wc -l < /reloads")) for n in (1, 3)]
+
+    def certificates() -> int:
+        [app] = json.loads(machines.run(1, "corum access list --json 2> /dev/null"))
+        return len(app["expires"])
+
+    app = {"corum_logins": {"app": "www-data"}}
+    app["corum_reload"] = {"app": "test ! -e /broken && echo >> /reloads"}
+    playbook.list_hosts(host(1), host(1, **app) | host(3, **app))
+    playbook.define(corum_programs={"app": {"prefix": "/app/", "days": 20}})
+    assert "Would run corum init" in predicted(machines, playbook, package)
+    playbook.run(package)
+    assert reloads() == [0, 0]
+    assert "expires within" in machines.run(1, "corum doctor", fails=True)
+
+    playbook.define(corum_programs={"app": {"prefix": "/app/"}})
+    assert "Would write /etc/corum/app/client.crt" in predicted(machines, playbook, package)
+    playbook.run(package, "--limit=m3")
+    assert (reloads(), certificates()) == ([0, 1], 2)
+    machines.run(1, "touch /broken")
+    playbook.run(package, fails=True)
+    assert (reloads(), certificates()) == ([0, 1], 2)
+    machines.run(1, "rm /broken")
+    playbook.run(package)
+    assert (reloads(), certificates()) == ([1, 1], 1)
+    assert "expires within" not in machines.run(1, "corum doctor || true")
+    machines.run(3, f"{AS_APP} put /app/k v")
+    assert playbook.changes(package, "--check") == [0, 0]
+
+
+def test_it_grows_and_upgrades_a_cluster_from_the_archive_and_keeps_the_backups_key(
+    machines: Machines, playbook: Playbook, archive: Path, tmp_path: Path
+) -> None:
+    playbook.list_hosts(host(1) | host(2))
+    assert "leave out --limit" in playbook.run(archive, "--limit=m2", fails=True)
+    playbook.define(corum_backup="/srv/first")
+    playbook.run(archive)
+    playbook.list_hosts(host(1) | host(2) | host(3) | host(4))  # the last one is off
+    assert "Would invite 10.0.0.3" in predicted(machines, playbook, archive, "--limit=m3")
+    playbook.run(archive, "--limit=m3")
+    machines.wait(3, "corum doctor --can-stop")
+
+    shutil.unpack_archive(archive, tmp_path / "later")
+    [release] = tmp_path.glob("later/*/RELEASE")
+    release.write_text("99.0.0-0\n")
+    later = tmp_path / "later.tar.gz"
+    subprocess.run(
+        ["tar", "-cf", later, "-Igzip -1", release.parent.name], cwd=release.parents[1], check=True
+    )
+    playbook.list_hosts(host(1) | host(2) | host(3))
+    before = pids(machines)
+    playbook.run(later, "--limit=m2")
+    assert [old != new for old, new in zip(before, pids(machines), strict=True)] == [
+        False,
+        True,
+        False,
+    ]
+    assert "which is newer than 0." in playbook.run(archive, "--limit=m2", fails=True)
+
+    key = machines.run(1, show_key := "sha256sum /var/lib/etcd/backup.key")
+    playbook.define(corum_backup="/srv/second")
+    assert playbook.changes(archive, "--limit=m1") == [1]
+    assert machines.run(1, show_key) == key
+    playbook.define(corum_backup="/srv/third", corum_new_backup_key=True)
+    playbook.run(archive, "--limit=m1")
+    assert machines.run(1, show_key) != key

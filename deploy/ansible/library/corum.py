@@ -5,8 +5,13 @@ Unlike a task's `environment`, its `variables` appear in no command line and no 
 """
 
 import json
+import os
+import re
 
 from ansible.module_utils.basic import AnsibleModule
+
+ARCHIVE = "/opt/corum/current"
+HOME_SETTINGS = "/var/lib/etcd/etcd.env"
 
 
 def main() -> None:
@@ -16,24 +21,41 @@ def main() -> None:
             "options": {"type": "dict", "default": {}},
             "stdin": {"type": "str", "no_log": True},
             "variables": {"type": "dict", "default": {}, "no_log": True},
-        }
+        },
+        supports_check_mode=True,
     )
-    words = ["corum", *module.params["command"], "--if-needed", "--json"]
+    words = list(module.params["command"])
     for name, given in module.params["options"].items():
         for value in given if isinstance(given, list) else [given]:
             if value is True:
                 words.append(f"--{name}")
             elif value is not False:
                 words.append(f"--{name}={value}")
+    shown = " ".join(["corum", *words])
+    program = module.get_bin_path("corum", required=not module.check_mode, opt_dirs=[ARCHIVE])
+    if module.check_mode and not (program and os.path.exists(HOME_SETTINGS)):
+        predict(module, f"Would run {shown}", changed=True)
     status, output, text = module.run_command(
-        words,
+        [program, *words, "--check" if module.check_mode else "--if-needed", "--json"],
         data=module.params["stdin"] or "\n",  # or the command would read the terminal
         environ_update={name: str(value) for name, value in module.params["variables"].items()},
         expand_user_and_vars=False,
     )
+    if re.search(r"No such (option\W+(check|within|keep)|command)", text):
+        if module.check_mode:
+            module.warn("A release before this playbook's cannot predict its changes.")
+            predict(module, f"After the upgrade, would run {shown}", changed=True)
+        text += "This machine's corum is older than the playbook: upgrade it, without --limit."
     if status != 0:
         module.fail_json(msg=text.strip(), rc=status)
+    if module.check_mode:
+        predict(module, text.strip(), **json.loads(output))
     module.exit_json(msg=text.strip(), **json.loads(output))
+
+
+def predict(module: AnsibleModule, text: str, **result: object) -> None:
+    """End a dry run. `ansible-playbook --diff` shows the text."""
+    module.exit_json(msg=text, diff={"prepared": text}, **result)
 
 
 if __name__ == "__main__":
