@@ -72,3 +72,30 @@ for client in clients:
 def test_callbacks_run_for_clients_from_before_and_after_the_patches(worker: str) -> None:
     with corum.Member() as member:
         subprocess.run([sys.executable, "-c", CALLBACKS, member.endpoint, worker], check=True)
+
+
+USED_BEFORE = """
+import signal, sys, corum
+from corum import etcd3
+client, etcd = corum.Client(sys.argv[1], timeout_s=30), etcd3.client(sys.argv[1], timeout=30)
+client.lease(60).revoke()  # makes the renewer
+etcd.lease(60).refresh()  # starts a native thread for the streams
+from gevent import monkey; monkey.patch_all()
+import gevent, queue
+signal.alarm(60)
+
+with client.lease(600):
+    gevent.idle()  # returns only if the waiting renewer lets other greenlets run
+
+seen = queue.Queue()
+etcd.add_watch_callback("flag", seen.put)
+gevent.idle()
+etcd.put("flag", "on")
+assert seen.get(timeout=30).events[0].value == b"on"
+"""
+
+
+@pytest.mark.slow
+def test_renewals_and_callbacks_run_if_leases_were_used_before_the_patches() -> None:
+    with corum.Member() as member:
+        subprocess.run([sys.executable, "-c", USED_BEFORE, member.endpoint], check=True)

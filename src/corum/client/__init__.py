@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from corum.client._sync.keys import Keys as Keys
     from corum.client._sync.leases import Lease as Lease
     from corum.client._sync.locks import NamedLock as NamedLock
+    from corum.client._sync.runtime import Mailbox as Mailbox
     from corum.client._sync.runtime import are_greenlets as are_greenlets
     from corum.client._sync.session import Session as Session
     from corum.client._sync.session import with_token as with_token
@@ -56,6 +57,7 @@ else:
         "Keys": "_sync.keys",
         "Lease": "_sync.leases",
         "NamedLock": "_sync.locks",
+        "Mailbox": "_sync.runtime",
         "are_greenlets": "_sync.runtime",
         "Session": "_sync.session",
         "with_token": "_sync.session",

@@ -6,7 +6,6 @@ Programs for python-etcd3 rely on that: their callbacks share state without lock
 from __future__ import annotations
 
 import logging
-import queue
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,7 +14,7 @@ from itertools import count
 from time import monotonic
 from typing import Any
 
-from corum.client import Watching, forks
+from corum.client import Mailbox, Watching, forks
 
 RESUME_POLL_S = 0.1  # a watch resumes only while it is read
 
@@ -41,7 +40,7 @@ class Callbacks:
     def forked(self) -> None:
         """Begin without callbacks: those of a parent process stay with it."""
         self._subscriptions: dict[int, _Subscription] = {}
-        self._ready: queue.SimpleQueue[int] = queue.SimpleQueue()  # bounded by the watches' buffers
+        self._ready: Mailbox[int] = Mailbox()  # bounded by the watches' buffers
         self._resuming: set[int] = set()
         self._is_running = False
 
@@ -57,7 +56,7 @@ class Callbacks:
 
     def _start(self) -> None:
         # gevent may have patched by now, and an unpatched queue would block all greenlets.
-        self._ready = queue.SimpleQueue()
+        self._ready = Mailbox()
         threading.Thread(target=self._run, name="corum-client-callbacks", daemon=True).start()
         self._is_running = True
 
@@ -82,8 +81,8 @@ class Callbacks:
                 while self._resuming:
                     self._ready.put(self._resuming.pop())
             try:
-                watch_id = self._ready.get(timeout=RESUME_POLL_S if self._resuming else None)
-            except queue.Empty:
+                watch_id = self._ready.get(RESUME_POLL_S if self._resuming else None)
+            except TimeoutError:
                 continue
             if subscription := self._subscriptions.get(watch_id):
                 self._deliver(watch_id, subscription)
