@@ -129,7 +129,16 @@ class Entry(NamedTuple):
     cancellations: int = 0  # how many runs in a row were cancelled
 
     def encoded(self) -> bytes:
-        """Release 0.5.0 accepts only three numbers. It passes over a plus sign and white space."""
+        """Return `created`, `attempts` and `limit`, with marks for the other fields.
+
+            form 2   a plus sign before `attempts` if `is_open`, and a tab for each quick return
+            form 3   a final line feed if `is_suspect`
+            form 4   before that line feed, a carriage return for each cancellation
+
+        Workers of all releases share a queue. 0.5.0 accepts only three numbers (form 1), so the
+        form's number is not stored. A worker skips the marks that it does not know, and drops them
+        when it writes the entry.
+        """
         sign = b"+" if self.is_open else b""
         counts = b"\t" * self.quick_returns + b"\r" * self.cancellations
         end = b"\n" if self.is_suspect else b""
