@@ -5,10 +5,12 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from threading import Event
 
 import pytest
 
 import corum
+from corum import etcd3
 from corum.client import pumps
 from corum.client.errors import Canceled
 from support.forking import in_child
@@ -107,6 +109,41 @@ def test_a_failing_callback_does_not_stop_other_clients(
 ) -> None:
     assert sees_its_write(client)
     with corum.Client(endpoint) as other, other.lease(3) as lease:
-        lease.when_renewed = lambda _: 1 / 0
+        lease.when_renewed = lambda _: print(1 / 0)
         until(lambda: "ZeroDivisionError" in caplog.text)
         assert sees_its_write(client)
+
+
+def test_a_blocked_watch_callback_does_not_stop_other_clients(
+    endpoint: str, client: corum.Client
+) -> None:
+    has_begun, may_end = Event(), Event()
+    with etcd3.client(endpoint) as other:
+        other.add_watch_callback("k", lambda _: (has_begun.set(), may_end.wait()))
+        try:
+            client.put("k", "v")
+            assert has_begun.wait(WAIT_S)
+            assert sees_its_write(client)
+        finally:
+            may_end.set()
+
+
+TWO_NETWORKS = """
+import contextlib, ctypes, subprocess, corum
+from corum.client.pumps import UNSHARED_MAX
+CLONE_NEWNET = 0x40000000
+with contextlib.ExitStack() as stack:
+    for _ in range(2):
+        assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        member = stack.enter_context(corum.Member())
+        for _ in range(UNSHARED_MAX + 1):
+            stack.enter_context(corum.Client(member.endpoint, timeout_s=30)).get("k")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.process
+@pytest.mark.usefixtures("small_disk")  # skips where this user may have no namespace
+def test_a_client_connects_in_the_network_that_its_thread_has_entered() -> None:
+    subprocess.run(["unshare", "-r", sys.executable, "-c", TWO_NETWORKS], check=True)
