@@ -289,7 +289,8 @@ def test_a_certificate_is_revoked_only_when_all_hosts_have_loaded_its_successor(
     playbook.run(package)
     assert (reloads(), certificates()) == ([1, 1], 1)
     assert "expires within" not in machines.run(1, "corum doctor || true")
-    machines.run(3, f"{AS_APP} put /app/k v")
+    curl = "runuser -u www-data -- curl -sSf --cacert ca.crt --cert client.crt --key client.key"
+    machines.run(3, f"cd /etc/corum/app; {curl} https://10.0.0.1:2379/version")
     assert playbook.changes(package, "--check") == [0, 0]
 
 
