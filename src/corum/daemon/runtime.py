@@ -10,11 +10,10 @@ import random
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from threading import Lock
 from typing import TYPE_CHECKING, Final
 
 from corum import _transport
@@ -24,7 +23,7 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.common import garbage, versions
 from corum.daemon import boot, descriptors, faults
 from corum.daemon.early_probes import EarlyProbes
-from corum.daemon.free_space import is_short_of_space, measure_disk
+from corum.daemon.free_space import Volume
 from corum.daemon.host import Host, Stored
 from corum.daemon.initial_members import first_list, members_again
 from corum.daemon.jobs import Jobs
@@ -38,13 +37,13 @@ from corum.datadir import markers
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
 from corum.raft import LogDiverged
-from corum.server.core.ports import DiskReading, NodeConfig
+from corum.server.core.ports import NodeConfig
 from corum.server.node import Node
 from corum.server.services.interface import Services
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.telemetry.metrics_file import MetricsFile
-from corum.wal import DataDir, SnapshotFiles
+from corum.wal import SnapshotFiles
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
@@ -81,11 +80,8 @@ class Runtime(Host[_transport.Transport]):
         self.settings = settings
         self._flags = settings.flags
         self._data = settings.data
-        self._purging = Lock()
-        self._purged_early: list[Path] = []
-        """The next regular purge logs these files."""
-        self._logger = logger
-        self._ready = ready
+        self._volume = Volume(settings.data, self._flags.max_wals) if settings.data else None
+        self._logger, self._ready = logger, ready
         self._embedded = embedded
         self._databases: Received | None = None
         self._cleanup = ExitStack()
@@ -173,7 +169,7 @@ class Runtime(Host[_transport.Transport]):
         if not booted.storage.last_index():
             listed = first.members if first else members_again(settings, members, sockets.dial_tls)
             others = [member for member in listed if member.id != members.local]
-        measure = partial(self._measure_disk, data, log)
+        measure = partial(self._volume.measure, log) if self._volume else None
         config = replace(with_files(config, data, log), measure_disk=measure)
         return config, Stored(backend, log, booted, received, others)
 
@@ -257,21 +253,8 @@ class Runtime(Host[_transport.Transport]):
         return min(next_ns, self._descriptors.due_ns)
 
     def _purge(self) -> list[Path]:
-        flags, data = self._flags, self._data
         recorded = self._raft_storage.snapshot().index
-        with self._purging:
-            purged = data.purge(flags.max_snapshots, flags.max_wals, recorded) if data else []
-            earlier, self._purged_early = self._purged_early, []
-            return earlier + purged
-
-    def _measure_disk(self, data: DataDir, log: LogFiles) -> DiskReading:
-        """Runs in a worker. If space is short, first purge the log files that no start needs."""
-        is_log_purged = self._flags.max_wals > 0
-        with self._purging:
-            if is_log_purged and is_short_of_space(data, log):
-                with suppress(OSError):  # the regular purge reports errors
-                    self._purged_early += data.purge(snapshots_max=0, wals_max=1)
-            return measure_disk(data, log, is_log_purged=is_log_purged)
+        return self._volume.purge(self._flags.max_snapshots, recorded) if self._volume else []
 
     def refuse_new_calls(self) -> None:
         self.transport.drain(self._config.finish_ms)
