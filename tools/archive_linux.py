@@ -20,6 +20,8 @@ SOURCES: Final = ROOT / "tools/archive_files"
 INSTALLED: Final = "/opt/corum/current"
 """Where install-service puts the archive's folder."""
 GLIBC: Final = re.compile(r"(lib(c|m|dl|rt|util|pthread)|ld-linux-[\w-]+)\.so\.\d")
+SQLITE: Final = {"x86_64": "3.54.1=h0737f62_100", "aarch64": "3.51.2=h022381a_0"}
+"""conda-forge's builds that do not link ICU, whose tables would be too large to ship."""
 UNIT_MARK: Final = "# Written by corum's install-service. To change it, use `systemctl edit`.\n"
 
 
@@ -37,7 +39,8 @@ class Linux:
         # OpenSSL reads its settings and CAs below the prefix, so that must be a path of root's.
         options = (f"--platform={self._platform}", f"--relocate-prefix={INSTALLED}/runtime")
         folder = cross.FOLDER / f"runtime-{self._python}-{self._machine}"
-        packages = (f"python={self._python}", "libstdcxx")  # protobuf links the second
+        packages = [f"python={self._python}", f"libsqlite={SQLITE[self._machine]}"]
+        packages.append("libstdcxx")  # protobuf links it
         return conda(folder, *options, "--no-pyc", *packages)
 
     def fetch_wheels(self, wheel: Path, folder: Path) -> list[Path]:

@@ -40,6 +40,7 @@ OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install", "doc
 TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
 READ_BY: Final = {
     "docs/operating/ansible.md": ("docs", "install"),
+    "docs/client.md": ("etcd3",),
     "docs/json.md": ("api",),
     "docs/operating/install.md": ("docs", "install"),
     "docs/operating/moving.md": ("docs", "compat", "install"),

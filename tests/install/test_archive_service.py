@@ -85,6 +85,9 @@ def test_another_etcd_stays_and_a_plain_member_can_replace_it(
     machines.run(1, "systemctl enable --now etcd; etcdctl put key value; systemctl stop etcd")
     machines.run(1, f"sed -i s/$/-newer/ corum-*/RELEASE; {INSTALL}; ! systemctl is-active etcd")
 
+    machines.run(1, f"touch /var/lib/etcd/roster.json; {INSTALL}")  # a home that was there before
+    assert machines.run(1, "systemctl show --value --property=Id etcd") == "corum.service"
+
 
 def test_the_archive_and_the_debian_package_refuse_each_other(
     machines: Machines, archive: Path
