@@ -87,8 +87,9 @@ class EventBatch:
         if len(hits) == 1:
             return [Body(reached, [self._event(hits[0], form)])]
         whole = Body(reached, [self._event(at, form) for at in hits])
-        if size_of([whole]) <= self._thresholds.response_bytes:
-            return self.bodies_of(whole, form)
+        size = size_of([whole])
+        if size <= self._thresholds.response_bytes:
+            return [whole] if size < self._fragment_bytes else self.bodies_of(whole, form)
         bodies: list[Body] = []
         for run in self._runs(hits, whole):
             bodies += self.bodies_of(run, form)
