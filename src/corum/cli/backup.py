@@ -236,6 +236,11 @@ def verify_store(store: str, max_age: float | None, key_file: Path | None) -> No
         raise click.ClickException(
             "the newest point is older than --max-age: check the agent, and the job that copies"
         )
+    if max_age is not None and -age_s > max_age:
+        raise click.ClickException(
+            "the newest point is dated in the future, so its age is unknown: check the clocks of "
+            "the agent's machine and of this one"
+        )
 
 
 @backup.command("snapshot")

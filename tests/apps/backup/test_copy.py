@@ -2,10 +2,14 @@
 
 import random
 import shutil
+import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from io import BytesIO
 from itertools import count
 from pathlib import Path
+from typing import IO
 
 import pytest
 
@@ -14,7 +18,7 @@ from corum.apps.backup import points, retention
 from corum.apps.backup.copying import copy
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.verify import verify
-from corum.common.values import MIB
+from corum.common.values import MIB, NS_PER_S
 from corum.stores.errors import StoreUnavailable
 from corum.stores.store import Directory
 from support import buckets
@@ -30,6 +34,8 @@ from support.backups import (
 from support.servers import REPOSITORY
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+YEAR_NS = 365 * 86_400 * NS_PER_S
 
 
 @pytest.fixture
@@ -233,3 +239,94 @@ def test_stores_of_earlier_releases_are_copied_and_proven_with_their_key(
     assert "is the source" in run_copy(target, f"{target}/", *key, status=2)
     (tmp_path / "key").write_text("x" * 32)
     assert "wrong" in command(*proving, status=1).output
+
+
+def test_a_large_snapshot_is_copied_to_a_bucket_with_object_lock(
+    client: Client, store: Path, log: Log, target: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for number in range(7):  # several parts
+        client.put(f"large{number}", random.Random(number).randbytes(MIB))
+    save(log, client)
+    with buckets.serving(target) as bucket:
+        bucket.takes_checksums = True
+        for name, text in bucket.environment.items():
+            monkeypatch.setenv(name, text)
+        run_copy(store, buckets.STORE)
+        (target / log.head().snapshot.name).unlink()
+        run_copy(store, buckets.STORE)
+    assert restore(Log(Directory(target)))[0] == cluster_keys(client)
+
+
+def test_a_clock_that_jumps_ahead_expires_nothing_in_the_target(
+    client: Client, store: Path, log: Log, target: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, true_ns = save(log, client) - 1, time.time_ns
+    save(log, client, with_snapshot=True)
+    run_copy(store, target)
+    monkeypatch.setattr(time, "time_ns", lambda: true_ns() + YEAR_NS)
+    for _ in range(2):
+        log.append(replace(log.head(), sequence=log.end() + 1, time_ns=time.time_ns()))
+        run_copy(store, target)
+    assert restore(Log(Directory(target)), revision=first)[0] == cluster_keys(client, first)
+
+
+def test_a_point_from_the_future_does_not_pass_for_a_recent_one(
+    client: Client, store: Path, log: Log
+) -> None:
+    save(log, client)
+    log.append(replace(log.head(), sequence=log.end() + 1, complete_ns=time.time_ns() + YEAR_NS))
+    assert "clock" in command("backup", "verify", store, "--max-age=1h", status=1).output
+
+
+def test_a_copy_ends_when_another_has_overtaken_it(client: Client, log: Log, target: Path) -> None:
+    save(log, client)
+    copy(log, Directory(target))
+    for _ in range(20):
+        log.append(replace(log.head(), sequence=log.end() + 1))
+    writes = count()
+
+    def overtake() -> None:
+        if not next(writes):
+            assert not copy(log, Directory(target)).problems
+
+    assert not copy(log, Watched(target, overtake)).problems
+    assert next(writes) <= 3
+    assert Log(Directory(target)).end() == log.end()
+    command("backup", "verify", target)
+
+
+def test_a_snapshot_that_another_copy_replaces_while_it_is_read_back_is_no_damage(
+    client: Client, log: Log, target: Path
+) -> None:
+    save(log, client)
+    snapshot, reads = log.head().snapshot.name, count()
+
+    class ReadByRanges(Directory):
+        def open(self, name: str) -> IO[bytes]:
+            with super().open(name) as file:
+                start = file.read(100)
+            if name == snapshot and not next(reads):
+                Log(self).write(name, log.read(name))
+            return BytesIO(start + (target / name).read_bytes()[100:])
+
+    assert not copy(log, ReadByRanges(target)).problems
+    command("backup", "verify", target)
+
+
+def test_an_interrupted_jump_over_a_hole_is_finished_by_the_next_copy(
+    client: Client, store: Path, log: Log, target: Path
+) -> None:
+    def interrupt() -> None:
+        if (target / log_name(log.head().snapshot.sequence)).exists():
+            raise StoreUnavailable("the link is down")
+
+    save(log, client)
+    run_copy(store, target)
+    save(log, client)
+    add_snapshot(log, client.endpoints[0], after_files=2)
+    expire_all_but_the_newest_point(log)
+    with suppress(StoreUnavailable):
+        copy(log, Watched(target, interrupt))
+    assert "are missing" in run_copy(store, target, status=1)
+    run_copy(store, target)
+    assert restore(Log(Directory(target)))[0] == cluster_keys(client)

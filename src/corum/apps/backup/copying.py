@@ -13,7 +13,7 @@ that were written during that snapshot's upload then follow the file that names 
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -93,6 +93,16 @@ def _is_same_file(one: Header, other: Header) -> bool:
     return is_same_state and one.timeline == other.timeline
 
 
+def _time_ns(log: Log, header: Header) -> int:
+    """Return a file's time by the earliest clock. The agent's and this one may be the same."""
+    stored_ns = log.store.modified_ns(log_name(header.sequence)) or 0
+    return min(header.time_ns, stored_ns, time.time_ns())
+
+
+class _Overtaken(Exception):
+    """Another run is ahead. Runs from cron would pile up during a long copy, if each went on."""
+
+
 class _Copier:
     def __init__(
         self, source: Log, newest: Header, target: Log, last: Header | None, retention_ns: int
@@ -112,7 +122,8 @@ class _Copier:
         if oldest:
             self._oldest = max(self._oldest, oldest.sequence)
         try:
-            self._copy_new_files()
+            with suppress(_Overtaken):
+                self._copy_new_files()
         except StoreUnavailable:
             if before and oldest and self._retention_ns < before.retention_ns:
                 with suppress(StoreUnavailable):  # a full target cannot take a header first
@@ -140,7 +151,7 @@ class _Copier:
         """Count the retention from the target's end, so that a stalled source expires nothing."""
         if (last := self._last) is None or not self._retention_ns:  # format 1 records none
             return None
-        now_ns = min(last.time_ns, time.time_ns())
+        now_ns = min(_time_ns(self._target, last), _time_ns(self._source, self._newest))
         with suppress(Damaged):  # the older snapshots are still needed
             own = replace(last, retention_ns=self._retention_ns)
             return retention.oldest_needed(self._target, own, now_ns)
@@ -150,7 +161,7 @@ class _Copier:
         newest = self._newest
         if not self._retention_ns:
             return newest.oldest
-        cutoff_ns = min(newest.time_ns, time.time_ns()) - self._retention_ns
+        cutoff_ns = _time_ns(self._source, newest) - self._retention_ns
         old = self._source.search(newest.oldest, newest.sequence, lambda h: h.time_ns <= cutoff_ns)
         return old.snapshot.sequence if old else newest.oldest
 
@@ -210,7 +221,7 @@ class _Copier:
         try:
             for name in snapshot.files:
                 if losses.unreadable(self._target, name):  # an interrupted run may have copied it
-                    self._write(name, self._source.read(name))
+                    self._write(name, partial(self._source.read, name))
         except Damaged as error:
             self._skip(error)
             return False
@@ -232,6 +243,8 @@ class _Copier:
             self._replace(name, header)
         elif not _is_same_file(self._target.header(header.sequence), header):
             raise BackupError(f"an agent has written {name} to the target: copy to another one")
+        elif self._last and self._target.at_or_after(header.sequence + 1, header.sequence + 1):
+            raise _Overtaken
         self._last = header
         return header
 
@@ -274,17 +287,30 @@ class _Copier:
 
     def _replace(self, name: str, last: Header) -> None:
         """Write a file at or before the target's `last` header. Raises Damaged."""
-        if name == HEAD:
-            self._write(name, [last.encode()])
-            return
-        with closing(self._source.read(name)) as blocks:
-            first = next(blocks)
-            if name == log_name(last.sequence):
-                first = last.encode()
-            self._write(name, chain([first], blocks))
 
-    def _write(self, name: str, blocks: Iterable[bytes]) -> None:
+        def read() -> Iterable[bytes]:
+            if name == HEAD:
+                return [last.encode()]
+            if name == log_name(last.sequence):
+                return chain([last.encode()], self._source.opened(last.sequence)[1])
+            return self._source.read(name)
+
+        self._write(name, read)
+
+    def _write(self, name: str, read: Callable[[], Iterable[bytes]]) -> None:
         """Write a file, and read it back. Raises Damaged only for the source of the blocks."""
+        try:
+            self._upload(name, read())
+        except StoreUnavailable:  # only a refusal shows that Object Lock demands checksums
+            self._upload(name, read())
+        # Another run may replace the file between two ranges of the first read.
+        if losses.unreadable(self._target, name) and (
+            loss := losses.unreadable(self._target, name)
+        ):
+            raise BackupError(f"the target does not keep what is written to it: {loss}")
+        self._files += 1
+
+    def _upload(self, name: str, blocks: Iterable[bytes]) -> None:
         failures: list[StoreError] = []
 
         def watched() -> Generator[bytes]:
@@ -304,9 +330,6 @@ class _Copier:
             if failures:  # a bucket's library reports it as a failure of the upload
                 raise failures[0] from None
             raise
-        if loss := losses.unreadable(self._target, name):
-            raise BackupError(f"the target does not keep what is written to it: {loss}")
-        self._files += 1
 
     def _skip(self, problem: Damaged | Loss | None) -> bool:
         if problem:
