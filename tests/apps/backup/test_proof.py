@@ -18,6 +18,7 @@ from corum.apps.backup import losses, points
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.proof import PROOF, Condition, Proof, examine, read_proof, write_proof
 from corum.apps.backup.snapshot_request import REQUEST
+from corum.apps.backup.times import format_time
 from corum.apps.doctor.data_rules import backup, backup_files
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Shell
@@ -291,6 +292,9 @@ def test_doctor_the_promise_the_console_and_list_agree(tmp_path: Path, store: Pa
         with machines.client("m2") as root:
             site = promises.Site(home, derived.own_roster(home), root, time.time())
             until(lambda: flaw in str(promises.evaluate(site)), timeout_s=3 * WAIT_S, every_s=2)
+            times = condition(log).extent_with(format_time)
+            assert "reaches back to" in times
+            until(lambda: times in str(promises.evaluate(site)), timeout_s=3 * WAIT_S, every_s=2)
         assert flaw in homes.refused("backup", "list", *machines.at("m2"))
         said = command("doctor", "--json", *machines.at("m2"), status=3).output
         assert [flaw in str(one) for one in json.loads(said)["findings"]].count(True) == 1

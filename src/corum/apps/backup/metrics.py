@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from corum.apps.backup import completeness
 from corum.apps.backup.log import Header
+from corum.apps.backup.times import format_time
 from corum.apps.http_server import JSON, Request, Response
 from corum.common.values import NS_PER_S
 from corum.telemetry.prometheus import Registry
@@ -117,7 +118,11 @@ class Metrics:
             return Response(self._registry.text().encode(), "text/plain; version=0.0.4")
         problem, found = self.problem(), self.condition
         if request.path == "/status":
-            status = {"problem": problem, "flaws": found.flaws if found else []}
+            status = {
+                "problem": problem,
+                "flaws": found.flaws if found else [],
+                "extent": found.extent_with(format_time) if found else "",
+            }
             return Response(json.dumps(status).encode(), JSON)
         if request.path == "/health":
             if found and found.damage and not problem:

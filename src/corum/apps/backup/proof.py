@@ -9,7 +9,7 @@ The proof is a file of its own, because earlier releases refuse a header with un
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 import msgspec
@@ -97,11 +97,14 @@ class Condition:
 
     @property
     def extent(self) -> str:
+        return self.extent_with(completeness.with_age)
+
+    def extent_with(self, show_time: Callable[[int], str]) -> str:
         text = "has no agent's proof"
         if self.proven_ns:
-            text = f"was last proven at {completeness.with_age(self.proven_ns)}"
+            text = f"was last proven at {show_time(self.proven_ns)}"
         if self.since_ns:
-            text += f", and reaches back to {completeness.with_age(self.since_ns)}"
+            text += f", and reaches back to {show_time(self.since_ns)}"
         return text
 
 

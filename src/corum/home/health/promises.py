@@ -191,7 +191,7 @@ def _backup(site: Site) -> Iterator[Finding]:
         for flaw in report.flaws:
             yield Finding(
                 "warning", "backup", "", f"{roster.store} {printable(flaw)}",
-                f"The agent on {name}, which reads the store back, reports that.",
+                f"The agent on {name} reports that. The backup {printable(report.extent)}.",
                 (f"# On {name}, this names the files: corum backup list",),
             )  # fmt: skip
         if report.problem:

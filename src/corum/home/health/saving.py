@@ -41,12 +41,15 @@ class Report:
     """Whether the store cannot be used at all, so that waiting does not help."""
     flaws: tuple[str, ...] = ()
     """What the agent has found by reading the store back; see `backup.proof.Condition`."""
+    extent: str = ""
+    """Given only with flaws, so that the proofs of a sound store cause no writes."""
 
 
 @value
 class AgentStatus:
     problem: str
     flaws: tuple[str, ...] = ()
+    extent: str = ""
 
 
 def _digest(manager: Manager, roster: Roster) -> str:
@@ -105,7 +108,8 @@ class Reporter:
                 return Report(self._settings, refusal[:PROBLEM_CHARS_MAX], is_refused=True)
         if problem and not is_lasting:
             return None
-        return Report(self._settings, problem, flaws=status.flaws)
+        extent = status.extent if status.flaws else ""
+        return Report(self._settings, problem, flaws=status.flaws, extent=extent)
 
 
 def ask_agent(agent: Http) -> AgentStatus:
@@ -122,7 +126,7 @@ def _own_agent(place: Place) -> AgentStatus:
     except ClientError:
         return AgentStatus("its agent does not run; the member's log says why")
     problem = status.problem and f"its agent reports: {status.problem[:PROBLEM_CHARS_MAX]}"
-    return AgentStatus(problem, status.flaws)
+    return AgentStatus(problem, status.flaws, status.extent)
 
 
 def _probe(home: Home, environment: dict[str, str]) -> str:
