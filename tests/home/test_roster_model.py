@@ -1,16 +1,20 @@
 """The rules atop `model/history.py` hold in seeded histories."""
 
+import json
 from collections import Counter
 
 import pytest
 
+from corum.common.retry import Blocked
+from corum.home.admin import access
 from corum.home.admin.roster_client import Manager
 from corum.home.recovery.recovered_roster import Change, Given
+from corum.home.runtime.catching_up import catch_up
 from corum.home.runtime.steward import Steward
 from corum.home.trust import certificates
-from corum.home.trust.roster import KEY, Issued, Past
+from corum.home.trust.roster import KEY, Issued, Past, signed
 from home.model import history
-from home.model.world import Client, installed
+from home.model.world import Client, Data, Host, installed
 
 EVENTS = {"add-machine", "remove-machine", "remove-program", "use-store", "retire", "mark"}
 
@@ -56,3 +60,66 @@ def test_stewards_rest_beside_a_release_that_drops_the_past_and_expired_revocati
         scene.settle()
         scene.check_agreement()
         assert (manager.roster().revoked, manager.roster().past.removed) == ([], ["gone"])
+
+
+def recover(scene: history.History, host: Host, source: Data) -> Manager:
+    """Stop all machines, and start only `host` again, with a new cluster."""
+    world, data = scene.world, source.copy()
+    for other in world.hosts:
+        scene.stop(other)
+    world.acting, data.cluster_id = host, next(scene.numbers)
+    Change(host, Given()).set_up(data, data.cluster_id, data.revision)
+    world.cluster = host.disk = data
+    scene.start(host)
+    scene.settle()
+    return Manager(host, Client(host.connection()))
+
+
+def test_the_machine_of_an_earlier_recovery_stays_removed() -> None:
+    scene = history.History(0)
+    with installed(world := scene.world):
+        scene.found()
+        first, second = world.hosts[:2]
+        manager = recover(scene, first, world.cluster)
+        outdated = world.cluster.copy()
+        scene.add_program(manager)
+        scene.expected.clear()
+        newer = world.cluster.copy()
+        recover(scene, second, outdated).dismiss([first.machine.user])
+        recover(scene, second, newer)
+        assert not scene.can_log_in(first)
+
+
+def test_a_recovered_home_takes_no_roster_from_the_old_cluster_that_others_resume() -> None:
+    scene = history.History(0)
+    with installed(world := scene.world):
+        scene.found()
+        host, other = world.hosts[:2]
+        scene.use_store(recover(scene, host, world.cluster))
+        recovered, world.cluster = host.document, other.disk
+        with pytest.raises(Blocked, match="replaced"):
+            catch_up(host, Client(host.connection()), may_sign=False)
+        assert host.document == recovered
+
+
+def test_a_removal_counts_although_an_earlier_release_has_signed_before_it() -> None:
+    scene = history.History(0)
+    with installed(world := scene.world):
+        scene.found()
+        host, absent = world.hosts[:2]
+        world.acting, manager = host, Manager(host, Client(host.connection()))
+        access.enrol(manager, "own", access.Permissions({}, is_admin=True), "own")
+        scene.settle()
+        scene.stop(absent)
+        roster = manager.roster()
+        content = json.loads(roster.sign_next(secrets := manager.secrets(roster)))["roster"]
+        del content["past"], content["programs"]["own"]["enrolment"]
+        signer = secrets.authority(roster.trust["members"].current)
+        world.cluster.values[KEY] = signed("roster", content, signer.key)
+        scene.settle()
+        world.acting = host
+        manager.dismiss(["own"])
+        recover(scene, absent, absent.disk)
+        scene.start(host)
+        scene.settle()
+        assert "own" not in world.cluster.auth.users()

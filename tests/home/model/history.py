@@ -2,7 +2,7 @@
 
 1. What has ended stays ended. A home or a cluster that knows of a removed login or a retired CA
    never takes a roster in which that is valid. A recovery knows what all its copies know. The one
-   exception is the machine on which the operator recovers.
+   exception is an earlier removal of the machine on which the operator recovers.
 2. Changes since the last recovery stay, whichever machines return.
 3. A recovery keeps the machines and the store of a copy whose last change is new to it.
 4. A recovered machine can log in, and its settings have the name that its data was built with.
@@ -50,6 +50,8 @@ class Fact(NamedTuple):
     kind: str
     name: str | int
     authority: str = ""
+    number: int = 0
+    """Tells the removals of one machine apart."""
 
     def holds_in(self, roster: Roster) -> bool:
         chains = [chain for side in SIDES for chain in roster.trust[side].trusted]
@@ -310,7 +312,7 @@ class History:
         if self.world.cluster.is_full:
             self.note("mark", user)
         else:
-            self.done(f"remove-machine {user}", Fact("login", user))
+            self.done(f"remove-machine {user}", Fact("login", user, number=len(self.events)))
 
     def use_store(self, manager: Manager) -> None:
         store = f"/store-{next(self.numbers)}"
@@ -418,7 +420,8 @@ class History:
 
         if host not in world.hosts:
             world.hosts.append(host)
-        self.withdrawn.add(Fact("login", host.machine.user))
+        user = host.machine.user
+        self.withdrawn |= {f for facts in self.known.values() for f in facts if f.name == user}
         assert not is_renamed or host.settings()["ETCD_NAME"] == "edited", "rule 4: another name"
         if rng.random() < 0.15:
             self.note("interrupted")

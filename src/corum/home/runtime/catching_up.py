@@ -28,6 +28,9 @@ def catch_up(home: Home, client: Client, *, may_sign: bool) -> None:
     found = authentic(stored.document, own)
     result = reconcile(own, found or own, stored.cluster_id)
     machine = derived.own_machine(home, own)
+    if machine.has_voted and not may_sign and f"{stored.cluster_id:x}" in own.past.ancestors:
+        # Only this machine's own member can show that the recovery was given up.
+        raise Blocked("other machines run the cluster that a recovery has replaced")
     if found and result.leader is found:
         has_only_earlier_signers = not (found.past.cluster_id or machine.has_voted)
         is_removed = not derived.is_listed(home, result.roster)

@@ -7,7 +7,7 @@ cluster id, and machines return to it with rosters that the recovery has never s
    that was signed for the running cluster. If there is none, it is the roster in the data, unless
    the other one descends from it.
 2. What has ended in either roster stays ended: machines, programs, certificates and authorities.
-   Only the machine on which the operator has recovered survives a removal in another history.
+   Only the machine that has recovered the running cluster survives a removal in another history.
 
 Releases up to 0.7.0 drop a roster's `past` when they sign. Their rosters are ordered by generation,
 and their removals are recognised by the revoked certificates. `tests/home/model` checks the rule.
@@ -54,7 +54,7 @@ def reconcile(own: Roster, found: Roster, cluster_id: int | None) -> Reconciled:
         roster.past.recovered_by = other.past.recovered_by
     is_fork = not descends(leader, other)
     _retire_authorities(roster, other)
-    if other.past.cluster_id not in (leader.past.cluster_id, cluster_id):
+    if leader.past.cluster_id == cluster_id != other.past.cluster_id:
         _spare_recovered_machine(roster, other)
     _remove_machines(roster, other)
     for name, program in other.programs.items():
@@ -138,6 +138,8 @@ def _merge_program(
     revoked = [issued for issued in program.issued if issued in other.revoked]
     if program.enrolment in other.past.removed or (revoked and program.user != theirs.user):
         roster.end(program)
+    if not (is_fork or program.enrolment) and program.user == theirs.user:
+        program.enrolment = theirs.enrolment  # an earlier release has dropped it
     program.issued = [issued for issued in program.issued if issued not in revoked]
     if not program.user and theirs.lives > program.lives:
         roster.programs[name] = theirs

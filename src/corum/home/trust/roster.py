@@ -165,7 +165,7 @@ class Program:
     """Empty for a program that has brought certificates of its own."""
     permissions: list[str] | None = None
     """As `access add` left them. Release 0.5.0 ignores this field, and drops it when it signs."""
-    enrolment: str = field(default="", compare=False)
+    enrolment: str = ""
     """A random word and the user, which alone may be added again, or in another history."""
 
 
@@ -236,7 +236,7 @@ class Past:
     ancestors: dict[str, int] = field(default_factory=dict[str, int])
     """For each earlier cluster id, in hex, the generation from which this history went on."""
     recovered_by: str = ""
-    """The user of the machine on which the last recovery ran."""
+    """The user of the machine whose recovery has made this cluster."""
     removed: list[str] = field(default_factory=list[str])
     """The users of machines, and the enrolments of programs. They outlast a rotation."""
     retired: list[str] = field(default_factory=list[str])
@@ -276,6 +276,8 @@ class Roster:
 
     def continue_in(self, cluster_id: int) -> None:
         """Record for which cluster the next generation is signed."""
+        if self.past.cluster_id not in (0, cluster_id):
+            self.past.recovered_by = ""
         if self.past.cluster_id != cluster_id:
             self.past.ancestors[f"{self.past.cluster_id:x}"] = self.generation
             self.past.cluster_id = cluster_id
@@ -389,9 +391,10 @@ class Roster:
         Raises ValueError, Refused.
         """
         found = opened("roster", content, signers)
-        if found.get("format", 1) not in range(1, FORMAT + 1):
-            raise Refused("a newer release has written the roster: upgrade corum")
         try:
+            past = msgspec.convert(found.get("past", {}), dict[str, Any])
+            if found.get("format", 1) not in range(1, FORMAT + 1) or past.get("format", 1) != 1:
+                raise Refused("a newer release has written the roster: upgrade corum")
             return msgspec.convert(found, Roster)
         except msgspec.ValidationError as error:
             raise ValueError(f"the roster is damaged: {error}") from None
