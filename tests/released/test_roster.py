@@ -3,9 +3,14 @@
 `test_home` has the earlier formats.
 """
 
+import json
+import shutil
 from pathlib import Path
 
-from corum.home.recovery.recovered_roster import may_undo_rotation
+import pytest
+
+from corum.home.files.layout import Home, Refused
+from corum.home.recovery.recovered_roster import has_skipped_rotation, may_undo_rotation
 from corum.home.trust.reconciling import reconcile
 from corum.home.trust.roster import Roster
 
@@ -24,12 +29,30 @@ def sample(name: str) -> Roster:
     return Roster.decode(document, Roster.decode(document).authority_keys())
 
 
-def test_a_rotation_that_a_recovery_of_0_7_0_has_skipped_is_noticed() -> None:
+def test_the_record_of_a_rebuilt_roster_is_read(tmp_path: Path) -> None:
+    """It says that a recovery has started from the roster of format 3."""
+    shutil.copy(Path(__file__).with_name("rebuilt-from-format-1.txt"), tmp_path / "rebuilt-from")
+    home, later = Home(tmp_path), sample("roster-format-3")
+    later.generation += 1
+    assert not has_skipped_rotation(home, later)
+    later.trust["clients"] = later.trust["members"]
+    assert has_skipped_rotation(home, later)
+
+
+def test_a_rotation_by_0_7_0_is_noticed_by_its_generation() -> None:
     """An image of a home was recovered, after its original had rotated the clients' CA."""
     recovered, rotated = sample("c70b618-roster-recovered"), sample("c70b618-roster-rotated")
-    assert may_undo_rotation(recovered, rotated)
     rotated.generation = recovered.generation + 1  # as if the rotation had followed the recovery
+    assert may_undo_rotation(recovered, rotated)
     assert not may_undo_rotation(rotated, recovered)
+
+
+def test_a_newer_past_asks_for_an_upgrade() -> None:
+    """A steward would overwrite a roster that counts as damaged."""
+    document = json.loads(Path(__file__).with_name("roster-past-1.json").read_bytes())
+    document["roster"]["past"]["format"] += 1
+    with pytest.raises(Refused, match="upgrade corum"):
+        Roster.decode(json.dumps(document).encode())
 
 
 def test_the_past_of_a_roster_is_read() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +16,8 @@ from corum.home.files import derived, layout
 from corum.home.health.confirming import await_backup
 from corum.home.recovery.recovered_roster import Change, Given
 from corum.home.runtime.backup_agent import agent_settings
-from corum.home.trust.roster import MACHINE_USER
+from corum.home.trust import certificates
+from corum.home.trust.roster import MACHINE_USER, Past, Trust
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
 from corum.repair.users import users_in
@@ -41,8 +43,8 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Path:
             client.put("/app/key", "value")
             client.snapshot(folder / "saved.db")
             wait_saved(backups.open(), client)
-            (folder / "time").write_text(time := format_time(backups.open().head().time_ns))
-            assert "corum rollback" in refused("recover", "--time", time, *machines.at("m1"))
+            (folder / "time").write_text(when := format_time(backups.open().head().time_ns))
+            assert "corum rollback" in refused("recover", "--time", when, *machines.at("m1"))
             ok(*add, folder / "app", "app", "--prefix", "/app/")
             ok(*add, folder / "billing", "billing", "--prefix", "/b/")
             machines.invite("m2")
@@ -98,6 +100,21 @@ def test_a_bucket_of_the_same_name_at_another_endpoint_is_another_store(
     change = Change(home, Given(backups=Backups("s3://b/p"), is_default_store=True))
     change.set_up(DataDir(home.path / layout.DATA).backend, cluster_id=1, revision=1)
     assert home.variables(layout.BACKUP_SETTINGS)["AWS_ENDPOINT_URL"] == "http://127.0.0.1:2"
+
+
+def test_a_home_that_0_7_0_has_recovered_refuses_to_undo_a_skipped_rotation(
+    machines: Machines,
+) -> None:
+    home = machines.home("m1")
+    roster = derived.own_roster(home)
+    secrets = derived.own_secrets(home, roster)
+    earlier = certificates.Authority.create("clients", time.time())
+    roster.trust["clients"] = Trust(secrets.keep(earlier))
+    roster.generation, roster.past = 1_001, Past()
+    home.write(layout.ROSTER, roster.sign_next(secrets))
+    authorities = " ".join(sorted(roster.authorities()))
+    home.write(layout.REBUILT_FROM, f"format 1\n1 {authorities}\n".encode())
+    assert "a CA has changed" in refused("recover", *machines.at("m1"), "--yes")
 
 
 def test_going_back_in_time_names_the_programs_whose_access_changes(

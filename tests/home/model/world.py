@@ -292,7 +292,6 @@ def _cheap_cryptography(patch: pytest.MonkeyPatch) -> None:
         certificates: {
             "public_key": lambda chain: chain.split()[0],
             "fingerprint": lambda chain: chain.split()[0],
-            "start_s": lambda chain: float(chain.split()[1]),
             "expiry_s": lambda chain: START_S + certificates.AUTHORITY_LIFE_S,
             "anchors": "".join,
         },

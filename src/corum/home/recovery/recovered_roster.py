@@ -36,8 +36,8 @@ from corum.stores.errors import StoreError
 from corum.stores.frames import key_file_content
 from corum.stores.kinds import endpoint_in, variables_for
 
-_RECOVERED_GENERATION_MIN: Final = 1_000
-"""No release has signed a lower generation in a recovery."""
+_SKIPPED_GENERATIONS: Final = 1_000
+"""How far a recovery of release 0.7.0 has jumped ahead."""
 _START_ANEW: Final = (
     "Recover on another machine, or move this home aside. Then give --address with the newest "
     "--store and its --key-file, or make a new cluster with `corum init --from COPY`"
@@ -184,7 +184,9 @@ class Change:
                 found = _self_signed(document)
             except (ValueError, KeyError):
                 continue
-            if found.cluster == self._roster.cluster and may_undo_rotation(self._roster, found):
+            roster = self._roster
+            is_skipped = found.trust != roster.trust and has_skipped_rotation(self._home, found)
+            if found.cluster == roster.cluster and (is_skipped or may_undo_rotation(roster, found)):
                 known = "this home" if self._exists else "the backup"
                 raise Refused(
                     f"nothing was recovered: in another copy a CA has changed, and {known} "
@@ -328,19 +330,21 @@ def may_undo_rotation(roster: Roster, found: Roster) -> bool:
         is_shared = not set(ours.trusted).isdisjoint(theirs.trusted)
         is_behind = has_missed_rotation(found, roster, side)
         have_both_rotated = not set(roster.past.retired).isdisjoint(found.past.retired)
-        if is_shared or is_behind or have_both_rotated:
-            continue
-        # A release up to 0.7.0 has rotated, without a record. If one has also recovered, the
-        # generations prove nothing, and only the authorities' dates are left.
-        is_younger = certificates.start_s(theirs.current) > certificates.start_s(ours.current)
-        if not descends(roster, found) or (is_younger and _has_unrecorded_recovery(roster)):
-            return True
+        if not (is_shared or is_behind or have_both_rotated or descends(roster, found)):
+            return True  # a release up to 0.7.0 has rotated, without a record
     return False
 
 
-def _has_unrecorded_recovery(roster: Roster) -> bool:
-    unrecorded = roster.past.last_generation_in(0) if roster.past.cluster_id else roster.generation
-    return unrecorded > _RECOVERED_GENERATION_MIN
+def has_skipped_rotation(home: Home, found: Roster) -> bool:
+    """Whether a recovery of release 0.7.0 has jumped over this roster, from one with other CAs."""
+    chains = (chain for side in SIDES for chain in found.trust[side].trusted)
+    trusted = " ".join(sorted(map(certificates.fingerprint, chains))).encode()
+    for line in (home.read(layout.REBUILT_FROM) or b"").splitlines():
+        base, _, authorities = line.partition(b" ")
+        is_skipped = base.isdigit() and 0 < found.generation - int(base) <= _SKIPPED_GENERATIONS
+        if is_skipped and authorities != trusted:
+            return True
+    return False
 
 
 def _self_signed(document: bytes) -> Roster:

@@ -160,10 +160,6 @@ def fingerprint(chain: str) -> str:
     return first_of(chain).fingerprint(SHA256()).hex()[:16]
 
 
-def start_s(chain: str) -> float:
-    return _time_s(first_of(chain), "before")
-
-
 def expiry_s(chain: str) -> float:
     return _time_s(first_of(chain), "after")
 
