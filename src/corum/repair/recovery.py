@@ -54,7 +54,7 @@ class SetUp(Protocol):
         ...
 
     def claim(self) -> None: ...
-    def set_up(self, database: Path, cluster_id: int, revision: int) -> None: ...
+    def set_up(self, database: Path, cluster_id: int, revision: int, source: Copy) -> None: ...
 
 
 def recover(
@@ -164,7 +164,8 @@ def carry_out(machine: Machine, seen: Survey, plan: Plan, change: SetUp | None =
     require_no_quorum(now)
     _require_unchanged(seen, now, plan.source)
     if change:
-        change.set_up(machine.new_database, built.successor.cluster, built.revision)
+        source = replace(plan.source, revision=built.source_revision)
+        change.set_up(machine.new_database, built.successor.cluster, built.revision, source)
     machine.outside.fence()
     _stop_survivors(machine, now, built)
     machine.commit(built.successor)

@@ -114,7 +114,18 @@ def test_a_home_that_0_7_0_has_recovered_refuses_to_undo_a_skipped_rotation(
     home.write(layout.ROSTER, roster.sign_next(secrets))
     authorities = " ".join(sorted(roster.authorities()))
     home.write(layout.REBUILT_FROM, f"format 1\n1 {authorities}\n".encode())
-    assert "a CA has changed" in refused("recover", *machines.at("m1"), "--yes")
+    assert "a CA has changed" in refused("recover", *machines.at("m1"), "--from=m1", "--yes")
+
+
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_the_backup_is_restored_for_its_roster_only_if_the_data_is_older(
+    machines: Machines, lost: Path, monkeypatch: pytest.MonkeyPatch, is_outdated: bool
+) -> None:
+    reads: list[bytes] = []
+    monkeypatch.setattr(Backups, "newest_value", lambda _, key: reads.append(key))
+    copy = lost / "saved.db" if is_outdated else "m1"
+    ok("recover", *machines.at("m1"), "--from", copy, "--yes")
+    assert len(reads) == is_outdated
 
 
 def test_going_back_in_time_names_the_programs_whose_access_changes(

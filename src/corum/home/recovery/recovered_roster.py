@@ -27,6 +27,7 @@ from corum.home.founding.machine import ThisMachine
 from corum.home.trust import certificates, keys
 from corum.home.trust.reconciling import authentic, descends, has_missed_rotation, reconcile
 from corum.home.trust.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets, marked_by
+from corum.membership.copies import Copy
 from corum.mvcc.store import Store
 from corum.pb import kv
 from corum.repair.machine import Outside
@@ -80,9 +81,9 @@ class Change:
         stored = home.settings() if own else {}
         was = stored.get("ETCD_NAME"), stored.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
         self.moves = bool(given.address) and was != (place.name, place.peer_url)
-        if self._exists and given.backups:
-            with suppress(StoreError, OSError):  # the table shows that the backup is unreadable
-                self.consider(given.backups.newest_value(KEY.encode()))
+        self._unread_backup = given.backups if self._exists else None
+        if not given.is_default_store or self._first.witness or self.has_new_settings:
+            self._consider_backup()  # the plan depends on its store, witness and keys
 
     @property
     def has_new_settings(self) -> bool:
@@ -166,6 +167,14 @@ class Change:
                     self._reconcile(self._first)
         if is_in_new_data and document:
             self._reconcile(self._authentic(document) or self._first)
+
+    def _consider_backup(self, source: Copy | None = None) -> None:
+        """This takes as long as a restore, so skip a backup that adds nothing to `source`."""
+        if backups := self._unread_backup:
+            with suppress(StoreError, OSError):  # the table shows that the backup is unreadable
+                if not (source and _includes(source, backups.end())):
+                    self.consider(backups.newest_value(KEY.encode()))
+            self._unread_backup = None
 
     def _authentic(self, document: bytes) -> Roster | None:
         return authentic(document, self._roster)
@@ -263,13 +272,16 @@ class Change:
                 if not self._home.has(layout.ROSTER):  # without one, its data counts as foreign
                     self._home.write(layout.ROSTER, self._documents[0])
 
-    def set_up(self, database: Path, cluster_id: int, revision: int) -> None:
+    def set_up(
+        self, database: Path, cluster_id: int, revision: int, source: Copy | None = None
+    ) -> None:
         """Write the home for the new data. That founds nothing, so an interruption does no harm.
 
         The lock of the data directory keeps a second recovery out.
         """
-        home = self._home
-        self.consider(_roster_in(database), is_in_new_data=True)
+        home, document = self._home, _roster_in(database)
+        self._consider_backup(source if document and self._authentic(document) else None)
+        self.consider(document, is_in_new_data=True)
         self._require_no_missed_rotation()
         roster, secrets = self._draft()
         roster.dismiss_users(marked_by(roles_in(database)))
@@ -345,6 +357,10 @@ def has_skipped_rotation(home: Home, found: Roster) -> bool:
         if is_skipped and authorities != trusted:
             return True
     return False
+
+
+def _includes(copy: Copy, other: Copy) -> bool:
+    return copy.cluster == other.cluster and copy.revision >= other.revision
 
 
 def _self_signed(document: bytes) -> Roster:
