@@ -128,6 +128,20 @@ def test_the_backup_is_restored_for_its_roster_only_if_the_data_is_older(
     assert len(reads) == is_outdated
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("damaged", ["log/*/*", "snapshots/**/*"])
+def test_a_damaged_store_does_not_prevent_a_recovery_from_a_file(
+    machines: Machines, lost: Path, damaged: str
+) -> None:
+    store = machines.folder / "store"
+    files = [path for path in store.glob(damaged) if path.is_file()]
+    assert files
+    for path in files:
+        path.write_bytes(path.read_bytes()[:40])
+    words = ("--store", store, "--from", lost / "saved.db", "--yes")
+    assert "Recovered as" in ok("recover", *machines.at("m1"), *words)
+
+
 def test_going_back_in_time_names_the_programs_whose_access_changes(
     machines: Machines, lost: Path
 ) -> None:
