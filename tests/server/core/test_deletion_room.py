@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from corum import errors
 from corum.backend.thresholds import DEFAULT
 from corum.common.values import GIB, MIB
 from corum.pb import rpc
@@ -26,8 +27,8 @@ class Filled(Member):
     """A member whose disk has room to delete `FITTING` of its `KEYS`."""
 
     def __init__(self, keys: int = KEYS, **options: Any) -> None:
-        self.disk_bytes = GIB
-        super().__init__(measure_disk=lambda: DiskReading(self.disk_bytes), **options)
+        self.reading = DiskReading(GIB)
+        super().__init__(measure_disk=lambda: self.reading, **options)
         for lease in (LARGE, SMALL):
             self.ask(LEASE + "LeaseGrant", ID=lease, TTL=TTL_S)
         for first in range(0, keys, 100):
@@ -37,8 +38,8 @@ class Filled(Member):
         run_for(self, 2_000)
         self.resize(self.backend.size_in_use + MIB // 2 + FITTING * KEY_BYTES)
 
-    def resize(self, size_bytes: int) -> None:
-        self.disk_bytes = size_bytes
+    def resize(self, size_bytes: int, log_left_bytes: int | None = None) -> None:
+        self.reading = DiskReading(size_bytes, log_left_bytes=log_left_bytes)
         run_for(self, 1_100)
 
     def delete(self, first: int, end: int) -> int | str:
@@ -105,6 +106,33 @@ def test_an_expired_lease_waits_for_room_and_delays_no_other() -> None:
     assert sum("an expired lease stays" in line for line in member.lines) == 1
     member.resize(GIB)
     run_for(member, 4_000)
+    assert member.keys == 0
+
+
+def test_a_lease_that_waits_for_room_holds_up_no_renewal() -> None:
+    """A stream answers in order, and a client renews all its leases on one stream."""
+    member = Filled()
+    large, small = (rpc.LeaseKeepAliveRequest(ID=lease) for lease in (LARGE, SMALL))
+    for _ in range(TTL_S):
+        member.start(LEASE + "LeaseKeepAlive", small)
+        run_for(member, 1_000)
+    stream = member.start(LEASE + "LeaseKeepAlive", large, small)
+    run_for(member, 1_000)
+    answers = [message for call, message in member.transport.sent if call == stream]
+    assert [rpc.LeaseKeepAliveResponse.FromString(each).TTL for each in answers] == [TTL_S] * 2
+    member.resize(GIB)
+    run_for(member, 5_000)
+    assert member.keys == KEYS
+    run_for(member, 5_000)
+    assert member.keys == 0
+
+
+def test_deletions_and_expiry_may_use_the_reserve_of_the_log() -> None:
+    member = Filled()
+    member.resize(GIB, log_left_bytes=2 * MIB)
+    assert member.ask(KV + "Put", key=b"k") == errors.NO_SPACE.text
+    assert member.delete(0, 500) == 500
+    run_for(member, TTL_S * 1_000)
     assert member.keys == 0
 
 

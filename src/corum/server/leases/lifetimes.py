@@ -204,7 +204,7 @@ class Leases:
 
     def _check(self, now_ns: int) -> None:
         expired = self.lessor.expired(self._judged_ns, REVOKES_PER_CHECK)
-        request_ids = [self._revoke(lease) for lease in expired if self._has_room(lease, now_ns)]
+        request_ids = [self._revoke(lease) for lease in expired if self._may_end(lease, now_ns)]
         self.expired_total += len(request_ids)
         if request_ids:
             self._revocations = (self._revocations[1], request_ids[-1])
@@ -218,9 +218,12 @@ class Leases:
         is_current = self.primary and self._state.applied_term == self._state.term
         return is_current and self._revocations[0] not in self._proposals.waiting
 
-    def _has_room(self, lease: LeaseId, now_ns: int) -> bool:
-        """Whether the disks can take the lease's revocation. If not, it is due again later."""
-        if self._deletions.admits_revocation(lease):
+    def _may_end(self, lease: LeaseId, now_ns: int) -> bool:
+        """Whether the disks can take the lease's revocation. If not, the lease lives on.
+
+        If it stayed expired, its renewals would hold up those of other leases on their streams.
+        """
+        if self._deletions.admits_revocation(lease) or not self.lessor.postpone(lease):
             return True
         if now_ns >= self._next_warning_ns:
             self._next_warning_ns = now_ns + WARNING_NS

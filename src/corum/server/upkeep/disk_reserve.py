@@ -67,7 +67,8 @@ class DiskReserve:
         spare = self._room_bytes(reading) - self._reserve_bytes() - uncommitted
         if reading.log_left_bytes is None:
             return spare
-        return min(spare, reading.log_left_bytes - LOG_RESERVE_BYTES)
+        # A short log stops writes, but takes nothing from the database's room for deletions.
+        return min(spare, max(reading.log_left_bytes - LOG_RESERVE_BYTES, -1))
 
     def deletion_bytes(self) -> int:
         """Return the part of the reserve that the last writes and then deletions may take."""
