@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from corum import errors
+from corum.backend.backend import IndexSizes
 from corum.backend.thresholds import DEFAULT
 from corum.common.values import GIB, MIB
 from corum.pb import rpc
@@ -83,6 +84,19 @@ def test_parts_that_arrive_together_add_up() -> None:
         member.calls.call(10_000 + at, method, request.SerializeToString(), meta)
     member.turn()
     assert member.keys == KEYS - 500
+
+
+def test_scattered_deletions_count_a_page_each_until_the_disks_can_know() -> None:
+    """After a defragmentation, each of them splits a full page of the index."""
+    member = Filled()
+    member.delete(0, 200)
+    member.backend.index_sizes = IndexSizes(current_bytes=GIB)
+    scattered = [op(delete(f"{at:05}")) for at in range(200, KEYS, 10)]
+    for each in scattered[:FEW_KEYS]:
+        member.ask(KV + "Txn", success=[each])
+    assert member.ask(KV + "Txn", success=scattered[-5:]) == TOO_LARGE
+    run_for(member, 8_000)
+    assert member.ask(KV + "Txn", success=scattered[-5:]).succeeded
 
 
 def test_a_range_that_takes_several_turns_to_count_is_answered() -> None:

@@ -37,6 +37,22 @@ class StillCounting(Postponed):
     """The keys of a range take more than one turn to count."""
 
 
+class _Tally:
+    """Adds up numbers that count until their deadlines."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._numbers: deque[tuple[int, int]] = deque()
+
+    def add(self, number: int, deadline_ns: int) -> None:
+        self._numbers.append((number, deadline_ns))
+        self.total += number
+
+    def forget(self, before_ns: int) -> None:
+        while self._numbers and self._numbers[0][1] < before_ns:
+            self.total -= self._numbers.popleft()[0]
+
+
 class DeletionRoom:
     """Estimates what deletions write, and admits those that fit."""
 
@@ -49,9 +65,11 @@ class DeletionRoom:
         self._proposals = proposals
         self._room_bytes = UNLIMITED
         self._dead_keys = 0
-        self._under_way: deque[tuple[int, int]] = deque()
-        """The deadline and the keys of each admitted deletion that may not be applied yet."""
-        self._under_way_keys = 0
+        self._under_way = _Tally()
+        """The keys of admitted deletions that may not be applied yet."""
+        self._places = _Tally()
+        """The separate places of recent deletions in the index. A full page splits at each, as
+        after a defragmentation, and the disks report that only after their next commit."""
         self.is_limited = False
         """Whether any deletion could be too large."""
 
@@ -75,12 +93,12 @@ class DeletionRoom:
     def admit(self, request: Delete | Plan) -> None:
         """Raise EtcdError if the request's deletions do not fit. Raises StillCounting."""
         try:
-            keys, size_bytes = self._measure(request)
+            keys, size_bytes, places = self._measure(request)
         except Uncounted:
             raise StillCounting(errors.TIMEOUT.code, errors.TIMEOUT.text) from None
         except BackendCorrupt:
             raise errors.EtcdError(self._out.damage_code, errors.DAMAGED_TEXT) from None
-        if not self._take(keys, size_bytes):
+        if not self._take(keys, size_bytes, places):
             raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
 
     def admits_revocation(self, lease: LeaseId) -> bool:
@@ -88,8 +106,7 @@ class DeletionRoom:
         if not self.is_limited or lease not in self._lessor:
             return True
         keys = self._lessor.attached(lease)
-        copied = min(len(keys) * PAGE_BYTES, self._backend.index_sizes.current_bytes)
-        return self._take(len(keys), len(keys) * self._key_bytes(next(iter(keys), b"")) + copied)
+        return self._take(len(keys), len(keys) * self._key_bytes(next(iter(keys), b"")), len(keys))
 
     def _key_bytes(self, sample: bytes = b"") -> int:
         """A deletion writes two tombstones, and a longer index row, whose page may split in two.
@@ -100,39 +117,43 @@ class DeletionRoom:
         in_tombstone = max(in_index // 2, len(sample)) if sample else in_index
         return KEY_BYTES + 2 * (in_tombstone + in_index)
 
-    def _measure(self, step: Step) -> tuple[int, int]:
-        """Return the deleted keys and their cost. Of a transaction, the larger branch counts."""
+    def _measure(self, step: Step) -> tuple[int, int, int]:
+        """Return the keys, their cost and their places. A transaction's larger branch counts."""
         if isinstance(step, Plan):
             return max(self._measure_all(step.success), self._measure_all(step.failure))
         if not isinstance(step, Delete):
-            return 0, 0
+            return 0, 0, 0
         if not step.range_end:
-            return 1, self._key_bytes(step.key) + PAGE_BYTES
+            return 1, self._key_bytes(step.key), 1
         reads, (start, end) = self._store.reads, bounds(step.key, step.range_end)
         keys = reads.count(start, end, 0, reads.thresholds.inline_keys_max)
         if not keys:
-            return 0, 0
+            return 0, 0, 0
         first, _ = reads.index.current.range(start, end, 1)[0]
-        return keys, keys * self._key_bytes(first) + PAGE_BYTES
+        return keys, keys * self._key_bytes(first), 1
 
-    def _measure_all(self, steps: list[Step]) -> tuple[int, int]:
+    def _measure_all(self, steps: list[Step]) -> tuple[int, int, int]:
         found = [self._measure(step) for step in steps]
-        return sum(keys for keys, _ in found), sum(size_bytes for _, size_bytes in found)
+        keys, size_bytes, places = (sum(each[column] for each in found) for column in range(3))
+        return keys, size_bytes, places
 
-    def _take(self, keys: int, size_bytes: int) -> bool:
+    def _take(self, keys: int, size_bytes: int, places: int) -> bool:
         if not keys:
             return True
         self._forget_applied()
-        store = self._store
+        self._places.forget(self._state.now_ns)
+        store, index, under_way = self._store, self._backend.index_sizes, self._under_way.total
+        size_bytes += min((self._places.total + places) * PAGE_BYTES, index.current_bytes)
         # The index of leased keys is not in the order of their names.
-        size_bytes += min(keys * PAGE_BYTES, self._backend.index_sizes.leased_bytes)
-        taken = (self.dead_keys - self._dead_keys + self._under_way_keys) * self._key_bytes()
+        size_bytes += min(keys * PAGE_BYTES, index.leased_bytes)
+        taken = (self.dead_keys - self._dead_keys + under_way) * self._key_bytes()
         fits = taken + min(size_bytes, self.all_keys_bytes()) <= self._room_bytes
         since_compaction = min(self.dead_keys, store.revision - store.compacted)
-        if not fits and since_compaction + self._under_way_keys + keys > FEW_KEYS:
+        if not fits and since_compaction + under_way + keys > FEW_KEYS:
             return False
-        self._under_way.append((self._state.now_ns + self._proposals.timeout_ns, keys))
-        self._under_way_keys += keys
+        deadline_ns = self._state.now_ns + self._proposals.timeout_ns
+        self._under_way.add(keys, deadline_ns)
+        self._places.add(places, deadline_ns)
         return True
 
     def _forget_applied(self) -> None:
@@ -141,5 +162,4 @@ class DeletionRoom:
         if self._state.apply_gap <= 0:
             oldest = next(iter(self._proposals.waiting.values()), None)
             before_ns = oldest.deadline_ns if oldest else before_ns + self._proposals.timeout_ns
-        while self._under_way and self._under_way[0][0] < before_ns:
-            self._under_way_keys -= self._under_way.popleft()[1]
+        self._under_way.forget(before_ns)
