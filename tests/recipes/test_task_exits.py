@@ -26,9 +26,11 @@ crash                | failed@2 | failed@2      | failed@2 | failed@2
 give_back            | 0s       | 60s           | 1s       | 60s
 give_back after 5 s  | 0s       | 60s           | 0s       | 60s
 give_back after 90 s | 0s       | 60s           | 0s       | 0s
+give_back on error   | 0s       | 60s           | 0s       | 60s
 no finish            | 0s       | 60s failed@7  | 1s       | 60s
 cancelled after 5 s  | 0s       | 60s failed@7  | 0s       | 0s failed@12
 restart: cancelled   | 0s       | 60s failed@7  | 0s       | 0s
+restart: give_back   | 0s       | 60s           | 0s       | 0s
 restart: Ctrl-C      | 0s       | 60s failed@22 | 0s       | 0s
 restart: signal      | 0s       | 60s failed@22 | 0s       | 0s
 restart: close       | failed@2 | 60s failed@7  | 0s       | 0s

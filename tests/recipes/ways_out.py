@@ -42,6 +42,16 @@ def exit_in_a_handler(_: Task) -> None:
         signal.signal(signal.SIGUSR1, before)
 
 
+def giving_back_on(kind: type[BaseException]) -> Callable[[Task], None]:
+    def leave(task: Task) -> None:
+        try:
+            raise kind
+        finally:
+            task.give_back()
+
+    return leave
+
+
 WAYS = {
     "finish": Way(Task.finish),
     "exception": Way(raising(KeyError)),
@@ -52,9 +62,11 @@ WAYS = {
     "give_back": Way(Task.give_back),
     "give_back after 5 s": Way(Task.give_back, 5),
     "give_back after 90 s": Way(Task.give_back, 90),
+    "give_back on error": Way(giving_back_on(KeyError), 5),
     "no finish": Way(lambda _: None),
     "cancelled after 5 s": Way(raising(asyncio.CancelledError), 5),
     "restart: cancelled": Way(raising(asyncio.CancelledError), 5, restarts=True),
+    "restart: give_back": Way(giving_back_on(asyncio.CancelledError), 5, restarts=True),
     "restart: Ctrl-C": Way(raising(KeyboardInterrupt), 5, restarts=True),
     "restart: signal": Way(exit_in_a_handler, 5, restarts=True),
     "restart: close": Way(lambda task: task.session.close(), 5, restarts=True),

@@ -9,6 +9,7 @@ a stop or a time limit, so only a long series of them uses attempts.
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from functools import partial
 from math import ceil, isfinite
@@ -470,7 +471,9 @@ class AsyncTask(Generic[C, R]):
         Does nothing if the task is finished or the claim is lost.
         """
         if self._claim:
-            await self._tasks._give_back(self._claim, is_stop=False)
+            handled = sys.exception()  # a worker may call this while it is being stopped
+            is_stop = handled is not None and not self._is_failure(handled)
+            await self._tasks._give_back(self._claim, is_stop=is_stop)
 
     async def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""

@@ -10,6 +10,7 @@ a stop or a time limit, so only a long series of them uses attempts.
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from functools import partial
 from math import ceil, isfinite
@@ -465,7 +466,9 @@ class Task(Generic[C, R]):
         Does nothing if the task is finished or the claim is lost.
         """
         if self._claim:
-            self._tasks._give_back(self._claim, is_stop=False)
+            handled = sys.exception()  # a worker may call this while it is being stopped
+            is_stop = handled is not None and not self._is_failure(handled)
+            self._tasks._give_back(self._claim, is_stop=is_stop)
 
     def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
