@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from threading import Event
 
 import pytest
@@ -12,7 +13,10 @@ import pytest
 import corum
 from corum import etcd3
 from corum.client import pumps
-from corum.client.errors import Canceled
+from corum.client.errors import Canceled, ClientError
+from corum.client.options import Tls
+from support import servers
+from support.certificates import Authority
 from support.forking import in_child
 from support.waiting import WAIT_S, beside, until
 
@@ -43,8 +47,9 @@ def report():
 before = len(os.listdir("/dev/fd"))
 clients = [corum.Client(sys.argv[1], timeout_s=60) for _ in range(50)]
 clients += [etcd3.client(sys.argv[1]) for _ in range(50)]
-kept = [(client.get("k"), client.status(), client.watch("k")) for client in clients]
+kept = [(client.get("k"), client.status()) for client in clients]
 report()
+watches = [client.watch("k") for client in clients]
 for client in clients:
     client.close()
 report()
@@ -52,7 +57,7 @@ report()
 
 
 @pytest.mark.slow
-def test_a_client_costs_one_descriptor_and_no_thread(endpoint: str) -> None:
+def test_an_idle_client_costs_one_descriptor_and_no_thread(endpoint: str) -> None:
     said = subprocess.check_output([sys.executable, "-c", HUNDRED, endpoint], text=True)
     descriptors, threads, descriptors_left, _ = map(int, said.split())
     assert descriptors <= 120
@@ -88,6 +93,32 @@ def test_closing_ends_a_waiting_call(client: corum.Client) -> None:
             assert isinstance(call.exception(WAIT_S), Canceled)
 
 
+def test_a_call_goes_on_while_its_client_opens_the_first_stream(endpoint: str) -> None:
+    with corum.Client(endpoint, timeout_s=WAIT_S) as other:
+        other.get("k")
+        writes = beside(lambda: [other.put("count", "") for _ in range(50)])
+        for watch in [beside(sees_its_write, other) for _ in range(3)]:
+            assert watch.result(WAIT_S)
+        assert len(writes.result(WAIT_S)) == 50
+
+
+@pytest.mark.process
+def test_the_first_stream_opens_after_the_ca_file_is_deleted(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
+    authority, url = Authority(tmp_path, "ca"), f"https://127.0.0.1:{servers.free_port()}"
+    cert, key = authority.issue("server", "server")
+    flags = [f"--cert-file={cert}", f"--key-file={key}", f"--listen-client-urls={url}"]
+    server = servers.Server(our_program, tmp_path, flags).spawn()
+    try:
+        with corum.Client(url, tls=Tls(ca_file=authority.file)) as client:
+            until(lambda: client.put("k", "v"), tolerating=(ClientError,))
+            os.remove(authority.file)
+            assert sees_its_write(client)
+    finally:
+        server.kill()
+
+
 def test_clients_come_and_go_on_many_threads(endpoint: str) -> None:
     def churn() -> None:
         for _ in range(15):
@@ -111,6 +142,37 @@ def test_a_failing_callback_does_not_stop_other_clients(
     with corum.Client(endpoint) as other, other.lease(3) as lease:
         lease.when_renewed = lambda _: print(1 / 0)
         until(lambda: "ZeroDivisionError" in caplog.text)
+        assert sees_its_write(client)
+
+
+def test_a_blocked_renewal_callback_stops_neither_other_clients_nor_the_report_of_a_loss(
+    endpoint: str, client: corum.Client
+) -> None:
+    has_begun, may_end, is_lost = Event(), Event(), Event()
+
+    def block(_: object) -> None:
+        has_begun.set()
+        may_end.wait()
+
+    with corum.Client(endpoint) as other, other.lease(3) as lease:
+        lease.when_renewed = block
+        lease.keep_alive(is_lost.set)
+        try:
+            assert has_begun.wait(WAIT_S)
+            assert sees_its_write(client)
+            assert is_lost.wait(WAIT_S)
+        finally:
+            may_end.set()
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
+def test_a_renewal_callback_that_exits_does_not_stop_other_clients(
+    endpoint: str, client: corum.Client
+) -> None:
+    renewals: list[object] = []
+    with corum.Client(endpoint) as other, other.lease(3) as lease:
+        lease.when_renewed = lambda response: sys.exit(renewals.append(response))
+        until(lambda: renewals)
         assert sees_its_write(client)
 
 

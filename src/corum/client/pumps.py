@@ -1,8 +1,11 @@
 """The transports of synchronous clients, each with the thread that dispatches its streams.
 
 A transport costs three descriptors and up to three threads. The first few clients of a process each
-get their own, so that one's large watch cannot delay another's renewals. All further clients share
-one, and cost only their connections.
+get their own. All further clients share one for unary calls, and cost only their connections.
+
+A shared transport has no streams and no dispatching thread, because one client's large watch or
+slow callback would delay another's renewals. A client leaves it before its first stream. Greenlets
+need that thread for unary calls too, so they never share.
 
 Finalizers and signal handlers come here too, so `attach` and `Pump.detach` take no lock.
 """
@@ -24,7 +27,10 @@ UNSHARED_MAX = 4
 
 
 class Pump:
-    def __init__(self, user: object, inbox_bytes: int = PENDING_BYTES_MAX) -> None:
+    def __init__(
+        self, user: object, inbox_bytes: int = PENDING_BYTES_MAX, *, is_shared: bool = False
+    ) -> None:
+        self.is_shared = is_shared
         self.transport = Transport(Settings(inbox_bytes_max=inbox_bytes))
         self.handlers: dict[int, Callable[[tuple[Any, ...]], None]] = {}  # of events, by call
         self.guard = Guard()
@@ -97,27 +103,20 @@ class Pump:
 
 
 _unshared: set[Pump] = set()
-_shared: dict[object, Pump] = {}  # by `_place`
+_shared: dict[object, Pump] = {}  # by the namespaces that their threads inherit
 os.register_at_fork(after_in_child=_unshared.clear)
 os.register_at_fork(after_in_child=_shared.clear)
 
 
 def attach(user: object) -> Pump:
     """Return a pump that serves `user` until `Pump.detach`."""
-    if len(_unshared) < UNSHARED_MAX:
+    if len(_unshared) < UNSHARED_MAX or are_greenlets():
         _unshared.add(pump := Pump(user))
         return pump
-    place = _place()
-    pump = _shared.get(place)
-    if pump is None or not pump.admit(user):
-        pump = _shared[place] = Pump(user)
-    return pump
-
-
-def _place() -> object:
-    """Return what a pump inherits from the calling thread: its namespaces, and gevent's loop."""
-    from threading import get_native_id
-
     from corum.common.system import thread_namespaces
 
-    return thread_namespaces(), get_native_id() if are_greenlets() else None
+    place = thread_namespaces()
+    pump = _shared.get(place)
+    if pump is None or not pump.admit(user):
+        pump = _shared[place] = Pump(user, is_shared=True)
+    return pump

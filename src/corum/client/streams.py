@@ -24,15 +24,17 @@ BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
 
 
 def channel_settings(
-    options: Options, tls: ClientTls | None = None, **routing: Unpack[Routing]
+    options: Options, *, keeps_files: bool = False, **routing: Unpack[Routing]
 ) -> ChannelSettings:
-    if tls is None and options.tls is not None:
+    tls = None
+    if options.tls is not None:
         tls = ClientTls(
             ca_file=options.tls.ca_file,
             cert_file=options.tls.cert_file,
             key_file=options.tls.key_file,
             server_name=options.tls.server_name,
             skip_verify=options.tls.skip_verify,
+            keeps_files=keeps_files,
         )
     return ChannelSettings(
         tls=tls,

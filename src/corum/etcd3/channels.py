@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from corum._transport import ChannelSettings, ClientTls
+from corum._transport import ChannelSettings
 from corum.client.options import Options
 from corum.client.streams import channel_settings
 from corum.common.addresses import parse
@@ -31,14 +31,4 @@ def settings_of(options: Options, grpc_options: Mapping[str, Any]) -> ChannelSet
     routing: Routing = {"authority": grpc_options.get(AUTHORITY_OPTION) or None}
     if PROXY_OPTION in grpc_options:
         routing["uses_proxy"] = bool(grpc_options[PROXY_OPTION])
-    kept = None
-    if tls := options.tls:
-        kept = ClientTls(
-            ca_file=tls.ca_file,
-            cert_file=tls.cert_file,
-            key_file=tls.key_file,
-            server_name=tls.server_name,
-            skip_verify=tls.skip_verify,
-            keeps_files=True,
-        )
-    return channel_settings(options, kept, **routing)
+    return channel_settings(options, keeps_files=True, **routing)

@@ -98,6 +98,10 @@ class Network:
             self._transport = Transport(Settings(inbox_bytes_max=inbox_bytes))
         return self._transport
 
+    def unshare(self) -> bool:
+        """Return False: only synchronous clients share a transport."""
+        return False
+
     async def unary(
         self,
         channel: Channel,

@@ -124,7 +124,7 @@ def _answer_of(call: Stream, waiting: Callable[[], None] | None) -> bytes | None
 
 
 class Network:
-    """The calls of one client, on a transport that other clients may use too.
+    """The calls of one client, on a transport that other clients may use until `unshare`.
 
     With `patient`, an unread stream applies backpressure to its sender instead of being cancelled.
     This stalls all other streams of this network too.
@@ -137,6 +137,7 @@ class Network:
         self._settings = settings
         self._patient = patient
         self._pump: Pump | None = None  # attached when first needed, see `forks`
+        self._former: Pump | None = None  # the shared one, on which calls may still run
         self._streams: dict[int, Stream] = {}
         self._lock = Guard()
         self._closed = False
@@ -146,9 +147,11 @@ class Network:
 
         The channel closes once neither the caller nor a running call refers to it.
         """
+        pump = self._opened()
+        if pump.is_shared and self._settings is None:  # the files may be gone by `unshare`
+            self._settings = channel_settings(self._options, keeps_files=True)
         settings = self._settings or channel_settings(self._options)
-        transport = self._opened().transport
-        return self._unless_closed(lambda: transport.connect(address, settings))
+        return self._unless_closed(lambda: pump.transport.connect(address, settings))
 
     def _unless_closed(self, call: Callable[[], T]) -> T:
         """Report it as the client's error if another thread has just closed the transport."""
@@ -171,6 +174,15 @@ class Network:
                 if made is not self._pump or self._closed:
                     self._leave(made)
             return self._pump
+
+    def unshare(self) -> bool:
+        """Get a transport for streams. Returns whether earlier channels belong to another one."""
+        with self._lock:
+            if (pump := self._opened()).is_shared:
+                own = Pump(id(self))
+                if self._pump is pump:  # a signal handler may have been faster
+                    self._former, self._pump = pump, own
+            return self._former is not None
 
     def unary(
         self,
@@ -243,8 +255,8 @@ class Network:
         streams = self.streams()
         for stream in streams:
             stream.disconnect()
-        if self._pump is not None:
-            self._leave(self._pump)
+        for pump in filter(None, (self._former, self._pump)):
+            self._leave(pump)
         for stream in streams:
             stream.ended(RpcError(1, "the client was closed"))
 
@@ -260,6 +272,8 @@ class Network:
         for stream in self.streams():
             self._closed = True
             stream.disconnect()
+        if self._former is not None:
+            self._former.detach(id(self))
         pump = self._pump
         # A pump without a thread ends with its last reference, so other finalizers can still call.
         if pump is not None and pump.detach(id(self)) and pump.thread is not None:
@@ -284,7 +298,7 @@ class Network:
             elif kind == RESPONSE_END:
                 self.forget(call)
                 stream.ended(RpcError(event[2], event[3], event[4]) if event[2] else None)
-        except Exception as error:  # other clients may still need the pump
+        except Exception as error:  # other streams still need the pump
             import logging
 
             logging.getLogger("corum.client").exception("a response could not be handled")

@@ -101,6 +101,7 @@ class Session:
         self._endpoints = [endpoint for endpoint in self._endpoints if endpoint]
         self._network = Network(options, self._settings)
         self._channels: dict[int, Channel] = {}
+        self._may_share = True  # its transport, until the first stream; see `pumps`
         self._login = Login(options)
         self._health = Health(self, Probe(self._network, self._login))
         self._balancer = Balancer(len(self._endpoints))
@@ -424,6 +425,10 @@ class Session:
         return self._stream(index, method, sink)
 
     def _stream(self, index: int, method: Method[T], sink: Sink | None = None) -> Stream:
+        with self._making:
+            if self._may_share and self._network.unshare():
+                self._channels = {}  # not cleared, as another thread may be adding an old channel
+            self._may_share = False
         token = self._login.token
         metadata = (*metadata_of(token), HAS_LEADER)
         stream = self._network.stream(self.channel(index), method.path, metadata, sink)
