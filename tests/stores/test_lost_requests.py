@@ -1,5 +1,6 @@
 """A bucket that loses or fails single requests."""
 
+import time
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
@@ -7,6 +8,7 @@ from threading import Event
 
 import pytest
 
+from corum.common.values import MIB
 from corum.stores import checks
 from corum.stores.errors import StoreUnavailable
 from corum.stores.store import Store, open_store
@@ -94,6 +96,19 @@ def test_a_slow_request_outlives_its_copies(bucket: Bucket, store: Store, hold: 
 
     bucket.before = answer_only_the_first
     assert store.exists("log/1")
+
+
+def test_a_large_upload_shares_a_slow_link_with_no_copy(bucket: Bucket, store: Store) -> None:
+    verbs: list[str] = []
+
+    def slowly(verb: str, _: str) -> int:
+        verbs.append(verb)
+        time.sleep(2.5)  # 10 Mbit/s
+        return 0
+
+    bucket.before = slowly
+    assert store.create("log/2", [bytes(3 * MIB)])
+    assert verbs == ["PUT"]
 
 
 @pytest.mark.parametrize("failing", range(14))

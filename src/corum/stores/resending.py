@@ -17,6 +17,8 @@ from corum.common.values import KIB, MIB
 T = TypeVar("T")
 
 SMALL_BYTES: Final = 128 * KIB
+_RESENT_BYTES_MAX: Final = 2 * MIB
+"""On a slow link, a copy of a larger request can make both time out. A witness's record fits."""
 _BYTES_PER_S: Final = 2 * MIB
 _SMALL_COPIES_MAX: Final = 20
 _GROWTH_MAX: Final = 4
@@ -24,6 +26,8 @@ _GROWTH_MAX: Final = 4
 
 def pauses_s(first_s: float, size_bytes: int, usual_s: float = 0.0) -> list[float]:
     """Return the time to wait before each further copy. `usual_s` is a recent request's time."""
+    if size_bytes > _RESENT_BYTES_MAX:
+        return []
     pause_s = max(first_s + size_bytes / _BYTES_PER_S, 2 * usual_s)
     if size_bytes > SMALL_BYTES:  # many copies would fill a slow link
         return [pause_s, _GROWTH_MAX * pause_s]

@@ -68,7 +68,7 @@ def open_store(
     `variables` take the place of the environment.
 
     With `resend_s`, a bucket's requests are sent again after that time without an answer, except
-    those of `write`. The caller must tolerate copies that arrive at any later time.
+    large ones and those of `write`. The caller must tolerate copies that arrive at any later time.
     """
     if kind := kinds.kind_of(location):
         try:
