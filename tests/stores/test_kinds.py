@@ -138,3 +138,9 @@ def test_an_error_names_its_cause_and_hides_the_token() -> None:
     with pytest.raises(StoreUnavailable, match="Connection refused") as raised:
         open_store("az://bucket", variables=variables).exists("a")
     assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize("prefix", ["a//b", "./a", "a/.."])
+def test_a_prefix_that_no_object_can_have_is_refused(prefix: str) -> None:
+    with pytest.raises(StoreError, match="name each folder"):
+        open_store(f"s3://bucket/{prefix}").exists("file")

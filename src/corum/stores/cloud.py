@@ -49,6 +49,8 @@ class CloudStore:
             raise StoreError(f"{url} names no bucket: write {kind.scheme}bucket/prefix")
         self._kind, self._name, self._variables = kind, bucket, variables
         self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
+        if {"", ".", ".."}.intersection(self._prefix.split("/")[:-1]):
+            raise StoreError(f"{url} has //, . or .. in its prefix: name each folder")
         self._translated = partial(clients.translated, kind, url, bucket)
         self._resender = Resender(resend_s) if resend_s else None
         self._repeat_s = resend_s or clients.REPEAT_S
