@@ -125,7 +125,7 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             return  # each missing voter has a finding of its own, and the verdict names the risk
         steps = return_of(cluster, unasked[0]) if unasked else cluster.remedies.grow(3)
         if len(cluster.serving) == voters and cluster.kind == "home":
-            steps += ("# Or, with a backup in S3 at a third place: corum witness add",)
+            steps += ("# Or, with a backup in a bucket at a third place: corum witness add",)
         yield Finding("warning", "quorum", "", fact, "One more failure stops all writes.", steps)
     elif voters % 2 == 0:
         yield Finding(
