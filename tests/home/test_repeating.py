@@ -105,6 +105,33 @@ def test_a_program_keeps_its_files_while_they_are_good(machines: Machines) -> No
     assert changes_once("access", "add", "own", "--common-name=own", "--admin")
 
 
+def test_a_repeated_removal_spares_a_user_with_a_similar_name(machines: Machines) -> None:
+    with machines.client("m1") as root:
+        for user in ("ci-job", "ci:job"):
+            root.auth.add_user(user, None)
+        assert changes_once("access", "remove", "ci-job")
+        said = run("access", "remove", "ci:job", "--if-needed").output
+        assert "corum access remove ci-job-2" in said
+        assert "has no access" not in said
+        assert "ci:job" in root.auth.users()
+    assert "Deleted the user ci:job" in ok("access", "remove", "ci-job-2")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [("add", "root", "--admin"), ("add", "unknown"), ("remove", "unknown", "--within=60")],
+)
+def test_a_check_refuses_what_the_command_refuses(machines: Machines, words: tuple[str]) -> None:
+    assert refused("access", *words, "--check") == refused("access", *words, "--if-needed")
+
+
+def test_a_check_foresees_that_a_name_is_taken(machines: Machines) -> None:
+    with machines.client("m1") as root:
+        root.auth.add_user("moved", None)
+    assert "--common-name moved" in refused("access", "add", "moved", "--admin", "--check")
+    assert changes_once("access", "add", "moved")
+
+
 @pytest.mark.parametrize(("days", "due"), [(365, 335), (10, 5)])
 def test_a_programs_certificate_is_renewed_when_it_is_due(
     machines: Machines, patch_io: pytest.MonkeyPatch, days: int, due: int

@@ -136,6 +136,29 @@ def test_a_rotation_waits_for_the_old_clusters_users_and_for_those_of_etcdctl(
     assert "no valid certificate" in ok("access", "list")
 
 
+def test_an_old_certificate_stays_useless_when_its_removed_name_is_added_again(
+    machines: Machines, old: Old, ca: OldAuthority
+) -> None:
+    machines.found("m1", "--from", old.snapshot, *ca.flags, "--admit=db=/app/")
+    machines.settle("m1")
+    for name in ("app", "db"):
+        with ca.client(name) as stolen:
+            assert stolen.get("/app/a")
+            ok("access", "remove", name, *machines.at("m1"))
+            files = "--output", machines.folder / name
+            ok("access", "add", name, "--prefix=/app/", *files, *machines.at("m1"))
+            with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+                stolen.get("/app/a")
+
+
+def test_without_a_move_a_rotation_does_not_wait_for_root(
+    machines: Machines, ca: OldAuthority
+) -> None:
+    machines.found("m1", *ca.flags)
+    machines.settle("m1")
+    assert "without new files for root" in ok("authority", "rotate", "clients", *machines.at("m1"))
+
+
 def test_revocations_reach_later_machines_and_outlast_a_second_move(
     machines: Machines, old: Old, ca: OldAuthority
 ) -> None:

@@ -29,6 +29,7 @@ from corum.common.values import JsonObject
 if TYPE_CHECKING:
     from corum.home.admin.access import Entry
     from corum.home.admin.logins import Login
+    from corum.home.admin.roster_client import Manager
     from corum.home.files.layout import Home
     from corum.home.trust.roster import Side
 
@@ -175,17 +176,26 @@ def _moment(time_s: float) -> datetime:
     return datetime.fromtimestamp(time_s, UTC)
 
 
+def _needs_expiring(context: click.Context, option: click.Parameter, given: object) -> object:
+    is_given = context.get_parameter_source(option.name or "") == ParameterSource.COMMANDLINE
+    if is_given and context.params.get("expiring") is not True:
+        raise click.UsageError("--within and --keep need --expiring")
+    return given
+
+
 @access.command()
 @click.argument("name")
 @click.option(
     "--expiring",
     is_flag=True,
+    is_eager=True,
     help="only revoke its certificates that end soon and have a successor",
 )
-@_within_option(help="with --expiring: how soon")
+@_within_option(callback=_needs_expiring, help="with --expiring: how soon")
 @click.option(
     "--keep",
     type=click.Path(file_okay=False, path_type=Path),
+    callback=_needs_expiring,
     help="with --expiring: the files that it uses; only their certificate counts as a successor",
 )
 @repeatable("succeed if there is no such program", predictions.remove_access)
@@ -198,25 +208,38 @@ def remove(
     Its certificates stay invalid even if the name is added again.
     """
     from corum.home.admin import access as programs
+    from corum.home.admin import logins
 
-    has_limit = (
-        click.get_current_context().get_parameter_source("within") != ParameterSource.DEFAULT
-    )
-    if (has_limit or keep) and not expiring:
-        raise click.UsageError("--within and --keep need --expiring")
     with managing(home, limits_access=True) as manager:
         changed = manager.repeat(partial(programs.has_access, manager, name))
         if if_needed and not changed:
-            click.echo(f"{name} has no access.")
+            click.echo(_other_login(manager, name) or f"{name} has no access.")
         elif expiring:
             ending = manager.repeat(partial(programs.expiring, manager, name, within * DAY_S, keep))
             if changed := bool(ending):
                 manager.repeat(partial(manager.change, partial(programs.revoke, name, ending)))
             click.echo(f"Revoked {len(ending)} of the certificates of {name}.")
+        elif user := manager.repeat(partial(logins.unrecorded_user, manager, name)):
+            manager.repeat(partial(programs.remove_unrecorded, manager, name, user))
+            click.echo(f"Deleted the user {printable(user)}. Its roles remain.")
         else:
             manager.repeat(partial(programs.remove, manager, name))
-            click.echo(f"{name} has no access any more.")
+            click.echo(_other_login(manager, name) or f"{name} has no access any more.")
     return {"changed": changed, "name": name}
+
+
+def _other_login(manager: Manager, name: str) -> str | None:
+    """Describe a user who is called like an absent program, and so keeps its access."""
+    from corum.home.admin import logins
+
+    if name == logins.ROOT:
+        return "The cluster needs root, so root keeps its access."
+    if listed := manager.repeat(partial(logins.name_of, manager, name)):
+        return (
+            f"There is no program {name} now, but a user of that name can still log in. To delete "
+            f"that user, run `corum access remove {listed}`."
+        )
+    return None
 
 
 @click.group()

@@ -47,39 +47,14 @@ def enrol(
     Without `permissions`, the user must exist and keeps its own. With `common_name`, the user is
     the one of certificates that the program already has.
     """
-    if not logins.is_program_name(name):
-        raise Refused(
-            f"{name!r} cannot name a program: use up to 40 letters, digits and . _ -, but neither "
-            "root nor corum-…"
-        )
-    auth = manager.client.auth
     manager.roster()
     manager.finish_removals()
-    users, roles = set(auth.users()), set(auth.roles())
     if permissions is None and common_name is None:
         common_name = logins.unrecorded_user(manager, name)
         if common_name is not None:  # first: a repeated call finds the user in the roster
             _add_adopted_role(manager, common_name)
 
-    def edit(roster: Roster, _: Secrets) -> str:
-        program = roster.programs.setdefault(name, Program("", 0, []))
-        if common_name is not None:
-            _adopt(roster, name, common_name)
-        elif program.issued and program.user not in users:  # someone has deleted it with etcdctl
-            roster.end(program)
-        if permissions is None and program.user not in users:
-            raise Refused(f"say what {name} may do, with --prefix, --read-prefix or --admin")
-        if not program.user:
-            program.lives += 1
-            program.user = user = user_of(name, program.lives)
-            if user in users | roles:
-                raise Refused(
-                    f"a user or role {user} exists: choose another name, or take that user over "
-                    f"with --common-name {user}"
-                )
-        return program.user
-
-    user = manager.change(edit)
+    user = manager.change(lambda roster, _: _enter(manager, roster, name, permissions, common_name))
     if common_name is not None and not manager.roster().programs[name].issued:
         _add_adopted_role(manager, user)
     if permissions is not None:
@@ -87,6 +62,40 @@ def enrol(
     if permissions is not None or common_name is not None:  # a renewal approves no change
         record_permissions(manager, user)
     return user
+
+
+def _enter(
+    manager: Manager,
+    roster: Roster,
+    name: str,
+    permissions: Permissions | None,
+    common_name: str | None,
+) -> str:
+    """Name a program's user in `roster`, and return that user. Raises Refused."""
+    if not logins.is_program_name(name):
+        raise Refused(
+            f"{name!r} cannot name a program: use up to 40 letters, digits and . _ -, but neither "
+            "root nor corum-…"
+        )
+    users, roles = set(manager.client.auth.users()), set(manager.client.auth.roles())
+    is_new = name not in roster.programs
+    program = roster.programs.setdefault(name, Program("", 0, []))
+    if common_name is not None:
+        _adopt(roster, name, common_name)
+    elif program.issued and program.user not in users:  # someone has deleted it with etcdctl
+        roster.end(program)
+    if permissions is None and program.user not in users:
+        raise Refused(f"say what {name} may do, with --prefix, --read-prefix or --admin")
+    if not program.user:
+        # An adopted user counts no life, but its certificates may bear this name.
+        program.lives = 1 if is_new else max(program.lives, 1) + 1
+        program.user = user = user_of(name, program.lives)
+        if user in users | roles:
+            raise Refused(
+                f"a user or role {user} exists: choose another name, or take that user over "
+                f"with --common-name {user}"
+            )
+    return program.user
 
 
 def _add_adopted_role(manager: Manager, user: str) -> None:
@@ -309,7 +318,10 @@ def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
 def is_enrolled(
     manager: Manager, name: str, permissions: Permissions | None, common_name: str | None
 ) -> bool:
-    """Whether `enrol` would change nothing."""
+    """Whether `enrol` would change nothing. Raises Refused if `enrol` would."""
+    if permissions is None and common_name is None:
+        common_name = logins.unrecorded_user(manager, name)
+    _enter(manager, manager.roster().copy(), name, permissions, common_name)
     auth, program = manager.client.auth, manager.roster().programs.get(name)
     if not program or program.user not in auth.users() or common_name not in (None, program.user):
         return False
@@ -340,10 +352,20 @@ def remove(manager: Manager, name: str) -> None:
     """Delete a program's user, which also affects its open connections, and revoke its logins."""
     if name == logins.ROOT:
         raise Refused("the cluster needs root: to end its password, run `etcdctl user passwd root`")
-    if user := logins.unrecorded_user(manager, name):
-        manager.client.auth.delete_user(user)  # its roles may be those of other users too
-    elif user := _program(manager.roster(), name).user:
+    if user := _program(manager.roster(), name).user:
         manager.dismiss([user])
+
+
+def remove_unrecorded(manager: Manager, name: str, user: str) -> None:
+    """Delete a user that the roster lacks, but not its roles, which other users may have.
+
+    The roster keeps the name. Otherwise the name could pass to a similar user, and `enrol` would
+    make the same user again, whose certificates nobody has revoked.
+    """
+    with suppress(errors.USER_NOT_FOUND):
+        manager.client.auth.delete_user(user)
+    with suppress(errors.NO_SPACE):
+        manager.change(lambda roster, _: roster.programs.setdefault(name, Program("", 0, [])))
 
 
 def expiring(manager: Manager, name: str, within_s: float, kept: Path | None) -> list[Issued]:

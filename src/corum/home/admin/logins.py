@@ -57,6 +57,14 @@ def unrecorded_user(manager: Manager, name: str) -> str | None:
     return None
 
 
+def name_of(manager: Manager, user: str) -> str | None:
+    """Return the name under which a user is listed, if that user exists."""
+    if user not in manager.client.auth.users():
+        return None
+    found = all_logins(manager, manager.roster())
+    return next((login.name for login in found if login.user == user), None)
+
+
 def without_new_files(manager: Manager, roster: Roster) -> list[Login]:
     """Return those whom step 2 of a rotation of the clients' authority may cut off.
 

@@ -16,7 +16,7 @@ from corum.client.sockets import handshake, reason
 from corum.common.addresses import parse
 from corum.common.retry import Blocked
 from corum.daemon.blocking_http import ask_all
-from corum.home.admin.logins import Login, without_new_files
+from corum.home.admin.logins import ROOT, Login, without_new_files
 from corum.home.admin.roster_client import Manager, retry, temporary_login
 from corum.home.files import revocations
 from corum.home.files.layout import Refused
@@ -70,7 +70,9 @@ class Rotation:
             self._report(f"Step {step} of 3: {STEPS[step]}.")
             if step == 1 and self._side == "clients":
                 lacking = self._retry(partial(without_new_files, manager, roster))
-                waiting = [login for login in lacking if login.name not in without]
+                # Without a move, the authority is to sign for nothing but corum.
+                skipped = without if roster.has_moved_in else (*without, ROOT)
+                waiting = [login for login in lacking if login.name not in skipped]
                 if waiting and not force:
                     return waiting
                 if lacking:
