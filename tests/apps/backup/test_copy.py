@@ -330,3 +330,31 @@ def test_an_interrupted_jump_over_a_hole_is_finished_by_the_next_copy(
     assert "are missing" in run_copy(store, target, status=1)
     run_copy(store, target)
     assert restore(Log(Directory(target)))[0] == cluster_keys(client)
+
+
+def test_another_backup_with_the_same_cluster_id_stays_refused_when_it_has_grown(
+    client: Client, store: Path, log: Log, target: Path
+) -> None:
+    save(log, client)
+    run_copy(store, target)
+    before, end = files_in(target), log.end()
+    shutil.rmtree(store)
+    store.mkdir()
+    while log.end() <= end:
+        save(log, client)
+    for _ in range(3):  # a gap
+        client.compact(client.put("unsaved", "").header.revision, physical=True)
+    save(log, client)
+    assert log.head().timeline.number == 2
+    expire_all_but_the_newest_point(log)
+    assert "does not continue" in run_copy(store, target, status=1)
+    assert files_in(target) == before
+
+
+def test_a_source_with_a_damaged_end_is_not_called_replaced(
+    client: Client, store: Path, log: Log, target: Path
+) -> None:
+    save(log, client)
+    run_copy(store, target)
+    flip_bit(store / (name := log_name(log.end())), 0)
+    assert f"in the source, {name} is damaged" in run_copy(store, target, status=1)

@@ -69,22 +69,20 @@ def _require_continuation(source: Log, spans: list[Span], last: Header) -> None:
     """Raise BackupError unless the target's newest header is part of the source's history."""
     found = source.at_or_after(last.sequence, points.NO_LIMIT)
     if found is None:
+        if source.end() >= last.sequence:
+            loss = losses.unreadable(source, log_name(last.sequence))
+            raise BackupError(f"in the source, {loss}: copy again when its agent has saved more")
         is_continued = False
     elif found.sequence == last.sequence:
         is_continued = _is_same_file(found, last)
-    else:  # the source's file has expired, or is lost
-        is_later = found.timeline.number > last.timeline.number
-        is_continued = any(span.last.timeline == last.timeline for span in spans) or (
-            is_later
-            and found.timeline.sequence > last.sequence
-            and found.timeline.cluster_id == last.timeline.cluster_id
-        )
+    else:  # the source's file has expired, or is lost. Equal cluster ids would prove nothing
+        is_continued = any(span.last.timeline == last.timeline for span in spans)
     if not is_continued:
         raise BackupError(
             f"the source does not continue the target, which ends with revision {last.revision} of "
-            f"cluster {last.timeline.cluster_id}. The source was emptied or replaced, or an agent "
-            "has saved to the target. Nothing was changed: keep this target, and copy to an empty "
-            "one"
+            f"cluster {last.timeline.cluster_id}. The source was emptied or replaced, that "
+            "timeline has expired there, or an agent has saved to the target. Nothing was changed: "
+            "keep this target, and copy to an empty one"
         )
 
 
