@@ -102,7 +102,7 @@ class DiskPoll:
         included, self._round_bytes = self._round_bytes, written
         self._next_ns, self._next_bytes = now_ns + INTERVAL_NS, UNLIMITED
         voters = self._state.conf_state.voters
-        asked = [self._local]
+        asked: list[int] = [self._local]
         if self._config.measure_disk is not None or self._disk.is_full or self._alarms.no_space:
             asked += [member for member in voters if member != self._local]
         self._reports = defaultdict(_Report, {member: self._reports[member] for member in asked})
