@@ -121,6 +121,15 @@ def test_a_program_gets_its_lost_user_back_and_keeps_its_files(machines: Machine
     assert findings("the removed user billing exists again")
 
 
+def test_a_user_that_never_had_permissions_has_lost_none(machines: Machines) -> None:
+    with machines.client("m1") as root:
+        root.auth.add_user("probe", None)
+        assert "probe has lost" not in run("access", "add", "probe").output
+        root.auth.delete_user("probe")
+    assert findings("probe has lost its user")
+    ok("access", "remove", "probe")
+
+
 def test_changed_permissions_are_reported_until_they_are_set_or_kept(machines: Machines) -> None:
     changed = "program shop have changed"
     ok("access", "add", "shop", "--read-prefix", "/s/")

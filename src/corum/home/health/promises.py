@@ -152,6 +152,8 @@ def _users(site: Site) -> Iterator[Finding]:
 
 def _permissions(client: Client, name: str, program: Program) -> Iterator[Finding]:
     found, given = access.permissions_of(client, program.user), program.permissions
+    if found == given == [] and program.user in client.auth.users():
+        return  # a health check, for example, needs only to connect
     add = f"corum access add {name} --common-name {shlex.quote(program.user)}"
     cause = "A recovery to an earlier time does that, or etcdctl."
     cause += f" It was given: {printable(', '.join(given))}." if given else ""
