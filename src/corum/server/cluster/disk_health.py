@@ -3,7 +3,7 @@
 Heartbeats do not wait for the disk, so followers cannot notice that the leader's disk hangs. The
 leader detects this itself, using only Raft's acknowledgements, so it also works with Go etcd
 followers. It hands over only to a faster member, so leadership stays put when all disks are slow.
-Backend commits are only reported: no client waits for one, and a follower's may be just as slow.
+Backend commits are only reported: clients rarely wait for one, and a follower's may be as slow.
 """
 
 from __future__ import annotations
