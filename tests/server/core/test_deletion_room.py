@@ -94,6 +94,7 @@ def test_scattered_deletions_count_a_page_each_until_the_disks_can_know() -> Non
     scattered = [op(delete(f"{at:05}")) for at in range(200, KEYS, 10)]
     for each in scattered[:FEW_KEYS]:
         member.ask(KV + "Txn", success=[each])
+        member.turn(1)
     assert member.ask(KV + "Txn", success=scattered[-5:]) == TOO_LARGE
     run_for(member, 8_000)
     assert member.ask(KV + "Txn", success=scattered[-5:]).succeeded
