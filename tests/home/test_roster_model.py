@@ -14,7 +14,7 @@ from corum.home.runtime.steward import Steward
 from corum.home.trust import certificates
 from corum.home.trust.roster import KEY, Issued, Past, signed
 from home.model import history
-from home.model.world import Client, Data, Host, installed
+from home.model.world import Client, Data, Host, decoded, installed
 
 EVENTS = {"add-machine", "remove-machine", "remove-program", "use-store", "retire", "mark"}
 
@@ -123,3 +123,23 @@ def test_a_removal_counts_although_an_earlier_release_has_signed_before_it() -> 
         scene.start(host)
         scene.settle()
         assert "own" not in world.cluster.auth.users()
+
+
+def test_a_recovery_keeps_a_survivors_revocation_although_the_clock_is_ahead() -> None:
+    scene = history.History(0)
+    with installed(world := scene.world):
+        scene.found()
+        host, other = world.hosts[:2]
+        host.clock_error_s, world.acting = 20 * history.YEAR_S, host
+        scene.stop(other)
+        scene.use_store(Manager(host, Client(host.connection())))
+        scene.expected.clear()
+        other.disk.revision += 1_000
+        manager = recover(scene, other, other.disk)
+        authority = certificates.fingerprint(manager.roster().trust["clients"].current)
+        issued = Issued(1, world.time_s + history.YEAR_S, authority)
+        manager.change(lambda roster, _: roster.revoked.append(issued))
+        world.acting, change = host, Change(host, Given())
+        change.consider(other.document)
+        change.set_up(host.disk, cluster_id=100, revision=1)
+        assert issued in decoded(host.document).revoked

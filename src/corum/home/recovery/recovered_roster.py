@@ -182,9 +182,10 @@ class Change:
     def _reconcile(self, start: Roster) -> None:
         """The newest roster that descends from `start` leads."""
         self._known.sort(key=lambda roster: roster.rank, reverse=True)
-        self._roster = next(known for known in self._known if descends(known, start))
+        self._roster = leader = next(known for known in self._known if descends(known, start))
         for known in self._known:
-            self._roster = reconcile(known, self._roster, None).roster
+            if known is not leader:
+                self._roster = reconcile(known, self._roster, None).roster
 
     def _require_no_missed_rotation(self) -> None:
         """A roster that cannot be verified is not taken, but shows that a CA may be retired."""
