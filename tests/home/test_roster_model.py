@@ -12,7 +12,7 @@ from corum.home.recovery.recovered_roster import Change, Given
 from corum.home.runtime.catching_up import catch_up
 from corum.home.runtime.steward import Steward
 from corum.home.trust import certificates
-from corum.home.trust.roster import KEY, Issued, Past, signed
+from corum.home.trust.roster import KEY, Issued, Past, applied_key, signed
 from home.model import history
 from home.model.world import Client, Data, Host, decoded, installed
 
@@ -143,3 +143,37 @@ def test_a_recovery_keeps_a_survivors_revocation_although_the_clock_is_ahead() -
         change.consider(other.document)
         change.set_up(host.disk, cluster_id=100, revision=1)
         assert issued in decoded(host.document).revoked
+
+
+def test_a_removal_that_waits_for_space_is_finished_in_the_first_round_with_space() -> None:
+    scene = history.History(0)
+    with installed(world := scene.world):
+        scene.found()
+        host, lost = world.hosts[:2]
+        scene.stop(lost)
+        world.acting, world.cluster.is_full = host, True
+        Manager(host, Client(host.connection())).dismiss([lost.machine.user])
+        scene.stop(host)
+        scene.start(host)
+        scene.settle()
+        world.cluster.is_full = False
+        scene.round(host)
+        assert lost.machine.user not in history.users_of(decoded(world.cluster.values[KEY]))
+
+
+def test_a_roster_that_is_handed_to_a_full_cluster_is_taken_when_there_is_space() -> None:
+    scene = history.History(0)
+    with installed(world := scene.world):
+        scene.found()
+        host, returning, removed = world.hosts
+        scene.stop(host)
+        world.acting = returning
+        Manager(returning, Client(returning.connection())).dismiss([removed.machine.user])
+        manager = recover(scene, host, host.disk)
+        manager.client.put(applied_key(returning.machine.user), returning.document)
+        world.cluster.is_full = True
+        scene.settle()
+        assert scene.can_log_in(removed)
+        world.cluster.is_full = False
+        scene.settle()
+        assert not scene.can_log_in(removed)

@@ -50,10 +50,10 @@ REPAIR_LOGIN_S: Final = 300.0
 _log = logs.get("steward")
 
 
-def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s: float) -> None:
+def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s: float) -> bool:
     """Answer the requests among the `stored` keys, and bring roster and users up to date.
 
-    Raises Blocked, Refused, ClientError.
+    Returns False if a change waits for space. Raises Blocked, Refused, ClientError.
     """
     # A home that joins again has applied earlier rosters, and needs its invitation to read this.
     current = b"%d" % roster.generation
@@ -65,12 +65,15 @@ def attend(manager: Manager, roster: Roster, stored: Mapping[str, bytes], now_s:
                 _admit(manager, asker.user, request, now_s)
             else:
                 _change_members(manager, asker, request)
-    members = manager.client.members()
-    with suppress(errors.NO_SPACE):
+    members, has_space = manager.client.members(), True
+    try:
         manager.finish_removals()
         access.record_permissions(manager)
+    except errors.NO_SPACE:
+        has_space = False
     manager.change(lambda new, secrets: admissions.tend(new, secrets, members, done, now_s))
     manager.match_users()
+    return has_space
 
 
 def _admit(manager: Manager, user: str, request: bytes, now_s: float) -> None:
@@ -220,16 +223,19 @@ class Steward:
         if stored.get(KEY) != self._document:
             self._catch_up(client, may_sign=True)
             return
-        cluster_id = found.header.cluster_id
-        with suppress(errors.NO_SPACE):
+        cluster_id, has_space = found.header.cluster_id, True
+        try:
             if roster.past.cluster_id != cluster_id:  # an earlier release has signed it
                 manager.change(lambda new, _: new.continue_in(cluster_id))
                 return
             if take_handed_over(manager, roster, stored):
                 return
-        attend(manager, roster, stored, now_s)
+        except errors.NO_SPACE:
+            has_space = False
+        is_done = attend(manager, roster, stored, now_s) and has_space
         self._confirm(client, roster, machine)
-        self._seen = state
+        if is_done:  # no key changes when space returns
+            self._seen = state
 
     def _catch_up(self, client: Client, *, may_sign: bool) -> None:
         self._seen = None
