@@ -151,8 +151,8 @@ SCRIPTS: dict[str, Script] = {
         "lease revoke zzz",
         "lease grant",
         "lease grant x",
-        "lease grant 0",
         "lease grant 9000000001",
+        "lease grant 0",  # gives 2 s, so the next line follows at once
         "lease timetolive {lease}",
         "get l --prefix",
         "lease grant 50 -w json",
