@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import secrets
-import time
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
@@ -153,9 +152,9 @@ class Directory(Store):
         """Yield a synced temporary file, which the caller gives its final name."""
         part = self._root / f".{secrets.token_hex(8)}{_PART}"
         with _translated(self._root):
-            self._delete_abandoned_parts()
             try:
                 with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                    self._delete_abandoned_parts(os.fstat(file.fileno()).st_mtime)
                     file.writelines(chunks)
                     file.flush()
                     system.sync(file.fileno())
@@ -170,10 +169,11 @@ class Directory(Store):
             finally:
                 part.unlink(missing_ok=True)
 
-    def _delete_abandoned_parts(self) -> None:
+    def _delete_abandoned_parts(self, now_s: float) -> None:
+        """`now_s` is the file system's time. This machine's clock may be ahead of it."""
         for part in self._root.glob(f".*{_PART}"):
             with suppress(FileNotFoundError):
-                if time.time() - part.stat().st_mtime > _PART_AGE_MAX_S:
+                if now_s - part.stat().st_mtime > _PART_AGE_MAX_S:
                     part.unlink()
 
 

@@ -1,0 +1,24 @@
+"""A directory's temporary files age by the file system's clock."""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum.stores.store import Directory
+
+
+def test_a_writer_whose_clock_is_ahead_spares_a_running_write(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    store, ahead_s = Directory(tmp_path), time.time() + 86_400
+    patch_io.setattr(time, "time", lambda: ahead_s)
+
+    def chunks() -> Iterator[bytes]:
+        yield b"first, "
+        store.write("other", [b""])
+        yield b"second"
+
+    store.write("slow", chunks())
+    assert (tmp_path / "slow").read_bytes() == b"first, second"
