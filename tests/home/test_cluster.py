@@ -95,6 +95,8 @@ def test_a_removed_program_stays_out_when_its_name_returns(
     with machines.client("m1") as root:
         root.auth.add_user("joe", "secret")
     assert "exists" in refused("access", "add", "joe", "--admin", *machines.at("m1"))
+    with machines.client("m1") as root:
+        root.auth.delete_user("joe")  # or a later test's rotation would wait for this user
 
 
 def test_a_login_by_certificate_writes_on_while_users_change(machines: Machines) -> None:
