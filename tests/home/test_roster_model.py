@@ -113,7 +113,7 @@ def test_a_removal_counts_although_an_earlier_release_has_signed_before_it() -> 
         scene.stop(absent)
         roster = manager.roster()
         content = json.loads(roster.sign_next(secrets := manager.secrets(roster)))["roster"]
-        del content["past"], content["programs"]["own"]["enrolment"]
+        del content["sealed"]["past"], content["programs"]["own"]["enrolment"]
         signer = secrets.authority(roster.trust["members"].current)
         world.cluster.values[KEY] = signed("roster", content, signer.key)
         scene.settle()

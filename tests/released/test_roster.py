@@ -5,14 +5,17 @@
 
 import json
 import shutil
+import time
 from pathlib import Path
 
 import pytest
 
+from corum.home.files import derived
 from corum.home.files.layout import Home, Refused
+from corum.home.founding.init_and_join import first_roster
 from corum.home.recovery.recovered_roster import has_skipped_rotation, may_undo_rotation
 from corum.home.trust.reconciling import reconcile
-from corum.home.trust.roster import Roster
+from corum.home.trust.roster import Place, Roster
 
 
 def test_format_3_is_read() -> None:
@@ -50,7 +53,7 @@ def test_a_rotation_by_0_7_0_is_noticed_by_its_generation() -> None:
 def test_a_newer_past_asks_for_an_upgrade() -> None:
     """A steward would overwrite a roster that counts as damaged."""
     document = json.loads(Path(__file__).with_name("roster-past-1.json").read_bytes())
-    document["roster"]["past"]["format"] += 1
+    document["roster"]["sealed"]["past"] = json.dumps({"format": 2})
     with pytest.raises(Refused, match="upgrade corum"):
         Roster.decode(json.dumps(document).encode())
 
@@ -62,3 +65,16 @@ def test_the_past_of_a_roster_is_read() -> None:
     merged = reconcile(own, outdated, own.past.cluster_id).roster
     assert (merged.trust, merged.machines) == (own.trust, [])
     assert reconcile(outdated, own, own.past.cluster_id).roster == own
+
+
+def test_a_new_roster_has_only_the_fields_that_0_5_0_accepts(tmp_path: Path) -> None:
+    (tmp_path / "tls").mkdir()
+    keys = derived.make_keys(Home(tmp_path))
+    roster, secrets = first_roster(Place("m1", "127.0.0.1"), keys, {}, time.time())
+    roster.continue_in(7)
+    document = roster.sign_next(secrets)
+    assert json.loads(document)["roster"].keys() == {
+        *("format", "cluster", "trust", "machines", "invited", "programs", "revoked", "store"),
+        *("generation", "signed_ns", "revocation_list", "sealed"),
+    }
+    assert Roster.decode(document) == roster

@@ -44,6 +44,9 @@ REMOVED_ROLE: Final = "corum-removed-"
 """Begins an empty role that marks a user for removal, while a full cluster refuses a new roster."""
 BACKUP: Final = "backup"
 """The recipient of the secrets that stands for the backup's key."""
+_PAST: Final = "past"
+"""The entry of `sealed` that holds the `Past`, as plain JSON. Release 0.5.0 fails on a new field of
+the roster, but every release ignores an unknown recipient, and drops that when it signs."""
 REMOVED_MAX: Final = 1_000
 EXPIRED_MAX: Final = 200
 """So many revocations stay after their certificates have expired, because a clock may be ahead."""
@@ -379,6 +382,7 @@ class Roster:
         self.revocation_list = b64encode(revoked).decode()
         signer = secrets.authority(self.trust["members"].current)
         content = {"format": self.format, **asdict(self)}
+        content["sealed"] = self.sealed | {_PAST: json.dumps(content.pop("past"))}
         for number in range(self.format + 1, FORMAT + 1):
             for name in _ADDED_FIELDS[number]:
                 del content[name]
@@ -392,11 +396,12 @@ class Roster:
         """
         found = opened("roster", content, signers)
         try:
-            past = msgspec.convert(found.get("past", {}), dict[str, Any])
+            sealed = msgspec.convert(found.get("sealed", {}), dict[str, str])
+            past = msgspec.json.decode(sealed.pop(_PAST, "{}"), type=dict[str, Any])
             if found.get("format", 1) not in range(1, FORMAT + 1) or past.get("format", 1) != 1:
                 raise Refused("a newer release has written the roster: upgrade corum")
-            return msgspec.convert(found, Roster)
-        except msgspec.ValidationError as error:
+            return msgspec.convert(found | {"sealed": sealed, "past": past}, Roster)
+        except msgspec.DecodeError as error:
             raise ValueError(f"the roster is damaged: {error}") from None
 
 
