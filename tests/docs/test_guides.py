@@ -3,6 +3,8 @@
 import contextlib
 import io
 import re
+import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +39,21 @@ def run_page(name: str) -> None:
                 getattr(end, "close", getattr(end, "stop", None))()
 
 
+@pytest.fixture
+def no_etcd3() -> Iterator[None]:
+    """pytest imports tests/etcd3 under the name that the guide's `etcd3.install()` takes."""
+
+    def take_out() -> dict[str, Any]:
+        names = [name for name in sys.modules.copy() if name.partition(".")[0] == "etcd3"]
+        return {name: sys.modules.pop(name) for name in names}
+
+    before = take_out()
+    yield
+    take_out()
+    sys.modules.update(before)
+
+
+@pytest.mark.usefixtures("no_etcd3")
 @pytest.mark.parametrize("name", ["client.md", "recipes.md", "tasks.md"])
 def test_every_example_runs(name: str) -> None:
     """Every block of the page."""
