@@ -16,6 +16,8 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.backend.backend import BackendFull, Batch
+from corum.backend.layers import pending_rows
+from corum.backend.schema import OWN_BUCKETS
 from corum.common.values import MIB, NS_PER_S
 from corum.server.core.context import NodeContext
 from corum.server.core.tasks import Task
@@ -44,6 +46,7 @@ class Commits:
         config = context.config
         self._state = context.state
         self._backend = context.backend
+        self._index = {name: context.backend.bucket(name) for name in OWN_BUCKETS}
         self._jobs = context.ports.jobs
         self._is_eager = config.batch_interval_ns is None
         self._interval_ns = config.batch_interval_ns or (INTERVAL_NS if self._is_eager else 0)
@@ -107,7 +110,8 @@ class Commits:
     @property
     def _is_index_due(self) -> bool:
         """Whether more index rows might not fit on the disk."""
-        return self._backend.own_pending >= self._state.commit_rows_max
+        # This runs in each turn with a write, and `Backend.own_pending` is not compiled.
+        return pending_rows(self._index, OWN_BUCKETS) >= self._state.commit_rows_max
 
     def due(self, now_ns: int) -> bool:
         """Whether the next batch should be committed now."""
