@@ -49,6 +49,8 @@ def program(page: str) -> str:
 def examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("examples")
     for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
+        if page.name == "json.md":  # test_openapi.py generates its client, and runs the example
+            continue
         if BLOCK.search(text := page.read_text()):
             name = re.sub(r"\W", "_", str(page.relative_to(ROOT)))
             (folder / f"{name}.py").write_text(program(text))
