@@ -29,7 +29,6 @@ class Lease:
     __slots__ = (
         "checkpoint_due_ns",
         "deadline_ns",
-        "expiries",
         "id",
         "is_checkpointing",
         "keys",
@@ -46,7 +45,6 @@ class Lease:
         """The attached keys in order of attachment, each with the number of its attachment."""
         self.deadline_ns: int | None = None
         self.queued_ns: int | None = None  # time of its valid entry in the deadline heap
-        self.expiries = 0  # how often this primary's `expired` has returned it
         self.checkpoint_due_ns: int | None = None
         self.is_checkpointing = False
         """Whether this primary has proposed a checkpoint that is not applied yet."""
@@ -184,7 +182,7 @@ class Lessor:
         self._renewed = {}
         for lease in self._leases.values():
             lease.deadline_ns = lease.queued_ns = lease.checkpoint_due_ns = None
-            lease.expiries, lease.is_checkpointing = 0, False
+            lease.is_checkpointing = False
 
     def renew(self, lease_id: LeaseId, now_ns: int, arrived_ns: int | None = None) -> int:
         """Restart the lease's full TTL and return it in seconds. Primary only.
@@ -235,20 +233,8 @@ class Lessor:
                 self._queue(lease, lease.deadline_ns)
             else:
                 due.append(lease_id)
-                lease.expiries += 1
                 self._queue(lease, now_ns + REVOKE_RETRY_NS)
         return due
-
-    def postpone(self, lease_id: LeaseId) -> bool:
-        """Let a lease that `expired` has just returned live for another 3 s.
-
-        Returns False if that is too late, because an earlier revocation may be under way.
-        """
-        lease = self._find(lease_id)
-        if lease.expiries > 1:
-            return False
-        lease.expiries, lease.deadline_ns = 0, lease.queued_ns
-        return True
 
     def checkpoints_due(self, now_ns: int, limit: int) -> list[tuple[LeaseId, int]]:
         """Return at most `limit` checkpoints to propose, as (lease, remaining seconds).

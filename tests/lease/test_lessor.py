@@ -124,18 +124,6 @@ def test_a_revocation_is_retried_after_three_seconds() -> None:
     assert lessor.expired(100 * S, 10) == []
 
 
-def test_an_expiry_can_be_postponed_only_before_the_first_revocation() -> None:
-    lessor = leader()
-    lessor.grant(LeaseId(1), 5, 0)
-    for second in (5, 8):
-        assert lessor.expired(second * S, 10) == [1]
-        assert lessor.postpone(LeaseId(1))
-        assert not lessor.is_due(LeaseId(1), second * S)
-    assert lessor.expired(11 * S, 10) == lessor.expired(14 * S, 10) == [1]
-    assert not lessor.postpone(LeaseId(1))
-    assert lessor.is_due(LeaseId(1), 14 * S)
-
-
 def test_keepalive_restarts_the_ttl() -> None:
     """Renewals add no queue entries."""
     lessor = leader()

@@ -31,7 +31,7 @@ from corum.server.core.callers import (
     is_http,
 )
 from corum.server.core.context import NodeContext
-from corum.server.core.deletion_room import TOO_LARGE, DeletionRoom, StillCounting
+from corum.server.core.deletion_room import DeletionRoom, StillCounting
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.requests import Request
@@ -185,12 +185,8 @@ class Admission:
         if policy.cost_bytes:
             self._space.admit(policy.cost_bytes)
         if isinstance(request, rpc.LeaseRevokeRequest):
-            self._check_revocation(LeaseId(request.ID))
+            self._deletions.admit_revocation(LeaseId(request.ID))
         return user
-
-    def _check_revocation(self, lease: LeaseId) -> None:
-        if not self._deletions.admits_revocation(lease):
-            raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
 
     def _denial(self, error: errors.EtcdError) -> errors.EtcdError:
         """Return the error for a write that this member's state does not permit."""

@@ -85,9 +85,7 @@ class Node:
         self.deletions = deletions = DeletionRoom(context, stores, proposals)
         self.admission = Admission(context, auth, stores.alarms, self.space, deletions, proposals)
         self.cluster = cluster = ClusterManagement(context, stores.v2, proposals, reads)
-        self.leases = Leases(
-            context, stores.lessor, reads, proposals, cluster.leader_queries, deletions
-        )
+        self.leases = Leases(context, stores.lessor, reads, proposals, cluster.leader_queries)
         self.v2 = V2(context, stores.v2, storage, proposals, cluster.info)
         self.slowness = slowness = Slowness(
             config.tick_ns,

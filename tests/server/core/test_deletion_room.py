@@ -19,7 +19,7 @@ from server.services.members import run_for
 from support.build import delete, op, put
 from support.lone_member import Member
 
-KEYS, FITTING, TTL_S = 2_000, 600, 10
+KEYS, FITTING, TTL_S = 2_000, 600, 20
 LARGE, SMALL = 1, 2
 """Leases. The small one has the first 100 keys."""
 
@@ -114,31 +114,10 @@ def test_a_few_keys_can_be_deleted_after_each_compaction() -> None:
         member.compact()
 
 
-def test_an_expired_lease_waits_for_room_and_delays_no_other() -> None:
+def test_a_lease_expires_on_time_without_room_for_its_keys() -> None:
     member = Filled()
-    run_for(member, TTL_S * 1_000)
-    assert member.keys == KEYS - 100
-    assert sum("an expired lease stays" in line for line in member.lines) == 1
-    member.resize(GIB)
-    run_for(member, 4_000)
-    assert member.keys == 0
-
-
-def test_a_lease_that_waits_for_room_holds_up_no_renewal() -> None:
-    """A stream answers in order, and a client renews all its leases on one stream."""
-    member = Filled()
-    large, small = (rpc.LeaseKeepAliveRequest(ID=lease) for lease in (LARGE, SMALL))
-    for _ in range(TTL_S):
-        member.start(LEASE + "LeaseKeepAlive", small)
-        run_for(member, 1_000)
-    stream = member.start(LEASE + "LeaseKeepAlive", large, small)
-    run_for(member, 1_000)
-    answers = [message for call, message in member.transport.sent if call == stream]
-    assert [rpc.LeaseKeepAliveResponse.FromString(each).TTL for each in answers] == [TTL_S] * 2
-    member.resize(GIB)
-    run_for(member, 5_000)
-    assert member.keys == KEYS
-    run_for(member, 5_000)
+    member.resize(0)
+    run_for(member, TTL_S * 1_000 - 3_000)
     assert member.keys == 0
 
 

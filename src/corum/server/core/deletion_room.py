@@ -2,6 +2,9 @@
 
 A deletion writes tombstones, and only a compaction frees anything. A committed deletion that does
 not fit would block that compaction until someone enlarges the disks.
+
+Only clients' requests are checked. A lease expires on time whatever that writes, because programs
+rely on its end for their locks.
 """
 
 from __future__ import annotations
@@ -98,15 +101,13 @@ class DeletionRoom:
             raise StillCounting(errors.TIMEOUT.code, errors.TIMEOUT.text) from None
         except BackendCorrupt:
             raise errors.EtcdError(self._out.damage_code, errors.DAMAGED_TEXT) from None
-        if not self._take(keys, size_bytes, places):
-            raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
+        self._take(keys, size_bytes, places)
 
-    def admits_revocation(self, lease: LeaseId) -> bool:
-        """Return whether the lease's keys fit. If so, the caller must propose the revocation."""
-        if not self.is_limited or lease not in self._lessor:
-            return True
-        keys = self._lessor.attached(lease)
-        return self._take(len(keys), len(keys) * self._key_bytes(next(iter(keys), b"")), len(keys))
+    def admit_revocation(self, lease: LeaseId) -> None:
+        """Raise EtcdError if the deletion of the lease's keys does not fit."""
+        if self.is_limited and lease in self._lessor:
+            keys = self._lessor.attached(lease)
+            self._take(len(keys), len(keys) * self._key_bytes(next(iter(keys), b"")), len(keys))
 
     def _key_bytes(self, sample: bytes = b"") -> int:
         """A deletion writes two tombstones, and a longer index row, whose page may split in two.
@@ -137,9 +138,9 @@ class DeletionRoom:
         keys, size_bytes, places = (sum(each[column] for each in found) for column in range(3))
         return keys, size_bytes, places
 
-    def _take(self, keys: int, size_bytes: int, places: int) -> bool:
+    def _take(self, keys: int, size_bytes: int, places: int) -> None:
         if not keys:
-            return True
+            return
         self._forget_applied()
         self._places.forget(self._state.now_ns)
         store, index, under_way = self._store, self._backend.index_sizes, self._under_way.total
@@ -150,11 +151,10 @@ class DeletionRoom:
         fits = taken + min(size_bytes, self.all_keys_bytes()) <= self._room_bytes
         since_compaction = min(self.dead_keys, store.revision - store.compacted)
         if not fits and since_compaction + under_way + keys > FEW_KEYS:
-            return False
+            raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
         deadline_ns = self._state.now_ns + self._proposals.timeout_ns
         self._under_way.add(keys, deadline_ns)
         self._places.add(places, deadline_ns)
-        return True
 
     def _forget_applied(self) -> None:
         """Forget the deletions that are older than every unfinished proposal, or have timed out."""

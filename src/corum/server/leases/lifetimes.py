@@ -22,7 +22,6 @@ from corum.lease import Lessor
 from corum.pb import rpc
 from corum.server.cluster.leader_queries import LeaderQueries, OnTimeToLive
 from corum.server.core.context import NodeContext
-from corum.server.core.deletion_room import DeletionRoom
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import LEASE_CHECKPOINT, LEASE_REVOKE
 from corum.server.core.proposals import Proposals
@@ -36,7 +35,6 @@ BUSY_CHECK_NS: Final = 40 * NS_PER_MS
 """While more work is due, the next check follows after this time, which allows 12,500 revocations
 a second. Those of two checks are under way at most, so other writes never wait behind more."""
 GRACE_NS: Final = 3 * NS_PER_S
-WARNING_NS: Final = 60 * NS_PER_S
 
 
 class LeaseClock:
@@ -76,7 +74,6 @@ class Leases:
         reads: Reads,
         proposals: Proposals,
         leader: LeaderQueries,
-        deletions: DeletionRoom,
     ) -> None:
         self._config = context.config
         self._state = context.state
@@ -84,9 +81,6 @@ class Leases:
         self._reads = reads
         self._proposals = proposals
         self._leader = leader
-        self._deletions = deletions
-        self._logger = context.ports.logger
-        self._next_warning_ns = 0
         self._renewals = Renewals(context.state, context.ports, context.config, self.renew_all)
         self._clock = LeaseClock(context.config.tick_ns)
         self._next_check_ns = 0
@@ -204,9 +198,9 @@ class Leases:
 
     def _check(self, now_ns: int) -> None:
         expired = self.lessor.expired(self._judged_ns, REVOKES_PER_CHECK)
-        request_ids = [self._revoke(lease) for lease in expired if self._may_end(lease, now_ns)]
-        self.expired_total += len(request_ids)
-        if request_ids:
+        self.expired_total += len(expired)
+        if expired:
+            request_ids = [self._revoke(lease) for lease in expired]
             self._revocations = (self._revocations[1], request_ids[-1])
         checkpoints = self._checkpoint(now_ns) if self._config.lease_checkpoints else 0
         self._is_busy = len(expired) == REVOKES_PER_CHECK or checkpoints == CHECKPOINTS_PER_CHECK
@@ -217,24 +211,6 @@ class Leases:
         """A new leader first applies the earlier terms' entries, which may lengthen leases."""
         is_current = self.primary and self._state.applied_term == self._state.term
         return is_current and self._revocations[0] not in self._proposals.waiting
-
-    def _may_end(self, lease: LeaseId, now_ns: int) -> bool:
-        """Whether the disks can take the lease's revocation. If not, the lease lives on.
-
-        If it stayed expired, its renewals would hold up those of other leases on their streams.
-        """
-        if self._deletions.admits_revocation(lease) or not self.lessor.postpone(lease):
-            return True
-        if now_ns >= self._next_warning_ns:
-            self._next_warning_ns = now_ns + WARNING_NS
-            self._logger(
-                "warn",
-                "an expired lease stays, because the disks have no room to delete its keys",
-                lease=f"{lease:016x}",
-                keys=len(self.lessor.attached(lease)),
-                remedy="compact the history, free space on the disks, or delete its keys in parts",
-            )
-        return False
 
     def _revoke(self, lease: LeaseId) -> int:
         request = rpc.LeaseRevokeRequest(ID=lease)
