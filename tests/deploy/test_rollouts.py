@@ -16,7 +16,13 @@ from support.waiting import WAIT_S, until
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(900)]
 WAIT = ("--wait", f"--timeout={2 * WAIT_S:.0f}s")
 AUTH = "--set=auth.rootPasswordSecret=root"
-COMMITS = {"0.3.0": "3ecc3da", "0.4.0": "de1b92e", "0.5.0": "3d75fce", "0.6.0": "8e83dbb"}
+COMMITS = {
+    "0.3.0": "3ecc3da",
+    "0.4.0": "de1b92e",
+    "0.5.0": "3d75fce",
+    "0.6.0": "8e83dbb",
+    "0.7.0": "c70b618",
+}
 
 
 @dataclass

@@ -21,7 +21,7 @@ from support.releases import RELEASES
 MODULES = (
     *("corum.client.errors", "corum.client.options", "corum.client.requests"),
     *("corum.client.results", "corum.errors", "corum.recipes", "corum.v2", "corum.pytest_plugin"),
-    "corum",
+    *("corum.etcd3", "corum"),
 )
 """Longer names first."""
 PROGRAMS: dict[str, Callable[[list[str]], object]] = {
