@@ -1,12 +1,12 @@
 """Measure how far the file of a follower passes the quota while it catches up from the log."""
 
 import os
-import statistics
 import time
 
 import corum
 from corum.client.requests import put
 from corum.common.values import MIB
+from sections import spread
 
 QUOTA_MIB = 16
 COMPACTIONS, TRANSACTIONS, KEYS, VALUE_BYTES = 25, 40, 10, 10_000
@@ -36,8 +36,8 @@ def files_mib() -> list[float]:
 
 def main() -> None:
     runs = [files_mib() for _ in range(ROUNDS)]
-    leader, follower = map(statistics.median, zip(*runs, strict=True))
-    print(f"MiB: quota {QUOTA_MIB}, the leader's file {leader:.0f}, the follower's {follower:.0f}")
+    leader, follower = map(spread, zip(*runs, strict=True))
+    print(f"MiB: quota {QUOTA_MIB}, the leader's file {leader}, the follower's {follower}")
 
 
 if __name__ == "__main__":

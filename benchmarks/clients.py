@@ -187,7 +187,8 @@ def page(
         "|---|---|---|---|---|---|",
         *(
             f"| {row.load.title} | `{TITLES[row.mine]}` | {row.median(0):,.0f} | {row.other} "
-            f"| {row.rate_ratio:.1f} | {1 / row.cpu_ratio:.2f} |"
+            f"| {sections.spread((mine / other for mine, _, other, _ in row.figures), 1)} "
+            f"| {sections.spread((mine / other for _, mine, _, other in row.figures), 2)} |"
             for row in rows
         ),
         "",

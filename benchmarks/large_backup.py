@@ -10,7 +10,6 @@ server may take longer for a listing.
 
 import argparse
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -29,6 +28,7 @@ from corum.mvcc.revision import stored_key
 from corum.pb.kv import KeyValue
 from corum.stores import frames
 from corum.stores.store import Directory
+from sections import spread
 from support import buckets, servers
 from support.backups import agent_thread
 
@@ -173,8 +173,8 @@ def main() -> None:
             for _ in range(options.runs):
                 week.extend_source(new_files)
                 results.append(run(bucket, week, line.split(), expected))
-            seconds, cpu_s, requests = map(statistics.median, zip(*results, strict=True))
-            print(f"| {label} | {seconds:.1f} | {cpu_s:.1f} | {requests:,.0f} |", flush=True)
+            seconds, cpu_s, requests = map(spread, zip(*results, strict=True), (1, 1, 0))
+            print(f"| {label} | {seconds} | {cpu_s} | {requests} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -76,7 +76,7 @@ def row(sides: list[Server], words: str, rounds: int) -> list[str]:
         for _ in range(rounds)
     ]
     times = [f"{statistics.median(side):.2f} ms" for side in zip(*pairs, strict=True)]
-    return [*times, f"{statistics.median(ours / theirs for ours, theirs in pairs):.2f}"]
+    return [*times, sections.spread((ours / theirs for ours, theirs in pairs), 2)]
 
 
 def table(only: str, rounds: int) -> Iterator[str]:

@@ -20,7 +20,6 @@ from importlib.metadata import version
 from importlib.util import find_spec
 from multiprocessing.synchronize import Barrier
 from pathlib import Path
-from statistics import median
 from typing import Any, Protocol
 
 import corum
@@ -165,8 +164,9 @@ def systems(redis_binary: str) -> Generator[tuple[str, str, System]]:
                 yield f"RQ {version('rq')}, `{worker}`", name, Rq(port, worker)
 
 
-def row(names: tuple[str, str], rates: Iterable[float]) -> str:
-    return f"| {' | '.join(names)} |" + "".join(f" {rate:,.0f} |" for rate in rates)
+def row(names: tuple[str, str], runs: Iterable[list[float]]) -> str:
+    cells = (*names, *map(sections.spread, zip(*runs, strict=True)))
+    return f"| {' | '.join(cells)} |"
 
 
 def main() -> None:
@@ -184,12 +184,12 @@ def main() -> None:
                 found = [measure(system, workers, count, seconds) for workers in pools]
                 rates = [found[0][0], *(finished for _, finished in found)]
                 rounds.setdefault((queue, server), []).append(rates)
-                print(row((queue, server), rates), flush=True)
+                print(row((queue, server), [rates]), flush=True)
     if given.quick:
         return
     heads = "".join(f" finished per second, workers: {workers} |" for workers in pools)
     lines = [f"| queue | server | submitted per second |{heads}", "|---" * (3 + len(pools)) + "|"]
-    lines += [row(names, map(median, zip(*runs, strict=True))) for names, runs in rounds.items()]
+    lines += [row(names, runs) for names, runs in rounds.items()]
     about = "Medians of {rounds} runs in turns, measured on {date}: {cpu}, {memory} memory, "
     about += "Python {python}."
     sections.write(PAGE, "task queues", [about.format(rounds=ROUNDS, **machine()), "", *lines])
