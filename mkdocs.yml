@@ -7,7 +7,8 @@ hooks: [tools/site_files.py]
 theme:
   name: material
   font: false # The site loads nothing from other servers.
-  features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
+  features:
+    [navigation.tabs, navigation.sections, navigation.footer, content.code.copy, search.highlight]
   palette:
     - { media: "(prefers-color-scheme: light)", scheme: default, primary: teal }
     - { media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal }
@@ -43,25 +44,29 @@ nav:
       - docs/tasks.md
       - Testing: docs/testing.md
   - Operate:
-      - docs/operating/install.md
-      - docs/operating/production.md
-      - docs/operating/moving.md
-      - Ansible: docs/operating/ansible.md
-      - docs/operating/by-hand.md
-      - docs/operating/security.md
-      - docs/operating/kubernetes.md
-      - docs/operating/members.md
-      - docs/operating/two-sites.md
-      - docs/operating/replicas.md
-      - docs/operating/backup.md
-      - docs/operating/stores.md
-      - docs/operating/recovery.md
-      - Upgrade: docs/operating/upgrade.md
-      - docs/operating/capacity.md
-      - docs/operating/monitoring.md
-      - docs/operating/troubleshooting.md
-      - docs/operating/disks.md
-      - docs/operating/failed-entries.md
+      - Create a cluster:
+          - docs/operating/install.md
+          - docs/operating/production.md
+          - docs/operating/two-sites.md
+          - Ansible: docs/operating/ansible.md
+          - docs/operating/moving.md
+          - docs/operating/by-hand.md
+          - docs/operating/security.md
+          - docs/operating/kubernetes.md
+      - Keep it running:
+          - docs/operating/members.md
+          - docs/operating/replicas.md
+          - docs/operating/backup.md
+          - docs/operating/stores.md
+          - docs/operating/upgrade.md
+          - docs/operating/capacity.md
+          - docs/operating/monitoring.md
+      - Find and repair a fault:
+          - docs/operating/troubleshooting.md
+          - docs/operating/recovery.md
+          - docs/operating/disks.md
+          - docs/operating/clones.md
+          - docs/operating/failed-entries.md
   - Programs:
       - docs/proxies.md
       - docs/templating.md

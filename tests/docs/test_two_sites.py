@@ -21,6 +21,7 @@ def test_two_machines_get_a_witness_a_replacement_and_a_tiebreaker(site: Site) -
 
     site.follow("stores.md#Use a bucket")
     site.follow("two-sites.md#Add a witness")
+    site.follow("two-sites.md#Stop a machine")
     site.etcdctl("m1", "put /k 1")
     site.run("m1", f"export AWS_DEFAULT_REGION={minio.REGION}")  # this MinIO has only one login
     site.follow("two-sites.md#Revoke a lost machine's credentials")

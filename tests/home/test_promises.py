@@ -205,7 +205,7 @@ def test_access_add_keeps_foreign_files_and_says_that_it_opens_all_keys() -> Non
 def test_removals_work_on_a_full_cluster_and_are_finished_later(machines: Machines) -> None:
     ok("access", "add", "filler", "--admin")
     ok("join", "-", *machines.at("m2"), text=machines.invite("m2"))
-    assert findings("m2 has keys of this cluster, but is no member")
+    assert findings("m2 has keys of this cluster, but is not in the member list")
     assert "invite it again" not in run("invite", *machines.place("m2")).output
     home = machines.home("m1")
     with machines.client("m1") as root:

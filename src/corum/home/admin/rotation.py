@@ -134,7 +134,7 @@ class Rotation:
         for place in (machine.place for machine in roster.machines):
             url = place.peer_url if self._side == "members" else place.client_url
             if not member_at(members, place):
-                raise Blocked(f"{place.name} is no member: start it, or `corum member remove` it")
+                raise Blocked(f"{place.name} has not joined: start it, or `corum member remove` it")
             if not _answers(url, ca, secrets.authority(trust.newest)):
                 raise Blocked(f"{place.name} does not answer with the new authority at {url}")
             if trust.step == 3 and _answers(url, ca, secrets.authority(trust.other)):

@@ -310,9 +310,11 @@ def _members(site: Site) -> Iterator[Finding]:
             )  # fmt: skip
         elif member is None:  # a recovery drops the other members, but not their machines
             yield Finding(
-                "warning", "members", place.name, "has keys of this cluster, but is no member",
-                "Its disk can still log in, and no authority can be rotated without it.",
-                ("# After a join or a recovery, start it. Otherwise stop it, and invite it again.",
+                "warning", "members", place.name,
+                "has keys of this cluster, but is not in the member list",
+                "That machine can still log in, and blocks the rotation of an authority.",
+                ("# After a join or a recovery, start its member.",
+                 "# Otherwise stop the member, and invite the machine again.",
                  f"# If it is gone for good: corum member remove {place.name}"),
             )  # fmt: skip
         elif not member.client_urls or (member.is_learner and not place.is_replica):
