@@ -1,4 +1,4 @@
-"""etcd's own end-to-end tests, run against corum's commands.
+"""etcd's own end-to-end and robustness tests, run against corum's commands.
 
 e2e/go.mod pins their version. e2e/README.md lists the expected failures with their
 reasons. The output of each test is kept in .build/e2e/.
@@ -10,7 +10,7 @@ import sys
 import tempfile
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import pytest
@@ -20,7 +20,7 @@ from support.servers import REPOSITORY, plain_environment
 
 pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.long, pytest.mark.timeout(7_200)]
 
-PACKAGE = "go.etcd.io/etcd/tests/v3/e2e"
+MODULE = "go.etcd.io/etcd/tests/v3"
 OUT = REPOSITORY / ".build/e2e"
 JOBS = 2
 EXPECTED = "Expected failures"
@@ -34,6 +34,18 @@ fi
 exec "{COMMANDS}/etcd" "$@"
 """
 """An `etcd` that waits until the first member listens on its peer port."""
+NO_FAILPOINTS = f"""mkdir empty && touch empty/index.html
+for port in 12381 22381 32381; do
+    "{sys.executable}" -m http.server -b 127.0.0.1 -d empty $port >/dev/null 2>&1 &
+    for _ in $(seq 300); do (: </dev/tcp/127.0.0.1/$port) 2>/dev/null && break; sleep 0.1; done
+done
+"""
+"""Answers on gofail's ports with an empty list. Without an answer, the scenarios skip."""
+TRAFFIC = "EtcdHighTraffic EtcdTrafficDeleteLeases KubernetesHighTraffic KubernetesLowTraffic"
+SCENARIOS = [
+    *(f"Regression/Issue{number}" for number in (13766, 15220, 15271, 20221)),
+    *(f"Exploratory/{name}/ClusterOfSize{size}" for size in (1, 3) for name in TRAFFIC.split()),
+]
 
 
 def go(*words: str) -> str:
@@ -66,23 +78,39 @@ def ordered_commands(folder: Path) -> Path:
     return folder
 
 
-def run(source: Path, name: str) -> str:
-    """Return PASS, FAIL or SKIP. Namespaces give the test its fixed ports and end its processes."""
+@cache
+def build(package: str) -> Path:
+    """Build a package's tests into `OUT`, and return the folder of their source."""
+    OUT.mkdir(parents=True, exist_ok=True)
+    out = OUT / f"{package}.test"
+    go("test", "-c", "-trimpath", "-vet=off", "-o", str(out), f"{MODULE}/{package}")
+    return Path(go("list", "-f", "{{.Dir}}", f"{MODULE}/{package}"))
+
+
+def output_of(source: Path, name: str, *flags: str, prelude: str = "") -> str:
+    """Run a test. Namespaces give it its fixed ports and end its processes."""
     isolate = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
-    isolate += ["sh", "-c", f'{tools.need("ip")} link set lo up && "$@"', "-"]
-    limit = "1m" if name in listed(EXPECTED) else "5m"  # some wait for a log line without a limit
-    test = [OUT / "e2e.test", "-test.v", f"-test.timeout={limit}", f"-test.run=^{name}$"]
+    isolate += ["bash", "-ec", f'{tools.need("ip")} link set lo up\n{prelude}"$@"; exit', "-"]
+    test = [OUT / f"{source.name}.test", "-test.v", *flags]
     log = OUT / f"{name}.log"
     with tempfile.TemporaryDirectory() as folder, log.open("w") as out:
         Path(folder, "fixtures").symlink_to(source.with_name("fixtures"))
-        work = Path(folder, "e2e")
+        work = Path(folder, source.name)
         work.mkdir()
         test += [f"-bin-dir={ordered_commands(work) if name in listed(ORDERED) else COMMANDS}"]
-        environment = plain_environment({"TMPDIR": folder, "PYTHONWARNINGS": ""})
+        variables = {"TMPDIR": folder, "PYTHONWARNINGS": "", "RESULTS_DIR": str(OUT / "reports")}
+        environment = plain_environment(variables)
         subprocess.run(
             [*isolate, *test], cwd=work, env=environment, stdout=out, stderr=out, check=False
         )
-    result = re.search(rf"^--- (\w+): {name} ", log.read_text(errors="replace"), re.MULTILINE)
+    return log.read_text(errors="replace")
+
+
+def run(source: Path, name: str) -> str:
+    """Return PASS, FAIL or SKIP."""
+    limit = "1m" if name in listed(EXPECTED) else "5m"  # some wait for a log line without a limit
+    output = output_of(source, name, f"-test.timeout={limit}", f"-test.run=^{name}$")
+    result = re.search(rf"^--- (\w+): {name} ", output, re.MULTILINE)
     return result[1] if result else "FAIL"
 
 
@@ -91,9 +119,7 @@ def failed(results: dict[str, str]) -> set[str]:
 
 
 def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
-    OUT.mkdir(parents=True, exist_ok=True)
-    go("test", "-c", "-trimpath", "-vet=off", "-o", str(OUT / "e2e.test"), PACKAGE)
-    source = Path(go("list", "-f", "{{.Dir}}", PACKAGE))
+    source = build("e2e")
     names = subprocess.check_output([OUT / "e2e.test", "-test.list=^Test"], text=True).split()
     names = [name for name in names if name not in listed("Tests that are not run")]
     with ThreadPoolExecutor(JOBS) as pool:
@@ -103,5 +129,16 @@ def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
         (OUT / f"{name}.log").replace(OUT / f"{name}.first.log")
         results[name] = run(source, name)
     with capsys.disabled():
-        print(f"\n{PACKAGE}: {dict(Counter(results.values()))}; run twice: {repeated}")
+        print(f"\n{MODULE}/e2e: {dict(Counter(results.values()))}; run twice: {repeated}")
     assert {name for name in failed(results) if not was_too_slow(name)} == listed(EXPECTED)
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_the_robustness_suite_passes(scenario: str) -> None:
+    source, name = build("robustness"), f"TestRobustness{scenario}"
+    flags, log = ("-test.timeout=1m", f"-test.run=^{name}$"), name.replace("/", "-")
+    for _ in range(3):
+        output = output_of(source, log, *flags, prelude=NO_FAILPOINTS)
+        if "Blackholing traffic" not in output or "Traffic restored" in output:
+            break  # otherwise the fault has not taken effect: see e2e/README.md
+    assert f"--- PASS: {name} " in output, f"see {OUT / log}.log"
