@@ -45,11 +45,15 @@ def family(pid: int) -> list[int]:
 
 def cpu_s(pid: int) -> float:
     """User and system time of the family, with that of children already gone."""
-    ticks = 0
-    for member in family(pid):
-        fields = Path(f"/proc/{member}/stat").read_text().rpartition(")")[2].split()
-        ticks += sum(int(field) for field in fields[11:15])  # utime stime cutime cstime
-    return ticks / TICKS_PER_S
+    return sum(map(process_cpu_s, family(pid)))
+
+
+def process_cpu_s(pid: int) -> float:
+    """CPU time of one process, and of its children that have ended."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    children_ticks = int(fields[13]) + int(fields[14])  # cutime, cstime
+    clock = ~pid << 3 | 2  # as clock_getcpuclockid(3) gives it; ticks are too coarse at rest
+    return time.clock_gettime(clock) + children_ticks / TICKS_PER_S
 
 
 def rss_mib(pid: int) -> float:

@@ -4,6 +4,7 @@ HTTP has a port of its own, as etcd recommends, because Go's gRPC is much slower
 """
 
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -16,7 +17,7 @@ from measure import LOADGEN, Figures, LoadFailed, cpu_s, machine_mib, peak_mib
 from support.production import Production
 from support.servers import Program, free_port, remove_folder
 
-REALLOAD = LOADGEN.with_name("realload")
+REALLOAD = Path(os.environ.get("REALLOAD") or LOADGEN.with_name("realload"))
 IDLE_S, IDLE_QUICK_S = 60.0, 5.0  # a home has chores once a minute
 LEFT_AT_DEFAULT = ("--audit-log", "--bcrypt-cost", "--space-recovery")
 """Flags of the tests' cluster that would distort a comparison."""
@@ -47,17 +48,19 @@ def fresh(program: Program, scene: Scene, folder: Path) -> Iterator[Production]:
 
 def command(cluster: Production, *words: str) -> list[str]:
     """Return the load's command. It prints a line when it starts to measure, then its result."""
-    urls = [member.client_url for member in cluster.members.values()]
-    return _command(urls, cluster.folder, *words)
+    return command_at(pids_by_url(cluster), cluster.folder, *words)
 
 
-def _command(urls: Iterable[str], certificates: Path, *words: str) -> list[str]:
+def command_at(urls: Iterable[str], certificates: Path, *words: str) -> list[str]:
     return [str(REALLOAD), f"-endpoints={','.join(urls)}", f"-certs={certificates}", *words]
 
 
+def pids_by_url(cluster: Production) -> dict[str, int]:
+    return {member.client_url: member.pid for member in cluster.members.values()}
+
+
 def measure(cluster: Production, load: Load, quick: bool) -> Figures:
-    members = {member.client_url: member.pid for member in cluster.members.values()}
-    return measure_members(members, cluster.folder, load, quick)
+    return measure_members(pids_by_url(cluster), cluster.folder, load, quick)
 
 
 def measure_members(members: dict[str, int], folder: Path, load: Load, quick: bool) -> Figures:
@@ -68,7 +71,7 @@ def measure_members(members: dict[str, int], folder: Path, load: Load, quick: bo
         time.sleep(wait_s)
         cpu_us = (sum(map(cpu_s, pids)) - before_s) * 1e6 / wait_s
         return {"cpu_us": cpu_us, "rss_mib": max(map(machine_mib, pids))}
-    words = _command(members, folder, *load.words.split(), *(["-for=2s"] if quick else []))
+    words = command_at(members, folder, *load.words.split(), *(["-for=2s"] if quick else []))
     with subprocess.Popen(words, stdout=subprocess.PIPE) as client:
         client.stdout.readline()
         before_s = sum(map(cpu_s, pids))

@@ -47,6 +47,7 @@ from loads import (
 )
 from measure import LOADGEN, Figures, LoadFailed
 from support import servers
+from support.homes import CORUM
 
 Results = dict[str, dict[str, list[Figures]]]  # load -> program -> one per round
 FAILURES = (
@@ -108,7 +109,7 @@ def sides(options: argparse.Namespace) -> dict[str, servers.Program]:
     """Return the programs that take turns, by the name under which their figures are saved."""
     found = {program.name: program for program in programs(options.programs.split(","))}
     if OURS in found:
-        found[HOME] = servers.Program(HOME, ())
+        found[HOME] = servers.Program(HOME, (CORUM,))
     for name in OTHER_BUILDS:
         if folder := getattr(options, name):
             found[name] = servers.Program(OURS, (str(folder.absolute() / "etcd"),))

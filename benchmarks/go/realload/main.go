@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"math/rand"
 	"os"
@@ -31,6 +32,7 @@ var (
 	size      = flag.Int("size", 4096, "bytes of a value")
 	length    = flag.Duration("for", 6*time.Second, "measured time")
 	pause     = flag.Duration("pause", 0, "each caller's wait between two operations")
+	wait      = flag.Bool("wait", false, "after the first line of output, wait for the end of the input")
 	ctx       = context.Background()
 )
 
@@ -155,6 +157,9 @@ func main() {
 		log.Fatal("unknown load")
 	}
 	fmt.Println("start")
+	if *wait {
+		must(io.ReadAll(os.Stdin))
+	}
 	start, cpuBefore := time.Now(), cpuSeconds()
 	times := make([][]float64, *workers)
 	var group sync.WaitGroup
