@@ -25,8 +25,9 @@ import archive_licenses
 import cross
 import debian_package
 from archive_linux import Linux
+from archive_macos import PROCESSORS, MacOS
 from corum.api.http import openapi
-from steps import ROOT, StepFailed, conda
+from steps import ROOT, StepFailed
 
 PYTHON: Final = "3.11"
 COMMANDS: Final = ("etcd", "etcdctl", "etcdutl", "corum")
@@ -77,7 +78,10 @@ def system_of(wheel: Path, python: str) -> System:
     for machine in debian_package.ARCHITECTURES:
         if "manylinux" in wheel.name and wheel.stem.endswith(machine):
             return Linux(machine, python)
-    raise StepFailed(f"{wheel.name} is no manylinux wheel. `make dist` builds those.")
+    for machine in PROCESSORS:
+        if "macosx" in wheel.name and wheel.stem.endswith(machine):
+            return MacOS(machine, python)
+    raise StepFailed(f"The system of {wheel.name} has no archive. Use a wheel of `make dist`.")
 
 
 def build(wheel: Path, out: Path, python: str = PYTHON) -> Path:
@@ -145,7 +149,7 @@ def _add_bytecode(top: Path, library: Path, python: str) -> None:
 
     It is the same on all systems. It does not depend on the files' times, which a copy changes.
     """
-    own = conda(cross.FOLDER / f"bytecode-{python}", "--no-pyc", f"python={python}") / "bin/python"
+    own = cross.own_python(python)
     options = ["-q", "-j0", "--invalidation-mode=unchecked-hash", "-s", top]
     options += ["-x", "/pygments/lexers/"]  # a megabyte that rich requires, and corum never imports
     subprocess.run([own, "-I", "-m", "compileall", *options, library], check=True)

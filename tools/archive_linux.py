@@ -5,20 +5,17 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
-import sys
-import tarfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+import archive_unix
 import cross
 import debian_package
+from archive_unix import INSTALLED, RELOCATED, SOURCES
 from debian_package import ARCHITECTURES, GLIBC_MINOR_MAX
-from steps import ROOT, StepFailed, conda
+from steps import StepFailed, conda
 
-SOURCES: Final = ROOT / "tools/archive_files"
-INSTALLED: Final = "/opt/corum/current"
-"""Where install-service puts the archive's folder."""
 GLIBC: Final = re.compile(r"(lib(c|m|dl|rt|util|pthread)|ld-linux-[\w-]+)\.so\.\d")
 SQLITE: Final = {"x86_64": "3.54.1=h0737f62_100", "aarch64": "3.51.2=h022381a_0"}
 """conda-forge's builds that do not link ICU, whose tables would be too large to ship."""
@@ -36,12 +33,10 @@ class Linux:
         self._platform = cross.conda_platform(machine)
 
     def fetch_python(self) -> Path:
-        # OpenSSL reads its settings and CAs below the prefix, so that must be a path of root's.
-        options = (f"--platform={self._platform}", f"--relocate-prefix={INSTALLED}/runtime")
         folder = cross.FOLDER / f"runtime-{self._python}-{self._machine}"
         packages = [f"python={self._python}", f"libsqlite={SQLITE[self._machine]}"]
         packages.append("libstdcxx")  # protobuf links it
-        return conda(folder, *options, "--no-pyc", *packages)
+        return conda(folder, f"--platform={self._platform}", RELOCATED, "--no-pyc", *packages)
 
     def fetch_wheels(self, wheel: Path, folder: Path) -> list[Path]:
         return debian_package.download(wheel, self._machine, folder, [self._python])
@@ -76,24 +71,12 @@ class Linux:
         return subprocess.check_output([program, *words], env={"LC_ALL": "C"}, text=True)
 
     def add_commands(self, top: Path, commands: Sequence[str]) -> None:
-        self._compile_launcher(top, "runtime/bin/python3", command="")
-        for command in commands:
-            self._compile_launcher(top, command, command)
-            (top / "runtime/bin" / command).symlink_to(f"../../{command}")  # as in a venv
+        target = f"{self._machine}-linux-gnu.2.{GLIBC_MINOR_MAX}"
+        archive_unix.add_launchers(top, commands, self._python, target)
         add_service(top)
 
-    def _compile_launcher(self, top: Path, file: str, command: str) -> None:
-        names = {"PYTHON": f"python{self._python}", "FOLDER": top.name, "COMMAND": command}
-        target = f"{self._machine}-linux-gnu.2.{GLIBC_MINOR_MAX}"
-        words = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-target", target]
-        words += [f'-D{name}="{text}"' for name, text in names.items()]
-        subprocess.run([*words, SOURCES / "launcher.c", "-o", top / file], check=True)
-
     def pack(self, top: Path, out: Path) -> Path:
-        path = out / f"{top.name}.tar.gz"
-        with tarfile.open(path, "w:gz", compresslevel=6) as archive:
-            archive.add(top, top.name, filter=_readable_by_all)
-        return path
+        return archive_unix.pack(top, out)
 
 
 def add_service(top: Path) -> None:
@@ -107,11 +90,3 @@ def add_service(top: Path) -> None:
         text = unit.read_text().replace("/usr/bin/corum", f"{INSTALLED}/corum")
         text = text.replace("/usr/lib/corum/", f"{INSTALLED}/service/")
         (folder / unit.name).write_text(UNIT_MARK + text)
-
-
-def _readable_by_all(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-    entry.uid = entry.gid = 0
-    entry.uname = entry.gname = "root"
-    entry.mode = 0o755 if entry.mode & 0o100 else 0o644
-    entry.mtime = int(entry.mtime)  # a fraction would take a further header for each file
-    return entry

@@ -51,6 +51,12 @@ def conda_platform(machine: str) -> str:
     return "linux-64" if machine == "x86_64" else f"linux-{machine}"
 
 
+def own_python(version: str) -> Path:
+    """Return a Python that runs on this machine. Raises StepFailed."""
+    prefix = conda(FOLDER / f"python-{version}", "--no-pyc", f"python={version}", "pip")
+    return prefix / "bin/python"
+
+
 def python_headers(version: str, machine: str) -> Path:
     """Return the headers of a Python for Linux on `machine`. Raises StepFailed."""
     platform = f"--platform={conda_platform(machine)}"

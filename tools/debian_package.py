@@ -20,7 +20,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).resolve().parent.parent
+import wheels
+from steps import ROOT
+
 SOURCES: Final = ROOT / "tools/debian"
 PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
 GLIBC_MINOR_MAX: Final = 28  # Debian 10 has 2.28
@@ -62,15 +64,9 @@ def download(wheel: Path, machine: str, folder: Path, pythons: Sequence[str]) ->
     """Fetch the wheels of corum and of all that it needs, for each of these Pythons."""
     platforms = [f"manylinux_2_{minor}_{machine}" for minor in range(5, GLIBC_MINOR_MAX + 1)]
     platforms.append(f"manylinux2014_{machine}")
-    words = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
-    words += ["--only-binary=:all:", f"--constraint={ROOT / 'tools/constraints.txt'}"]
-    words += [f"--platform={platform}" for platform in platforms]
     found: dict[str, Path] = {}
     for python in pythons:
-        target = folder / python
-        where = [f"--python-version={python}", f"--dest={target}"]
-        subprocess.run([*words, *where, f"{wheel.resolve()}[backup,templating]"], check=True)
-        found |= {path.name: path for path in target.glob("*.whl")}
+        found |= {path.name: path for path in wheels.download(wheel, platforms, python, folder)}
     return list(found.values())
 
 

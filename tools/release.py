@@ -1,8 +1,9 @@
 """Build a release into dist/: an sdist, wheels, Debian packages and archives (`make dist`).
 
 Zig, a package of PyPI, links the wheels, so that they run on systems older than the one that built
-them, and on other processors. The default targets are x86_64 and aarch64 with glibc. Their wheels
-also get the compiled modules, for every supported Python.
+them, and on other systems and processors. The wheels for glibc also get the compiled modules, for
+every supported Python. The other packages are made from the wheels. Compiled code is kept for the
+next build, and the checkout's own build stays as it is.
 """
 
 from __future__ import annotations
@@ -17,32 +18,44 @@ import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import archive
+import archive_macos
 import cross
 import debian_package
+import wheels
+from corum import native
 from record_commit import record_commit
-from requirements import SETTINGS
-from steps import Stamp, StepFailed, conda
+from requirements import SETTINGS, requirements
+from steps import ROOT, Stamp, StepFailed
 
-ROOT: Final = Path(__file__).resolve().parent.parent
-COMPILED: Final = ROOT / "src/corum/_compiled"
-RECIPE: Final = (
-    *("pyproject.toml", "tools/constraints.txt"),
-    *("tools/compile_modules.py", "tools/mypyc_source.py"),
-)
+RECIPE: Final = ("tools/constraints.txt", "tools/compile_modules.py", "tools/mypyc_source.py")
 """The files that say how modules are compiled."""
 # The Debian package lacks the newest Python until all dependencies have wheels for it.
 PYTHONS: Final = (*debian_package.PYTHONS, "3.15")
-# Rust's name of each target, and the platform tag that its wheel gets. maturin refuses to write
-# the tag if the library needs a newer libc.
+
+
+class Target(NamedTuple):
+    options: tuple[str, ...] = ()
+    """For maturin, which refuses a `--compatibility` if the extension needs a newer libc."""
+    variables: Mapping[str, str] = {}
+    has_archive: bool = True
+    """Targets without one are built only on request."""
+
+
+GLIBC: Final = Target(("--compatibility=manylinux_2_28",))
+MUSL: Final = Target(("--compatibility=musllinux_1_2",), has_archive=False)
+MACOS: Final = Target(variables={"MACOSX_DEPLOYMENT_TARGET": archive_macos.OLDEST})
 TARGETS: Final = {
-    "x86_64-unknown-linux-gnu": "manylinux_2_28",
-    "aarch64-unknown-linux-gnu": "manylinux_2_28",
-    "x86_64-unknown-linux-musl": "musllinux_1_2",
-    "aarch64-unknown-linux-musl": "musllinux_1_2",
+    "x86_64-unknown-linux-gnu": GLIBC,
+    "aarch64-unknown-linux-gnu": GLIBC,
+    "aarch64-apple-darwin": MACOS,
+    "x86_64-apple-darwin": MACOS,
+    "x86_64-unknown-linux-musl": MUSL,
+    "aarch64-unknown-linux-musl": MUSL,
 }
+"""By Rust's name."""
 
 
 def missing_tools() -> list[str]:
@@ -62,9 +75,6 @@ def missing_tools() -> list[str]:
 
 def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
     """Return the folders of a wheel's compiled modules. They are kept for the next build."""
-    if not target.endswith("-gnu"):
-        print("  runs interpreted: conda-forge has no Python for that target")
-        return []
     machine = target.partition("-")[0]
     glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
@@ -81,46 +91,35 @@ def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
                 f"--headers={cross.python_headers(version, machine)}",
             ]
         out = cross.FOLDER / f"compiled-{version}-{machine}"
-        recipe = Stamp(out.name, *compiler.values(), *map(ROOT.joinpath, RECIPE))
-        if not recipe.is_current():  # the script itself notices changed sources
+        listed = str(SETTINGS["tool"]["corum"]["compiled"])
+        recipe = Stamp(out.name, listed, *compiler.values(), *map(ROOT.joinpath, RECIPE))
+        if not (recipe.is_current() and any(map(native.is_current, out.glob("*")))):
             shutil.rmtree(out, ignore_errors=True)
+            print(f"  for Python {version}", flush=True)
+            command = [_python_with_mypyc(version), ROOT / "tools/compile_modules.py", *options]
+            subprocess.run([*command, f"--out={out}"], env=os.environ | compiler, check=True)
             recipe.finish()
-        with tempfile.TemporaryDirectory() as folder:
-            python = _python_with_mypyc(version, Path(folder, "environment"))
-            command = [python, ROOT / "tools/compile_modules.py", f"--out={out}", *options]
-            subprocess.run(command, env=os.environ | compiler, check=True)
         folders += out.iterdir()
     return folders
 
 
-def _is_installed(version: str) -> bool:
-    check = [f"python{version}", "-c", "import ensurepip"]
-    is_found = shutil.which(check[0]) is not None
-    return is_found and not subprocess.run(check, capture_output=True, check=False).returncode
-
-
-def _python_with_mypyc(version: str, folder: Path) -> Path:
-    """Make an environment in `folder`, with the installed Python or else with conda-forge's."""
-    if _is_installed(version):
-        subprocess.run([f"python{version}", "-m", "venv", folder], check=True)
-    else:
-        conda(folder, f"python={version}", "pip")
-    python = folder / "bin/python"
-    needed = subprocess.check_output([python, ROOT / "tools/requirements.py", "native"], text=True)
-    pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
-    subprocess.run([*pip, "-c", ROOT / "tools/constraints.txt", *needed.splitlines()], check=True)
+def _python_with_mypyc(version: str) -> Path:
+    python = cross.own_python(version)
+    pip = [python, "-I", "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+    pip += ["--root-user-action=ignore", "--no-warn-script-location", "--no-compile"]
+    pip += ["--constraint", ROOT / "tools/constraints.txt"]
+    subprocess.run([*pip, *requirements(["native"])], check=True)
     return python
 
 
-def build_wheel(target: str, out: Path, environment: Mapping[str, str]) -> Path:
+def build_wheel(target: str, modules: Sequence[Path], out: Path) -> Path:
     """Build the wheel of one target, for every Python from 3.11 on, and return its path."""
-    folder = out / target
-    link = ["--zig", "--target", target, "--compatibility", TARGETS[target]]
-    _maturin(["build", "--quiet", "--release", *link], folder, environment)
-    (built,) = folder.glob("*.whl")
-    wheel = built.replace(out / built.name)
-    folder.rmdir()
-    return wheel
+    options, variables, _ = TARGETS[target]
+    command = ["build", "--quiet", "--release", "--zig", f"--target={target}", *options]
+    with tempfile.TemporaryDirectory() as folder:
+        _maturin(command, Path(folder), {**cross.rust_for(target), **variables})
+        (built,) = Path(folder).glob("*.whl")
+        return wheels.copy_with_modules(built, modules, out)
 
 
 def _maturin(command: Sequence[str], out: Path, given: Mapping[str, str]) -> None:
@@ -132,7 +131,8 @@ def _maturin(command: Sequence[str], out: Path, given: Mapping[str, str]) -> Non
 
 def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
     """Raises StepFailed."""
-    environments = {target: cross.rust_for(target) for target in targets}  # before the long part
+    for target in targets:
+        cross.rust_for(target)  # a missing toolchain shows before the long part
     out.mkdir(parents=True, exist_ok=True)
     for old in out.glob("corum[-_]*"):  # the Containerfile must find only one version
         if SETTINGS["project"]["version"] not in old.name:
@@ -140,23 +140,23 @@ def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
     record_commit()
     print("sdist", flush=True)
     _maturin(["sdist"], out, os.environ)
-    # This machine comes last, so that the checkout keeps its compiled modules.
-    for target in sorted(targets, key=f"{os.uname().machine}-unknown-linux-gnu".__eq__):
-        print(f"wheel for {target}", flush=True)
-        folders = compile_modules(target, pythons)
-        shutil.rmtree(COMPILED, ignore_errors=True)
-        for folder in folders:
-            shutil.copytree(folder, COMPILED / folder.name)
-        wheel = build_wheel(target, out, environments[target])
-        if target.endswith("-gnu"):
-            print(f"Debian package for {target}", flush=True)
-            debian_package.build(wheel, out)
-            if archive.PYTHON in pythons:
-                print(f"archive for {target}", flush=True)
-                archive.build(wheel, out)
-            else:
-                print(f"no archive for {target}: it needs the modules for Python {archive.PYTHON}")
+    for target in targets:
+        _build_packages(target, pythons, out)
     write_checksums(out)
+
+
+def _build_packages(target: str, pythons: Sequence[str], out: Path) -> None:
+    has_glibc = TARGETS[target] is GLIBC
+    print(f"wheel for {target}", flush=True)
+    wheel = build_wheel(target, compile_modules(target, pythons) if has_glibc else [], out)
+    if has_glibc:
+        print(f"Debian package for {target}", flush=True)
+        debian_package.build(wheel, out)
+    if has_glibc and archive.PYTHON not in pythons:
+        print(f"no archive for {target}: it needs the modules for Python {archive.PYTHON}")
+    elif TARGETS[target].has_archive:
+        print(f"archive for {target}", flush=True)
+        archive.build(wheel, out)
 
 
 def write_checksums(out: Path) -> None:
@@ -169,14 +169,14 @@ def write_checksums(out: Path) -> None:
 def main(words: Sequence[str] | None = None) -> int:
     """Build everything; returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--target", action="append", choices=TARGETS, help="default: with glibc")
+    parser.add_argument("--target", action="append", choices=TARGETS, help="default: all but musl")
     parser.add_argument("--python", action="append", choices=PYTHONS, help="compile only for this")
     parser.add_argument("--out", type=Path, default=ROOT / "dist", help="default: dist")
     given = parser.parse_args(words)
     try:
         if missing := missing_tools():
             raise StepFailed("\n".join(missing))
-        targets = given.target or [target for target in TARGETS if target.endswith("-gnu")]
+        targets = given.target or [target for target in TARGETS if TARGETS[target].has_archive]
         build(targets, given.python or PYTHONS, given.out.resolve())
     except StepFailed as error:
         print(error, file=sys.stderr)

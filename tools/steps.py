@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import hashlib
+import os
 import shutil
 import signal
 import subprocess
@@ -118,7 +119,7 @@ def _show_time(seconds: float) -> None:
         print(text + "\b" * len(text), end="", flush=True)
 
 
-def conda(prefix: Path, *words: str) -> Path:
+def conda(prefix: Path, *words: str, **variables: str) -> Path:
     """Install packages of conda-forge into `prefix`, unless that is done. Raises StepFailed."""
     done = prefix / ".installed"
     if not (done.exists() and done.read_text() == " ".join(words)):
@@ -127,7 +128,8 @@ def conda(prefix: Path, *words: str) -> Path:
             raise StepFailed(f"Install micromamba, which fetches {packages}.")
         shutil.rmtree(prefix, ignore_errors=True)
         create = ("micromamba", "create", "--yes", "--override-channels", "--channel=conda-forge")
-        step(f"Installing {packages} from conda-forge", *create, "--prefix", prefix, *words)
+        title = f"Installing {packages} from conda-forge"
+        step(title, *create, "--prefix", prefix, *words, env=os.environ | variables)
         done.write_text(" ".join(words))
     return prefix
 

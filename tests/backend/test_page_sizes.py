@@ -15,12 +15,17 @@ STORAGE = ("tests/backend", "tests/mvcc", "tests/released/test_stored.py")
 PAGE_SIZE = "import lmdb, sys; print(lmdb.open(sys.argv[1]).stat()['psize'])"
 
 
-@pytest.mark.parametrize(("system_kib", "lmdb_kib"), [(16, 16), (64, 32)])
-def test_storage_works_with_larger_pages(system_kib: int, lmdb_kib: int, tmp_path: Path) -> None:
-    library, source = tmp_path / "page_size.so", Path(__file__).with_name("page_size.c")
+def with_pages(system_kib: int, folder: Path) -> dict[str, str]:
+    """Return an environment in which LMDB sees pages of this size."""
+    library, source = folder / "page_size.so", Path(__file__).with_name("page_size.c")
     cc = [need("cc"), "-shared", "-fPIC", f"-DPAGE_BYTES={system_kib * 1_024}"]
     subprocess.run([*cc, source, "-o", library, "-ldl"], check=True)
-    options = {"env": os.environ | {"LD_PRELOAD": str(library)}, "cwd": REPOSITORY}
+    return os.environ | {"LD_PRELOAD": str(library)}
+
+
+@pytest.mark.parametrize(("system_kib", "lmdb_kib"), [(16, 16), (64, 32)])
+def test_storage_works_with_larger_pages(system_kib: int, lmdb_kib: int, tmp_path: Path) -> None:
+    options = {"env": with_pages(system_kib, tmp_path), "cwd": REPOSITORY}
     size = subprocess.check_output([sys.executable, "-c", PAGE_SIZE, tmp_path / "db"], **options)
     assert int(size) == lmdb_kib * 1_024
     command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={tmp_path}/tests", *STORAGE]

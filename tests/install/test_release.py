@@ -5,6 +5,7 @@ import runpy
 import shutil
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -62,3 +63,22 @@ def test_a_build_records_its_commit_and_an_sdist_keeps_it(tmp_path: Path) -> Non
     shutil.rmtree(tmp_path / ".git")
     record(tmp_path)
     assert recorded.read_text() == f"{commit}.dirty\n"
+
+
+def test_a_wheel_gets_other_compiled_modules_and_records_them(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.syspath_prepend(REPOSITORY / "tools")
+    with zipfile.ZipFile(tmp_path / "corum.whl", "w") as built:
+        for name in ("corum/lease.py", "corum/_compiled/own/a.so", "corum-1.dist-info/RECORD"):
+            built.writestr(name, name)
+    (folder := tmp_path / "other").mkdir()
+    (folder / "a.so").touch()
+    copy = importlib.import_module("wheels").copy_with_modules(
+        tmp_path / "corum.whl", [folder], folder
+    )
+    with zipfile.ZipFile(copy) as wheel:
+        files = importlib.metadata.PathDistribution(zipfile.Path(wheel, "corum-1.dist-info/")).files
+        names = ["corum/_compiled/other/a.so", "corum/lease.py", "corum-1.dist-info/RECORD"]
+        assert list(map(str, files)) == wheel.namelist() == names
+    assert files[0].hash.value == "47DEQpj8HBSa-_TImW-5JCeuQeRkm5NMpJWZG3hSuFU"  # of no bytes

@@ -1,0 +1,56 @@
+"""The tests that the release workflow runs on a Mac, on a Linux that is made to resemble one.
+
+Each Python process lacks Linux's calls, takes the portable branches and runs interpreted. LMDB has
+Apple's pages of 16 KiB, and locks with named semaphores, which a killed process leaves behind.
+The extension keeps its Linux branches.
+"""
+
+import importlib.metadata
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from backend.test_page_sizes import PAGE_SIZE, with_pages
+from common.test_system import LINUX_ONLY
+from support.servers import REPOSITORY
+from support.tools import missing
+
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
+AT_START = f"""
+import corum.common.system
+corum.common.system.is_linux = False
+for module, names in {LINUX_ONLY}.items():
+    for name in names.split():
+        vars(__import__(module)).pop(name, None)
+"""
+DESCRIBE = """
+import corum, os
+with corum.Member(sys.argv[1] + ".member"):
+    print(corum.common.system.is_linux, hasattr(os, "fdatasync"), *os.listdir("/dev/shm"))
+"""
+OWN_SEMAPHORES = ("unshare", "--mount", "sh", "-ec", 'mount -t tmpfs shm /dev/shm; exec "$@"', "sh")
+
+
+def install_lmdb_with_semaphores(folder: Path) -> None:
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-cache-dir", "--no-binary=lmdb"]
+    wanted = [f"--target={folder}", f"lmdb=={importlib.metadata.version('lmdb')}"]
+    flags = {"CFLAGS": "-O1 -DMDB_USE_POSIX_SEM=1 -DMDB_USE_ROBUST=0"}
+    subprocess.run([*pip, *wanted], env=os.environ | flags, check=True)
+
+
+def test_the_tests_for_a_mac_pass_with_its_branches_pages_and_locks(tmp_path: Path) -> None:
+    if os.getuid() != 0:
+        missing("root")
+    site = tmp_path / "site"
+    install_lmdb_with_semaphores(site)
+    (site / "sitecustomize.py").write_text(AT_START)
+    variables = with_pages(16, tmp_path) | {"PYTHONPATH": str(site), "CORUM_INTERPRETED": "1"}
+    python, options = (*OWN_SEMAPHORES, sys.executable), {"env": variables, "cwd": REPOSITORY}
+    describe = [*python, "-c", PAGE_SIZE + DESCRIBE, tmp_path / "db"]
+    assert subprocess.check_output(describe, **options).startswith(b"16384\nFalse False sem.MDB")
+    tests = f"@{Path(__file__).with_name('macos_tests.txt')}"
+    command = [*python, "-m", "pytest", "-q", f"--basetemp={tmp_path}/tests", tests]
+    subprocess.run(command, check=True, **options)

@@ -1,0 +1,98 @@
+"""The steps of `archive.py` that are specific to macOS. They run on Linux, without Apple's SDK."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import archive_unix
+import cross
+import wheels
+from archive_unix import RELOCATED
+from steps import StepFailed, conda
+
+OLDEST: Final = "11.0"
+"""The first macOS for Apple's processors."""
+
+
+class Processor(NamedTuple):
+    go_name: str
+    zig_name: str
+    conda_platform: str
+    sqlite: str
+    """A build that does not link ICU, as on Linux."""
+    pins: tuple[str, ...] = ()
+    """The last versions with wheels for this processor, where the tested ones have none."""
+
+
+PROCESSORS: Final = {
+    "arm64": Processor("arm64", "aarch64", "osx-arm64", "3.53.0=h1b79a29_0"),
+    "x86_64": Processor(
+        "amd64", "x86_64", "osx-64", "3.53.0=h77d7759_0", ("bcrypt==5.0.0", "cryptography==48.0.1")
+    ),
+}
+"""By Apple's name."""
+
+
+class MacOS:
+    """An `archive.System`."""
+
+    def __init__(self, machine: str, python: str) -> None:
+        self._machine = machine
+        self._processor = PROCESSORS[machine]
+        self._python = python
+        self.name = f"darwin-{self._processor.go_name}"
+        self.library = f"lib/python{python}"
+
+    def fetch_python(self) -> Path:
+        folder = cross.FOLDER / f"runtime-{self._python}-{self.name}"
+        words = [f"--platform={self._processor.conda_platform}", RELOCATED, "--no-pyc"]
+        words += [f"python={self._python}", f"libsqlite={self._processor.sqlite}"]
+        return conda(folder, *words, CONDA_OVERRIDE_OSX=OLDEST)
+
+    def fetch_wheels(self, wheel: Path, folder: Path) -> list[Path]:
+        platform = f"macosx_{OLDEST.replace('.', '_')}_{self._machine}"
+        return wheels.download(wheel, [platform], self._python, folder, self._processor.pins)
+
+    def add_binaries(self, python: Path, runtime: Path) -> None:
+        """conda-forge's binaries name their libraries by @rpath, which leads to runtime/lib."""
+        (runtime / "bin").mkdir()
+        files = [Path(shutil.copy(python / f"bin/python{self._python}", runtime / "bin"))]
+        files += (runtime / self.library).glob("lib-dynload/*.so")
+        while files:
+            file = files.pop()
+            for name in _libraries_of(file):
+                if not (python / "lib" / name).exists():
+                    raise StepFailed(f"{file.name} needs {name}, which the archive's Python lacks.")
+                if not (runtime / "lib" / name).exists():
+                    files.append(Path(shutil.copy(python / "lib" / name, runtime / "lib")))
+            # micromamba has changed paths in the file. macOS kills a program with a wrong hash.
+            _cctool("codesign", "--force", "--sign", "-", file)
+        for file in (runtime / self.library).glob("site-packages/**/*.so"):
+            if len(_cctool("*-lipo", "-archs", file).split()) > 1:
+                _cctool("*-lipo", file, "-thin", self._machine, "-output", file)
+
+    def add_commands(self, top: Path, commands: Sequence[str]) -> None:
+        target = f"{self._processor.zig_name}-macos.{OLDEST}"
+        archive_unix.add_launchers(top, commands, self._python, target)
+
+    def pack(self, top: Path, out: Path) -> Path:
+        return archive_unix.pack(top, out)
+
+
+def _libraries_of(file: Path) -> list[str]:
+    """Return what a binary links beside the system's libraries."""
+    listing = _cctool("*-darwin*-otool", "-l", file)
+    return re.findall(r"LC_LOAD_DYLIB\n.*\n +name @rpath/(\S+)", listing)
+
+
+def _cctool(pattern: str, *words: str | Path) -> str:
+    """Run one of the tools with which conda-forge builds for macOS. They know both processors."""
+    tools = conda(cross.FOLDER / "cctools", "cctools_impl_osx-arm64") / "bin"
+    allocate = next(tools.glob("*-codesign_allocate"))
+    variables = {"PATH": str(tools), "CODESIGN_ALLOCATE": str(allocate)}
+    return subprocess.check_output([next(tools.glob(pattern)), *words], env=variables, text=True)

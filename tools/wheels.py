@@ -1,0 +1,58 @@
+"""Fetches the wheels that corum needs on another system, and adds compiled modules to its own."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import subprocess
+import sys
+import zipfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from steps import ROOT
+
+COMPILED: Final = "corum/_compiled/"
+
+
+def download(
+    wheel: Path, platforms: Sequence[str], python: str, folder: Path, pins: Sequence[str] = ()
+) -> list[Path]:
+    """Fetch the wheels of corum and of all that it needs. `pins` replace the tested versions."""
+    target = folder / python
+    target.mkdir()
+    lines = [*(ROOT / "tools/constraints.txt").read_text().splitlines(), *pins]
+    constraints = target / "constraints.txt"
+    constraints.write_text("\n".join({line.partition("==")[0]: line for line in lines}.values()))
+    words = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
+    words += ["--only-binary=:all:", f"--constraint={constraints}", f"--dest={target}"]
+    words += [f"--python-version={python}", *(f"--platform={name}" for name in platforms)]
+    subprocess.run([*words, f"{wheel.resolve()}[backup,templating]"], check=True)
+    return sorted(target.glob("*.whl"))
+
+
+def copy_with_modules(wheel: Path, folders: Sequence[Path], out: Path) -> Path:
+    """Copy a wheel into `out`, with the compiled modules of `folders` instead of the checkout's."""
+    files = [
+        (zipfile.ZipInfo.from_file(file, f"{COMPILED}{folder.name}/{file.name}"), file.read_bytes())
+        for folder in folders
+        for file in sorted(folder.iterdir())
+    ]
+    with zipfile.ZipFile(wheel) as built:
+        (record,) = (one for one in built.infolist() if one.filename.endswith(".dist-info/RECORD"))
+        files += [
+            (entry, built.read(entry))
+            for entry in built.infolist()
+            if entry is not record and not entry.filename.startswith(COMPILED)
+        ]
+    rows = [f"{entry.filename},sha256={_digest(data)},{len(data)}\n" for entry, data in files]
+    files.append((record, "".join([*rows, f"{record.filename},,\n"]).encode()))
+    with zipfile.ZipFile(out / wheel.name, "w") as copy:
+        for entry, data in files:
+            copy.writestr(entry, data, zipfile.ZIP_DEFLATED)
+    return out / wheel.name
+
+
+def _digest(data: bytes) -> str:
+    return base64.urlsafe_b64encode(hashlib.sha256(data).digest()).decode().rstrip("=")
