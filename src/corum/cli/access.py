@@ -23,6 +23,7 @@ from corum.cli.homes import (
     supplied_authority,
 )
 from corum.cli.repeating import repeatable
+from corum.common import installation
 from corum.common.plain_text import printable, table
 from corum.common.values import JsonObject
 
@@ -36,8 +37,6 @@ if TYPE_CHECKING:
 DAY_S: Final = 86_400
 EXIT_PAUSED: Final = 3
 USAGE_PAGE: Final = "docs/operating/production.md#programs"
-MANUAL: Final = Path("/usr/share/doc/corum")
-"""Where the Debian package puts docs/."""
 
 _within_option = partial(
     click.option, "--within", metavar="DAYS", type=click.IntRange(0), default=30, show_default=True
@@ -115,7 +114,7 @@ def add(
         after = manager.repeat(read_state)
         click.echo(f"Its permissions: {', '.join(after.permissions) or 'none'}.")
         if has_files:
-            page = MANUAL / USAGE_PAGE if (MANUAL / "docs").is_dir() else USAGE_PAGE
+            page = installation.page(USAGE_PAGE)
             click.echo(f"For Python, Patroni and kube-apiserver, see {page}")
         if "" in (*prefix, *read_prefix):
             note("Warning: an empty prefix opens all keys. If a variable was unset, add it again.")
