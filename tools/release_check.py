@@ -3,8 +3,8 @@
 A step that has passed is repeated only after a change to a file that it uses. So a second call
 continues an interrupted or failed one, and a mended test repeats only its own step. On unchanged
 files, a step that ran all its tests repeats only the failed ones. Calls with different steps may
-run side by side, but not beside `packages`, which replaces the checkout's compiled modules.
-The packages also hold pages and the console's files, whose edits do not repeat that step: run
+run side by side. `packages` builds each package once, and `installs` tests those files.
+The packages also hold pages, tests and the console's files, whose edits do not repeat them: run
 `make dist` on the commit that you publish. Results and logs are in .build/release-check.
 """
 
@@ -53,6 +53,7 @@ READ_BY: Final = {
     "tests/compat/*.md": ("compat",),
     "tests/processes/*.md": ("processes",),
     "tests/released/*": ("released",),
+    "tests/install/*": ("install",),
     "tests/docs/*": ("docs",),
     "*.md": (),
     "*.css": (),
@@ -87,6 +88,8 @@ class Step(NamedTuple):
     """Whether it runs the tests of this folder."""
     built: str = ""
     """A pattern for files outside the source that it writes or tests."""
+    ignores: tuple[str, ...] = ()
+    """The beginnings of paths that it never uses."""
 
 
 def _only(*folders: str) -> Callable[[str], bool]:
@@ -131,7 +134,7 @@ STEPS: Final = {
     "chaos": Step("an hour of faults", "make chaos MINUTES=60"),
     "two-sites": Step("an hour of faults with a witness", "make chaos-two-sites MINUTES=60"),
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
-    "packages": Step("the files in dist/ build", "make dist", built=DIST),
+    "packages": Step("the files in dist/ build", "make dist", built=DIST, ignores=("tests/",)),
     "installs": Step(
         "dist/ with tar, pip, uv, pipx, apt, systemd, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
@@ -250,6 +253,8 @@ def _digest(root: Path, names: Iterable[str]) -> str:
 
 
 def _uses(step: Step, file: str) -> bool:
+    if file.startswith(step.ignores):
+        return False
     if test := TEST_FILE.fullmatch(file):
         return step.uses(test[1])
     for pattern, folders in READ_BY.items():

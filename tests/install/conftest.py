@@ -22,17 +22,20 @@ def cargo() -> None:
         pytest.skip("no Rust")
 
 
-@pytest.fixture
-def debian(tmp_path: Path) -> Path:
-    return new_debian(tmp_path / "debian")
-
-
-def new_debian(root: Path) -> Path:
-    """Make the root of a new Debian 12, without Python."""
+@pytest.fixture(scope="session")
+def clean_debian(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The root of a new Debian 12, without Python. Tests change only copies of it."""
     if os.getuid() != 0:
         missing("root")
+    root = tmp_path_factory.mktemp("debian") / "root"
     subprocess.run([need("debootstrap"), "--variant=minbase", "bookworm", root], check=True)
     return root
+
+
+@pytest.fixture
+def debian(clean_debian: Path, tmp_path: Path) -> Path:
+    subprocess.run(["cp", "--archive", clean_debian, tmp_path / "debian"], check=True)
+    return tmp_path / "debian"
 
 
 @pytest.fixture(scope="session")
@@ -45,6 +48,12 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     command = [sys.executable, "tools/release.py", f"--out={folder}"]
     subprocess.run(command, cwd=REPOSITORY, check=True)
     return folder
+
+
+@pytest.fixture(scope="session")
+def wheel(dist: Path) -> Path:
+    """The wheel for this machine."""
+    return next(dist.glob(f"corum-{CORUM_VERSION}-*manylinux*_{os.uname().machine}.whl"))
 
 
 @pytest.fixture(scope="session")

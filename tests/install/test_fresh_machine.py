@@ -84,7 +84,8 @@ def run_and_put(checkout: Checkout, *, until: str = "Ctrl-C stops") -> str:
         return running.output
 
 
-def test_make_run_serves_with_an_old_rust_after_an_interrupted_build(checkout):
+def test_make_run_and_make_test_work_with_an_old_rust_and_without_one(checkout):
+    """One checkout serves both cases, so that it is built once, with an interruption."""
     checkout.add_rust("1.63.0")
     with checkout.make("run") as running:
         running.wait_for("Rust 1.63 is too old", BUILD_S)
@@ -94,8 +95,9 @@ def test_make_run_serves_with_an_old_rust_after_an_interrupted_build(checkout):
     assert "Interrupted" in running.output
     assert "Downloading Rust" not in run_and_put(checkout)
 
-
-def test_make_run_and_make_test_work_without_rust(checkout):
+    shutil.rmtree(checkout.root / ".build/rust")
+    for name in ("cargo", "rustc"):
+        (checkout.bin / name).unlink()
     assert "There is no Rust" in run_and_put(checkout)
     with checkout.make("test") as running:
         assert running.process.wait(BUILD_S) == 0, running.output

@@ -16,7 +16,6 @@ from pathlib import Path
 
 import pytest
 
-from install.conftest import new_debian
 from support import kubeadm
 from support.homes import CORUM
 from support.kubeadm import ADDRESS
@@ -115,14 +114,15 @@ class Images:
 
 
 @pytest.fixture(scope="module")
-def images(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Images]:
+def images(
+    package: Path, clean_debian: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Images]:
     folder = tmp_path_factory.mktemp("images")
-    base = new_debian(folder / "debian")
     script = f"ip link set lo up && ip address add {ADDRESS}/32 dev lo && echo up && exec cat"
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(["unshare", "--net", "sh", "-c", script], **pipes) as network:
         assert network.stdout.readline() == b"up\n"
-        yield Images(folder, base, package, network.pid)
+        yield Images(folder, clean_debian, package, network.pid)
     shutil.rmtree(folder)
 
 

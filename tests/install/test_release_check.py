@@ -46,7 +46,7 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
         ("built", ""),
         ("dist/corum-1.whl", "packages installs"),
         ("src/new.py", "chaos compat chart manual api long packages installs"),
-        ("tests/support/servers.py", "chaos compat chart manual api long packages installs"),
+        ("tests/support/servers.py", "chaos compat chart manual api long installs"),
         ("deploy/corum/values.yaml", "chart"),
         ("tests/compat/neighbours/test_patroni.py", "compat"),
         ("tests/client/test_streams.py", "long"),

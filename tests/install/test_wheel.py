@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tarfile
 import venv
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,19 @@ from corum import native
 from corum.common.versions import CORUM_VERSION
 from support import installations, servers
 from support.servers import REPOSITORY
+
+
+@pytest.fixture(scope="module")
+def short_builds(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    """Variables for the builds from git: they optimise nothing, and share Rust's dependencies.
+
+    The installers still run every step. The install from the sdist covers the optimised build.
+    """
+    return {
+        "CARGO_TARGET_DIR": str(tmp_path_factory.mktemp("cargo")),
+        "MATURIN_PEP517_ARGS": "--profile=quick",
+        "CFLAGS": "-O0",
+    }
 
 
 def empty_environment(folder: Path, with_pip: bool) -> Path:
@@ -75,31 +89,42 @@ def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
 @pytest.mark.timeout(3_000)
 @pytest.mark.usefixtures("cargo")
 @pytest.mark.parametrize("source", ["wheel", "sdist", "git"])
-def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
+def test_pip_installs_a_working_package(
+    source: str, wheel: Path, short_builds: dict[str, str], tmp_path: Path
+) -> None:
     """pip finds all that corum needs; from the sdist and from git it also compiles it."""
     if source == "git":
-        wanted = f"git+file://{REPOSITORY}"
+        wanted, environment = f"git+file://{REPOSITORY}", os.environ | short_builds
+        commit = installations.output(("git", "rev-parse", "HEAD"), REPOSITORY)[:8]
     else:
-        words = ("build", "--profile=local") if source == "wheel" else ("sdist",)
-        maturin(*words, f"--out={tmp_path}")
-        wanted = str(next(tmp_path.glob("corum-*")))
+        sdist = wheel.with_name(f"corum-{CORUM_VERSION}.tar.gz")
+        wanted, environment = wheel if source == "wheel" else sdist, os.environ
+        with zipfile.ZipFile(wheel) as files:
+            commit = files.read("corum/_commit.txt").decode()[:8]
+        installations.output(("git", "cat-file", "-e", commit), REPOSITORY)
     commands = empty_environment(tmp_path / "environment", with_pip=True)
     subprocess.run(
-        [commands / "pip", "install", "--quiet", wanted, "pytest"], cwd=tmp_path, check=True
+        [commands / "pip", "install", "--quiet", wanted, "pytest"],
+        cwd=tmp_path,
+        env=environment,
+        check=True,
     )
     installations.check(commands, tmp_path / "work")
     run_the_main_job(commands, tmp_path / "main")
     version = installations.output((commands / "etcd", "--version"), tmp_path)
     assert "-compiled" in version
-    commit = installations.output(("git", "rev-parse", "HEAD"), REPOSITORY)[:8]
     assert f"+{commit}" in version
+    if source != "git":
+        assert "optimised, compiled" in description_of_build(commands, tmp_path)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3_000)
 @pytest.mark.usefixtures("cargo")
 @pytest.mark.parametrize("installer", ["pip", "uv"])
-def test_a_quick_install_works_and_is_named(installer: str, tmp_path: Path) -> None:
+def test_a_quick_install_works_and_is_named(
+    installer: str, short_builds: dict[str, str], tmp_path: Path
+) -> None:
     pytest.importorskip(installer, reason="`make dist` installs it")
     commands = empty_environment(tmp_path / "environment", with_pip=installer == "pip")
     install = {
@@ -107,7 +132,8 @@ def test_a_quick_install_works_and_is_named(installer: str, tmp_path: Path) -> N
         "uv": [sys.executable, "-m", "uv", "pip", "install", f"--python={commands / 'python'}"],
     }[installer]
     wanted = ["--config-settings", "build=quick", f"git+file://{REPOSITORY}", "pytest"]
-    environment = os.environ | {"UV_CACHE_DIR": str(tmp_path / "cache")}
+    environment = os.environ | short_builds | {"UV_CACHE_DIR": str(tmp_path / "cache")}
+    del environment["MATURIN_PEP517_ARGS"]  # the setting must choose the profile
     subprocess.run([*install, *wanted], cwd=tmp_path, env=environment, check=True)
     installations.check(commands, tmp_path / "work")
     description = description_of_build(commands, tmp_path)
@@ -131,17 +157,16 @@ def test_a_misspelt_build_is_refused_before_anything_is_compiled(tmp_path: Path)
 @pytest.mark.parametrize("installer", ["uv", "pipx"])
 @pytest.mark.parametrize("source", ["wheel", "git"])
 def test_installers_of_tools_give_working_commands(
-    installer: str, source: str, dist: Path, tmp_path: Path
+    installer: str, source: str, wheel: Path, short_builds: dict[str, str], tmp_path: Path
 ) -> None:
     """They link only the commands into a folder, away from their environment."""
     pytest.importorskip(installer, reason="`make dist` installs it")
-    wheel = next(dist.glob(f"corum-{CORUM_VERSION}-*manylinux*_{os.uname().machine}.whl"))
     wanted = f"git+file://{REPOSITORY}" if source == "git" else str(wheel)
     commands = tmp_path / "bin"
     places = {"UV_TOOL_BIN_DIR": commands, "PIPX_BIN_DIR": commands}
     for name in ("UV_TOOL_DIR", "UV_CACHE_DIR", "PIPX_HOME", "PIPX_MAN_DIR"):
         places[name] = tmp_path / name
-    options = {"cwd": tmp_path, "env": os.environ | places, "text": True}
+    options = {"cwd": tmp_path, "env": os.environ | short_builds | places, "text": True}
     tool = [sys.executable, "-m", installer, *["tool"] * (installer == "uv")]
     python = f"--python={Path(sys.executable).resolve()}"
     subprocess.check_call([*tool, "install", python, wanted], **options)
