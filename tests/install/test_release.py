@@ -78,7 +78,7 @@ def test_a_wheel_gets_other_compiled_modules_and_records_them(
         tmp_path / "corum.whl", [folder], folder
     )
     with zipfile.ZipFile(copy) as wheel:
-        files = importlib.metadata.PathDistribution(zipfile.Path(wheel, "corum-1.dist-info/")).files
+        files = importlib.metadata.PathDistribution(zipfile.Path(copy, "corum-1.dist-info/")).files
         names = ["corum/_compiled/other/a.so", "corum/lease.py", "corum-1.dist-info/RECORD"]
         assert list(map(str, files)) == wheel.namelist() == names
     assert files[0].hash.value == "47DEQpj8HBSa-_TImW-5JCeuQeRkm5NMpJWZG3hSuFU"  # of no bytes
