@@ -139,7 +139,7 @@ def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
             old.unlink()
     record_commit()
     print("sdist", flush=True)
-    _maturin(["sdist"], out, os.environ)
+    _maturin(["sdist", "--manifest-path=rust/Cargo.toml"], out, os.environ)
     for target in targets:
         _build_packages(target, pythons, out)
     write_checksums(out)
