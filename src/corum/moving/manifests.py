@@ -25,6 +25,7 @@ from corum.moving.setups import IMAGE, IMAGE_DIRECTORY, Setup
 _NEW_IMAGE: Final = f"REGISTRY/{IMAGE}"
 _REFERENCE: Final = re.compile(r"\$\$|\$\(([\w.-]+)\)")
 _EDITS_MAX: Final = 20
+_KUBEADM_ANNOTATION: Final = b"kubeadm.kubernetes.io/"
 
 
 class _Variable(msgspec.Struct, rename="camel"):
@@ -123,6 +124,7 @@ def read(path: Path, data: bytes) -> Setup:
         unread=unread,
         probe_limit_s=_limit_s(container.startup_probe or container.liveness_probe),
         change_image=_change_image(path, data, spec, container),
+        kubeadm_image=container.image if _KUBEADM_ANNOTATION in data else "",
     )
 
 

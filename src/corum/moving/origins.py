@@ -93,6 +93,7 @@ def _with_manifest(setup: Setup) -> Setup:
         pod = _of_file(MANIFEST)
         if pod.process and setup.process and pod.process.pid == setup.process.pid:
             setup.probe_limit_s, setup.change_image = pod.probe_limit_s, pod.change_image
+            setup.kubeadm_image = pod.kubeadm_image
     return setup
 
 

@@ -39,6 +39,8 @@ class Setup:
     """After this time, the kubelet kills a member that is still converting its database."""
     change_image: str = ""
     """The step that changes a pod's image."""
+    kubeadm_image: str = ""
+    """The pod's present image, if kubeadm manages the pod."""
 
     def resolve(self, path: str | Path) -> Path:
         """Follow symbolic links as the member does: an absolute one begins at its own root."""

@@ -23,7 +23,15 @@ from corum.config import Config, images
 from corum.daemon.settings import data_dir_of
 from corum.datadir.stopped import UNREADABLE
 from corum.home.files.layout import Refused
-from corum.moving import cluster_checks, machine_checks, origins, processes, rehearsal, trial_start
+from corum.moving import (
+    cluster_checks,
+    kubeadm,
+    machine_checks,
+    origins,
+    processes,
+    rehearsal,
+    trial_start,
+)
 from corum.moving.cluster_checks import UNCHECKED
 from corum.moving.setups import IMAGE, Setup
 from corum.moving.trial_start import finding, on_host, without_secrets
@@ -141,6 +149,8 @@ def examine(
         fact = f"the etcd at {cluster.answers[0].endpoint} does not lead to the member that uses "
         meaning = "Run the command as root, and without --endpoints or ETCDCTL_ENDPOINTS."
         findings.append(finding("critical", "members", fact + str(data.path), meaning))
+    if own is not None and _is_corum(own):
+        findings += kubeadm.check_tag(setup.kubeadm_image)
     measured, found = _check_conversion(setup, data, cluster, own, route, rehearse)
     findings = _for_report([*findings, *found])
     shown = {"settings": setup.origin, "data": without_secrets(str(data.path))}
@@ -259,6 +269,8 @@ def _next_steps(
         yield f"# To keep the cluster at {version}, and the way back short, add {setting}."
     if setup.change_image:
         yield setup.change_image
+        if setup.kubeadm_image:
+            yield from kubeadm.UPGRADE_STEPS
     elif setup.kind == "container":
         yield f"# Change the container's image to {IMAGE}, and create it again:"
         yield "docker compose up --detach"
