@@ -1,9 +1,13 @@
 """Behaviour of Go's etcdctl that deployment scripts rely on."""
 
+import subprocess
+import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from corum.common.remedies import KIND_VARIABLE
 from support import servers
 from support.production import Production, running
 
@@ -36,3 +40,22 @@ def test_a_refused_handshake_prints_the_deadline_and_the_cause(cluster: Producti
 def test_status_fields_name_the_term_once(cluster: Production) -> None:
     done = cluster.run("etcdctl", "endpoint", "status", "-w", "fields")
     assert done.stdout.count('"RaftTerm"') == 1
+
+
+def test_flags_replace_the_variables_only_in_the_charts_pods(tmp_path: Path) -> None:
+    def etcdctl(words: str, **variables: str) -> str:
+        argv = [Path(sys.executable).with_name("etcdctl"), f"--endpoints={member.endpoint}"]
+        argv += ["--dial-timeout=60s", *words.split()]
+        environment = servers.plain_environment(variables)
+        done = subprocess.run(argv, env=environment, capture_output=True, text=True)
+        return done.stdout + done.stderr
+
+    with servers.running(servers.ours(), tmp_path) as member:
+        etcdctl("user add root:word")
+        assert "Authentication Enabled" in etcdctl("auth enable")
+        pod = {"ETCDCTL_ENDPOINTS": member.client_url, "ETCDCTL_USER": "other"}
+        pod["ETCDCTL_PASSWORD"] = "wrong"
+        assert "conflicting environment variable" in etcdctl("put k v", **pod)
+        pod[KIND_VARIABLE] = "chart"
+        assert "authentication failed" in etcdctl("put k v", **pod)
+        assert etcdctl("--user=root:word put k v", **pod) == "OK\n"

@@ -1,6 +1,7 @@
 """The context of one command: flags, environment, connection and output.
 
-`ETCDCTL_<FLAG>` variables supply flags that were not given. As in etcd, setting both is an error.
+`ETCDCTL_<FLAG>` variables supply flags that were not given. As in etcd, setting both is an error,
+except in the Helm chart's pods, where the chart has set the variables.
 A `ClientError` that leaves a command becomes an `ExitError`, so commands handle only special cases.
 """
 
@@ -253,6 +254,8 @@ def apply_environment(invocation: Invocation) -> None:
     """Fill unset flags from ETCDCTL_* variables. Invalid values are logged and ignored."""
     values = invocation.values
     given = {name: text for name, text in os.environ.items() if name.startswith(PREFIX)}
+    if os.environ.get("CORUM_CLUSTER_KIND") == "chart":  # importing `remedies` would slow the start
+        _drop_overridden(given, values)
     for flag in sorted(_global_names(invocation)):
         name = variable(flag)
         text = given.pop(name, "")
@@ -272,6 +275,18 @@ def apply_environment(invocation: Invocation) -> None:
                 "unrecognized environment variable",
                 **{"environment-variable": f"{name}={text}"},
             )
+
+
+def _drop_overridden(variables: dict[str, str], values: Values) -> None:
+    """Remove the variables that flags replace, and the password of a replaced user."""
+    if "user" in values.changed and variables.get("ETCDCTL_USER") not in (
+        None,
+        "",
+        values.string("user"),
+    ):
+        variables.pop("ETCDCTL_PASSWORD", None)
+    for flag in values.changed:
+        variables.pop(variable(flag), None)
 
 
 def log(level: str, message: str, **fields: object) -> None:
