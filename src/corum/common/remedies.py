@@ -98,6 +98,23 @@ class Remedies:
             return (f"# On {member}: {commands}", _WITHOUT_SERVICE)
         return (f"# Stop {member}, and move the folder aside: {move}", *self.start(member))
 
+    def free_space(self, member: str) -> Steps:
+        """Give space to a member whose disk is full."""
+        if self.kind == "chart":
+            patch = '{"spec":{"resources":{"requests":{"storage":"SIZE"}}}}'
+            return (f"# Enlarge its volume: kubectl patch pvc data-{member} --patch '{patch}'",)
+        return ("# On its machine, free space beside its data (df -h). It returns by itself.",)
+
+    def writable(self, file: str) -> str:
+        """Return a path at which an advised command can save a file."""
+        return f"/tmp/{file}" if self.kind == "chart" else file
+
+    def keep(self, file: str) -> Steps:
+        """Keep a file that was saved at its `writable` path."""
+        if self.kind == "chart":
+            return (f"# Copy it out of this pod: kubectl cp POD:{self.writable(file)} {file}",)
+        return ()
+
     def leave_second_cluster(self) -> Steps:
         """Move the members of a cluster that is given up into the one that is kept."""
         steps = ["# Then let each member of the other clusters rejoin:", *self.rejoin("MEMBER")]
@@ -126,7 +143,8 @@ class Remedies:
         if self.kind == "home":
             return (*self.remove(member, ""), f"# On a voter, for its replacement: {_INVITE}")
         if self.kind == "chart":
-            return self.rejoin(member)
+            # Without its kubelet, a pod is deleted only with its node, and holds its claim.
+            return ("# Remove the machine: kubectl delete node NODE", *self.rejoin(member))
         return (f"# Run: corum member replace {shlex.quote(member)} NEW-PEER-URL",)
 
     def recover(self, survivor: str = "", store: str = "") -> Steps:

@@ -184,6 +184,14 @@ def test_a_former_members_address_is_a_warning_while_all_members_answer() -> Non
     assert [one.severity for one in unsure if one.subject == "m4:2379"] == ["critical"]
 
 
+def test_a_member_that_answers_only_through_a_balancer_is_not_called_down() -> None:
+    balanced = replace(answer(3), endpoint="service:2379", is_balancer=True)
+    stale = Answer("m3:2379", None, (), Page(), "no route to host")
+    found = only(answer(1), answer(2), balanced, stale)
+    assert found.summary.startswith("m3 at m3:2379 runs, but was reached only through service")
+    assert found.severity == "warning"
+
+
 def test_differing_limits_of_learners_are_reported() -> None:
     go = answer(2, arguments=("etcd", "--max-learners", "2"))
     found = only(answer(1, f"{QUIET}corum_learners_max 3\n"), go, answer(3))

@@ -290,6 +290,9 @@ def ask_members(options: Options, metrics_port: int | None = None) -> Cluster:
             answers += pool.map(ask, further)
     known = _reached(answers)
     answers = [one for one in answers if not (one.is_balancer and one.member_id in known)]
+    # Only an outdated list has led to any other address, as while a member rejoins.
+    current = {*given, *(url for member in _best_list(answers) for url in member.client_urls)}
+    answers = [answer for answer in answers if answer.status or answer.endpoint in current]
     everyone = _ask_learners(answers, options, metrics_port)
     return Cluster(_best_list(answers), everyone, kind=_kind(answers))
 

@@ -47,7 +47,7 @@ def disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             yield Finding(
                 "critical", "disk", name, "has a full disk",
                 "The member cannot store writes, so it adds nothing to the quorum.",
-                ("# On its machine, free space beside its data (df -h). It returns by itself.",),
+                cluster.remedies.free_space(name),
             )  # fmt: skip
         for disk, what, histogram, limit_s in DISKS:
             own = metrics.where("disk", disk)

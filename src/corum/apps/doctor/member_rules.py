@@ -30,12 +30,16 @@ def split_brain(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         if not answer.error and all(_are_apart(answer, part) for part in parts):
             parts.append(answer)
     shown = (f"{a.endpoint} at revision {a.status.header.revision}" for a in parts if a.status)
+    saving: list[str] = []
+    for number, part in enumerate(parts, 1):
+        file = f"split-{number}.db"
+        words = f"snapshot save {cluster.remedies.writable(file)}"
+        saving += (shell.etcdctl([part], words, is_slow=True), *cluster.remedies.keep(file))
     yield Finding(
         "critical", "split", "", f"the endpoints belong to separate clusters ({', '.join(shown)})",
         "Clients see different data, and each cluster may hold writes that the others lack.",
         ("# If --endpoints is right, stop the clients and save each cluster:",
-         *(shell.etcdctl([part], f"snapshot save split-{n}.db", is_slow=True)
-           for n, part in enumerate(parts, 1)),
+         *saving,
          "# Choose the cluster to keep, and copy the keys that it lacks into it.",
          *cluster.remedies.leave_second_cluster()),
     )  # fmt: skip
@@ -88,7 +92,23 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                  "# If it is a proxy's, check that proxy."),
             )  # fmt: skip
         elif answer.status is None:
-            yield _silent(cluster, answer)
+            yield _reached_elsewhere(cluster, answer) or _silent(cluster, answer)
+
+
+def _reached_elsewhere(cluster: Cluster, failed: Answer) -> Finding | None:
+    """Report a failed address whose member has answered at another, such as a load balancer's."""
+    member = member_at(cluster, failed.endpoint)
+    for answer, _ in cluster.statuses:
+        if member and answer.member_id == member.member_id:
+            return Finding(
+                "warning", "reachability", cluster.name_of(answer),
+                f"runs, but was reached only through {answer.endpoint}: {failed.error}",
+                "Clients that use its own address may have to turn to another member.",
+                ("# If it has just started or moved, DNS may lag: run this command again.",
+                 "# If this lasts, check that address, its certificate and the firewall."),
+                failed.endpoint,
+            )  # fmt: skip
+    return None
 
 
 def _silent(cluster: Cluster, answer: Answer) -> Finding:

@@ -148,7 +148,7 @@ def _make_space(cluster: Cluster, shell: Shell, status: Status, limit: int) -> t
         cause = [
             "# The keys were not measured: listing so many would slow Go's etcd down.",
             "# If you have deleted many, or `corum usage` shows mostly history, save and erase it:",
-            f"# {_compact(cluster, shell, current)[-1]}",
+            f"# {_compact(cluster, shell, current)[1]}",
         ]
     return (
         *cause,
@@ -160,11 +160,13 @@ def _make_space(cluster: Cluster, shell: Shell, status: Status, limit: int) -> t
 
 def _compact(cluster: Cluster, shell: Shell, revision: int) -> tuple[str, ...]:
     member = cluster.serving[-1:]
-    save = shell.etcdctl(member, f"snapshot save history-{revision}.db", is_slow=True)
+    file = f"history-{revision}.db"
+    save = shell.etcdctl(member, f"snapshot save {cluster.remedies.writable(file)}", is_slow=True)
     compact = shell.etcdctl(member, f"compaction --physical {revision}", is_slow=True)
     return (
         f"# Save the history, then erase it up to revision {revision}. Current keys stay.",
         f"{save} && {compact}",
+        *cluster.remedies.keep(file),
     )
 
 
