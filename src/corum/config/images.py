@@ -12,7 +12,7 @@ from glob import glob
 from pathlib import Path
 from typing import Final
 
-from corum.common import textfiles
+from corum.common import system, textfiles
 from corum.config.errors import ConfigError
 from corum.config.model import Config
 from corum.config.unknown_settings import Note
@@ -155,9 +155,14 @@ def find_data(config: Config, environ: Mapping[str, str], locate: Locate) -> tup
             f"{wanted} is empty, but there is data in {' and '.join(map(str, found))}: choose with "
             "--data-dir or ETCD_DATA_DIR, or for an empty member move that data away"
         )
-    # The image lacks this folder, so it exists only on a volume.
-    is_mounted = not is_chosen and os.path.isdir(locate(root / "bitnami"))
+    is_mounted = not is_chosen and _has_volume(root / "bitnami")
     return str(bitnami) if is_mounted else config.data_dir, []
+
+
+def _has_volume(folder: Path) -> bool:
+    """Whether something is mounted at or below a folder of this process. See proc(5)."""
+    points = (line.split(" ")[4] for line in system.read_proc("self/mountinfo").splitlines())
+    return any(Path(point).is_relative_to(folder) for point in points)
 
 
 def _has_data(path: Path) -> bool:
