@@ -17,7 +17,7 @@ from corum.config.model import FLAGS
 ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "docs" / "operating"
 TIMEOUT_S = 500
-STAGING = re.compile(r"\b(?:rm|kill|sleep|until|while|etcdctl del)\b|\$!|\|\| true|--yes")
+STAGING = re.compile(r"(?<!-)\b(?:rm|kill|sleep|until|while|etcdctl del)\b|\$!|\|\| true|--yes")
 
 
 @pytest.mark.parametrize("page", sorted(FOLDER.glob("*.md")), ids=lambda page: page.name)

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import zipfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from support.waiting import until
@@ -56,16 +56,8 @@ class Machines:
         flags = "-qq -o Dpkg::Use-Pty=0 --reinstall --allow-downgrades"
         return self.run(machine, f"apt-get install {flags} /shared/{package}.deb")
 
-    @contextmanager
-    def on_bridge(self) -> Iterator[None]:
-        """Put this thread, and the programs that it starts, into the machines' network."""
-        pid, enter = int((self.shared.parent / "net.pid").read_text()), ctypes.CDLL(None).setns
-        with open("/proc/thread-self/ns/net") as own, open(f"/proc/{pid}/ns/net") as bridge:
-            assert enter(bridge.fileno(), 0) == 0
-            try:
-                yield
-            finally:
-                assert enter(own.fileno(), 0) == 0
+    def on_bridge(self) -> AbstractContextManager[None]:
+        return in_network_of(int((self.shared.parent / "net.pid").read_text()))
 
     def reboot(self, *machines: int) -> None:
         for machine in machines:
@@ -75,6 +67,18 @@ class Machines:
             )
         for machine in machines:
             self.wait(machine, "test ! -e /run/before")
+
+
+@contextmanager
+def in_network_of(pid: int) -> Iterator[None]:
+    """Put this thread, and the programs that it starts, into the network of a process."""
+    enter = ctypes.CDLL(None).setns
+    with open("/proc/thread-self/ns/net") as own, open(f"/proc/{pid}/ns/net") as other:
+        assert enter(other.fileno(), 0) == 0
+        try:
+            yield
+        finally:
+            assert enter(own.fileno(), 0) == 0
 
 
 def package_of(checkout: Path, out: Path) -> Path:

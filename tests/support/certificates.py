@@ -19,8 +19,8 @@ UTC = datetime.UTC
 class Authority:
     """A certificate authority in a directory."""
 
-    def __init__(self, folder: Path, name: str) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, name: str, days: float = 1) -> None:
+        self.folder, self._days = folder, days
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         self.certificate = self.sign(self.name, self.key, x509.BasicConstraints(True, None))
@@ -28,7 +28,7 @@ class Authority:
         Path(self.file).write_bytes(self.certificate.public_bytes(serialization.Encoding.PEM))
 
     def sign(
-        self, subject: x509.Name, key: Any, *extensions: Any, days: float = 1
+        self, subject: x509.Name, key: Any, *extensions: Any, days: float | None = None
     ) -> x509.Certificate:
         now = datetime.datetime.now(UTC)
         builder = (
@@ -38,7 +38,7 @@ class Authority:
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - datetime.timedelta(days=1))
-            .not_valid_after(now + datetime.timedelta(days=days))
+            .not_valid_after(now + datetime.timedelta(days=self._days if days is None else days))
         )
         for extension in extensions:
             builder = builder.add_extension(extension, critical=False)
