@@ -2,15 +2,17 @@
 
 import signal
 import subprocess
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from corum.backend.lmdb_read import check_database
 from corum.client.errors import ClientError
-from support import servers
+from support import buckets, servers
 from support.clusters import Cluster
-from support.homes import CORUM, Machines, ok, run
+from support.homes import CORUM, Machines, ok, refused, run
 from support.moving import add, same_hash
 from support.releases import RELEASES, released
 from support.waiting import WAIT_S, until
@@ -78,15 +80,38 @@ def test_a_new_member_gets_the_database_of_the_other_release(
     assert '"bbolt"' in leader.log()
 
 
+def last_corum() -> str:
+    return str(Path(released(RELEASES[-1]).argv[0]).with_name("corum"))
+
+
+def old(*words: object, text: str | None = None) -> str:
+    return subprocess.check_output([last_corum(), *map(str, words)], input=text, text=True)
+
+
+def found_with_last_release(machines: Machines, names: Sequence[str], store: object) -> None:
+    first = machines.at(names[0])
+    old("init", *machines.place(names[0]), *first, "--backup", store)
+    machines.start(names[0], last_corum())
+    for name in names[1:]:
+        old("join", "-", *machines.at(name), text=old("invite", *machines.place(name), *first))
+        machines.start(name, last_corum())
+        machines.settle(name)
+
+
+@pytest.fixture
+def bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[buckets.Bucket]:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    with buckets.serving(tmp_path / "s3") as made:
+        for name, text in (made.environment | made.google_environment).items():
+            monkeypatch.setenv(name, text)
+        yield made
+
+
 @pytest.mark.timeout(900)
 def test_a_home_and_its_backup_upgrade_from_the_last_release_and_go_back(
     tmp_path: Path, long: bool
 ) -> None:
-    earlier = str(Path(released(RELEASES[-1]).argv[0]).with_name("corum"))
     names, app, written = ("m1", "m2", "m3"), tmp_path / "app", []
-
-    def old(*words: object, text: str | None = None) -> str:
-        return subprocess.check_output([earlier, *map(str, words)], input=text, text=True)
 
     def restart(name: str, command: str) -> None:
         machines.kill(name)
@@ -98,19 +123,14 @@ def test_a_home_and_its_backup_upgrade_from_the_last_release_and_go_back(
 
     with Machines(tmp_path) as machines:
         m1 = machines.at("m1")
-        old("init", *machines.place("m1"), *m1, "--backup", tmp_path / "store")
-        machines.start("m1", earlier)
-        for name in names[1:]:
-            old("join", "-", *machines.at(name), text=old("invite", *machines.place(name), *m1))
-            machines.start(name, earlier)
-            machines.settle(name)
+        found_with_last_release(machines, names, tmp_path / "store")
         old("access", "add", "app", "--prefix=/app/", "--output", app, *m1)
         for name in names[:2]:
             restart(name, CORUM)
         ok("access", "add", "new", "--prefix=/new/", "--output", tmp_path / "new", *m1)
         assert "/new/" in old("access", "list", *machines.at("m3"))
         restart("m3", CORUM)
-        for command in (earlier, CORUM):
+        for command in (last_corum(), CORUM):
             for name in names if long else names[:1]:
                 restart(name, command)
 
@@ -126,3 +146,63 @@ def test_a_home_and_its_backup_upgrade_from_the_last_release_and_go_back(
         for name in names:
             with machines.program(app, through=name) as client:
                 assert len(client.range("/app/", prefix=True)) == len(written)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_two_homes_and_their_witness_upgrade_from_the_last_release_and_go_back(
+    tmp_path: Path, bucket: buckets.Bucket
+) -> None:
+    """Each restarted machine gets the missed write from the journal, whichever release wrote it."""
+    written: list[str] = []
+
+    def put(name: str) -> None:
+        written.append(f"/app/{len(written)}")
+        with machines.client(name) as client:
+            until(
+                lambda: client.put(written[-1], name),
+                complaint=lambda: machines.log(name)[-3_000:],
+                tolerating=(ClientError,),
+            )
+            assert len(client.range("/app/", prefix=True)) == len(written)
+
+    with Machines(tmp_path) as machines:
+        found_with_last_release(machines, ("m1", "m2"), buckets.STORE)
+        old("witness", "add", *machines.at("m1"))
+        commands = dict.fromkeys(("m1", "m2"), last_corum())
+        for command in (CORUM, last_corum()):
+            for name, other in (("m1", "m2"), ("m2", "m1")):
+                can_stop = partial(run, "doctor", "--can-stop", *machines.at(name))
+                until(lambda ask=can_stop: ask().exit_code == 0, every_s=1, timeout_s=2 * WAIT_S)
+                machines.kill(name)
+                put(other)
+                machines.kill(other)
+                commands[name] = command
+                machines.start(name, command)
+                put(name)
+                machines.start(other, commands[other])
+                machines.settle(other)
+        old("witness", "remove", *machines.at("m1"))
+        put("m1")
+        ok("backup", "verify", *machines.at("m1"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_azure_and_google_are_refused_until_all_voters_can_use_them(
+    tmp_path: Path, bucket: buckets.Bucket
+) -> None:
+    with Machines(tmp_path) as machines:
+        at = machines.at("m1")
+        machines.found("m1")
+        ok("join", "-", *machines.at("m2"), text=machines.invite("m2"))
+        machines.start("m2", str(Path(released("c70b618").argv[0]).with_name("corum")))
+        machines.settle("m2")
+        for store in ("az://bucket", "gs://bucket"):
+            assert "m2 runs corum 0.7.0" in refused("backup", "use", store, *at)
+        assert not bucket.versions
+
+        machines.kill("m2")
+        machines.start("m2")
+        machines.settle("m2")
+        assert "can be read back" in ok("backup", "use", "gs://bucket", *at)

@@ -35,10 +35,13 @@ from corum.home.trust.roster import (
     checked_host,
     saving_key,
 )
+from corum.stores import kinds
 
 INVITATION_LIFE_MAX_S: Final = 7 * DAY_S
 STEWARD_RELEASE_MIN: Final = (0, 6)
 """An earlier steward neither reads a roster with names nor reports on the store."""
+LATER_KINDS: Final = (kinds.AZURE, kinds.GOOGLE)
+LATER_KINDS_RELEASE_MIN: Final = (0, 8)
 
 
 def named_as_before(manager: Manager, place: Place) -> Place:
@@ -219,6 +222,7 @@ def use_store(manager: Manager, location: str, *, keeps_key: bool = False) -> No
     own = derived.own_machine(manager.home, roster)
     manager.repeat(partial(_require_upgraded, manager, [own]))
     _require_journal_stays(roster, store_check.backup_at(location))
+    manager.repeat(partial(_require_known_kind, manager, roster, location))
     backup = store_check.checked_backup(manager.home, location, roster.store)
 
     def edit(roster: Roster, secrets: Secrets) -> None:
@@ -232,6 +236,19 @@ def use_store(manager: Manager, location: str, *, keeps_key: bool = False) -> No
     manager.repeat(partial(manager.client.delete, saving_key(""), prefix=True))
     manager.repeat(partial(manager.change, edit))
     manager.repeat(lambda: manager.require_applied(manager.roster(), [own.user]))
+
+
+def _require_known_kind(manager: Manager, roster: Roster, location: str) -> None:
+    """Ask the voters only before the first such store: new credentials must work with one down."""
+    if kinds.kind_of(location) not in LATER_KINDS or kinds.kind_of(roster.store) in LATER_KINDS:
+        return
+    for place in (machine.place for machine in roster.machines if not machine.place.is_replica):
+        _, release = _metrics_and_release(manager, place)
+        if major_minor(release) < LATER_KINDS_RELEASE_MIN:
+            raise Refused(
+                f"{place.name} runs corum {release}, which cannot save to {location}: "
+                f"upgrade {place.name} first"
+            )
 
 
 def _require_journal_stays(roster: Roster, backup: Backup) -> None:
