@@ -408,7 +408,7 @@ def test_the_checksums_are_renewed_after_an_earlier_release_has_written(
         read(path)
 
 
-@pytest.mark.parametrize("step", ["load", "follow", "save"])
+@pytest.mark.parametrize("step", ["load", "sum_last_commit", "save"])
 def test_the_migration_from_format_1_can_end_at_any_step(
     path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:

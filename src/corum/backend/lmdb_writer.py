@@ -79,7 +79,7 @@ class Writer:
             with self.env.begin(write=True) as txn:
                 for name in (*DATABASES, SUMS):
                     self.databases[name] = self.env.open_db(name.encode(), txn=txn)
-            self.checksums.follow()
+            self.checksums.sum_last_commit()
         except lmdb.Error as error:
             raise as_error(error, self.path, MIB) from error
         try:

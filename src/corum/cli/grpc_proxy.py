@@ -40,7 +40,7 @@ def start(values: Values) -> int:
         _check(values)
         logs.configure(level="debug" if values.boolean("debug") else "info")
         raise_limit()
-        transport = _transport.Transport(_rules(values))
+        transport = _transport.Transport(_client_port_settings(values))
         proxy = _proxy(transport, values)
     except (InvalidFlags, NoRecords, tls.TlsError, OSError, ValueError) as error:
         print(error, file=sys.stderr)
@@ -77,7 +77,7 @@ def _check(values: Values) -> None:
         raise InvalidFlags("cipher suites cannot be configured when only TLS1.3 is enabled")
 
 
-def _rules(values: Values) -> _transport.Settings:
+def _client_port_settings(values: Values) -> _transport.Settings:
     """Return the settings of the client port."""
     return _transport.Settings(
         methods=METHODS,

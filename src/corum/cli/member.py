@@ -153,7 +153,9 @@ def _become_etcd(
     if not config.config_file:
         script = Path(sys.argv[0]).resolve().with_name("etcd")
         program = [str(script)] if script.is_file() else [sys.executable, "-P", "-m", etcd.__name__]
-        os.execv(program[0], [*program, *["--auto-promote"] * promotes, *flags])
+        if promotes:
+            program.append("--auto-promote")
+        os.execv(program[0], [*program, *flags])
     # Flags cannot be added to a configuration file, so run the member without an exec.
     config.auto_promote |= promotes
     sys.argv = ["etcd", *flags]  # /debug/vars shows argv, which may contain a password

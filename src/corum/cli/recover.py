@@ -190,12 +190,12 @@ def _finish(local: Copy, home: Home | None, flags: tuple[str, ...], terminal: _T
         terminal.say(f"Now start {local.name}{how}: {command}")
     if home:
         terminal.say(
-            "Each other machine returns when its member runs, if it knows this address. If it does "
-            "not, or has lost its home, keep its member stopped, and run here: "
+            "Each other machine returns when its member runs. If a machine does not know this "
+            "address, or has lost its home, keep its member stopped, and run here: "
             "corum invite --address ADDRESS | ssh MACHINE corum join -"
         )
     else:
         terminal.say(
-            "Each other member returns when `corum member run` starts it, or has started it. If "
-            "this address is new to it, first add this member to its --initial-cluster."
+            "Each other member returns when it runs under `corum member run`. If this address is "
+            "new, first add this member to the others' --initial-cluster."
         )

@@ -352,7 +352,8 @@ class LocalCluster:
             raise ClusterError(f"a member {name} already exists")
         member = self._make(name, 0, 0)
         member.binary, member.flags = self._binary_of(name, binary), [*self._flags, *flags]
-        member.flags += ["--read-replica"] * replica
+        if replica:
+            member.flags.append("--read-replica")
         request = {"peerURLs": [member.peer_url], "isLearner": learner or replica}
         try:
             self._ask("cluster/member/add", request)

@@ -233,14 +233,17 @@ def _port(
     low, high = config.tls_min_version, config.tls_max_version
     try:
         port = PortTls(
-            cert, key, client_cert, client_key,
+            cert,
+            key,
+            client_cert,
+            client_key,
             ca_file=ca_file,
             crl_file=crl_file,
             min_version="1.3" if low == "TLS1.3" else "1.2",
             max_version="1.2" if high == "TLS1.2" else "1.3",
             self_signed=made,
             **rules,
-        )  # fmt: skip
+        )
         port.server()
     except ValueError as error:
         raise TlsError(str(error)) from None
@@ -328,10 +331,16 @@ def _make(hosts: Sequence[str], years: int) -> tuple[bytes, bytes, str]:
     now = datetime.now(UTC)
     until = now + timedelta(days=365 * years)
     usage = x509.KeyUsage(
-        digital_signature=True, key_encipherment=True, content_commitment=False,
-        data_encipherment=False, key_agreement=False, key_cert_sign=False, crl_sign=False,
-        encipher_only=False, decipher_only=False,
-    )  # fmt: skip
+        digital_signature=True,
+        key_encipherment=True,
+        content_commitment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=False,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
     server_auth = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
     certificate = (
         x509.CertificateBuilder()

@@ -116,7 +116,7 @@ def _snapshot_in_zip(path: Path, stack: ExitStack) -> IO[bytes]:
 
 
 def _copy(content: IO[bytes] | BufferedIOBase, kind: str, target: Path) -> None:
-    """Take at most half of the free space, so that a running member or the new data has room."""
+    """Take at most half of the free space, leaving the rest to a running member or the new data."""
     chunk = content.read(MIB)
     _refuse_archive(chunk)
     if not _is_database(chunk):

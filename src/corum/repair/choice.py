@@ -148,8 +148,9 @@ def _proposed(survey: Survey) -> Copy:
     """Return the best copy, unless something else than a recovery here would lose less."""
     if survey.unrelated:
         raise Blocked(
-            f"{losses.describe_unrelated(survey)}. If it has taken this cluster's place, there is "
-            "nothing to recover. If it only reuses an address, name the copy to keep with --from"
+            f"{losses.describe_unrelated(survey)}. If that cluster has taken this cluster's place, "
+            "there is nothing to recover. If that cluster only reuses an address, name the copy to "
+            "keep with --from"
         )
     for copy in survey.copies:
         if copy.state == "foreign" and not copy.revision:

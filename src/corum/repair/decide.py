@@ -363,8 +363,8 @@ def _wait_for_callers(facts: Facts) -> Decision | None:
                 "them. To restore the backup all the same, stop that member"
             )
         return _wait(
-            f"{called}. To join it, name one of its client URLs in --endpoints, or its members "
-            "in --initial-cluster. If it has no quorum, run `corum recover`"
+            f"{called}. To join that cluster, name one of its client URLs in --endpoints, or its "
+            "members in --initial-cluster. If that cluster has no quorum, run `corum recover`"
         )
     if not facts.has_listened:
         return _wait("listening for members of an earlier cluster")

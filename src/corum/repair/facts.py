@@ -201,7 +201,7 @@ class Facts:
     @cached_property
     def seat(self) -> Seat | None:
         """This member's place in a cluster that it has agreed to, and that started without it."""
-        seat = self._restored_seat() if self.flags.restore else self._founders_seat()
+        seat = self._seat_in_restored_cluster() if self.flags.restore else self._founders_seat()
         if seat is None or self.peers.is_spent(seat.cluster, seat.member):
             return None
         return seat
@@ -214,7 +214,7 @@ class Facts:
         own_urls = self.config.members[self.config.name]
         return Seat(self.new_cluster, member_id(own_urls, self.flags.token))
 
-    def _restored_seat(self) -> Seat | None:
+    def _seat_in_restored_cluster(self) -> Seat | None:
         """The builder has chosen the ids. A member of the replaced cluster may still run."""
         for answer in self.peers.running.values():
             if not self.agreement(answer.cluster):

@@ -86,8 +86,9 @@ def _advice(facts: Facts) -> str:
         return IF_MOST_ARE_LOST
     options = sorted({f"--discard-cluster={answer.cluster:x}" for answer in peers.running.values()})
     return (
-        f"{IF_MOST_ARE_LOST}: those that still run may be newer than the backup, and it "
-        f"compares them. To give up their data, restart all members with {' '.join(options)}"
+        f"{IF_MOST_ARE_LOST}: the members that still run may be newer than the backup, and that "
+        "command compares them. To give up their data, "
+        f"restart all members with {' '.join(options)}"
     )
 
 

@@ -118,8 +118,8 @@ def warnings(survey: Survey) -> Iterator[str]:
     if silent:
         yield (
             f"No answer from {_listed(silent)}. If such a machine still has its disk, it may "
-            "have newer data or have been recovered: start it instead, unless its member exits at "
-            "an entry of the log or has skipped that entry."
+            "have newer data or have been recovered: start that machine instead, unless its "
+            "member exits at an entry of the log or has skipped that entry."
         )
     foreign = [member.name for member in survey.others.values() if member.state == "foreign"]
     if foreign:

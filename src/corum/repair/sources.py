@@ -79,7 +79,7 @@ def reading(name: str) -> Generator[None]:
     try:
         yield
     except DataDirLocked as error:
-        raise Unusable(f"{error}: stop it, or use a snapshot of it") from error
+        raise Unusable(f"{error}: stop that member, or use its snapshot") from error
     # Go's database has no checksums, so its damage shows only when a row is decoded.
     except (*UNREADABLE, AssertionError, IndexError, StoreError, restore.Refused) as error:
         raise Unusable(f"the data of {name} cannot be used: {error}") from error

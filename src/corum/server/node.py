@@ -131,7 +131,7 @@ class Node:
         )
 
     def _written_bytes(self) -> int:
-        """Count a write when it is proposed and when it is logged: it is stored twice, too."""
+        """Count each write twice, because both the log and the database will store it."""
         return self.proposals.appended_bytes + self.raft_storage.appended_bytes
 
     def _may_pass_quota(self) -> bool:

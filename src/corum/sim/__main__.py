@@ -37,9 +37,14 @@ def main() -> int:
         "--plain", action="store_true", help="none of what only some seeds have (features)"
     )
     parser.add_argument(
-        "--pairs", nargs="?", const=ANY_PAIR, default="", choices=(ANY_PAIR, *PAIRS, ""),
-        metavar="PROGRAM+CONDITION", help="uneven machines, with this pair or the seed's",
-    )  # fmt: skip
+        "--pairs",
+        nargs="?",
+        const=ANY_PAIR,
+        default="",
+        choices=(ANY_PAIR, *PAIRS, ""),
+        metavar="PROGRAM+CONDITION",
+        help="uneven machines, with this pair or the seed's",
+    )
     parser.add_argument("--witness", action="store_true", help="two machines and a bucket")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--fail-fast", action="store_true", help="stop at the first failed seed")
@@ -69,8 +74,10 @@ def main() -> int:
             end = "\n" if done == len(seeds) else "\r"
             print(
                 f"{done} of {len(seeds)} seeds, {rate:.2f}/s, {len(failed)} failed  ",
-                end=end, file=sys.stderr, flush=True,
-            )  # fmt: skip
+                end=end,
+                file=sys.stderr,
+                flush=True,
+            )
     took_s = time.monotonic() - begin
     if len(seeds) > 1 and (arguments.members > 1 or arguments.pairs or arguments.witness):
         print(summary(told))

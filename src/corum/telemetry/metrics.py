@@ -284,9 +284,9 @@ class Mvcc:
             "Time to hash the keys up to a revision.",
             exponential(0.01, 2, 15),
         )
-        self._debugging(r, "etcd_debugging_mvcc_")
+        self._declare_debugging_metrics(r, "etcd_debugging_mvcc_")
 
-    def _debugging(self, r: Registry, p: str) -> None:
+    def _declare_debugging_metrics(self, r: Registry, p: str) -> None:
         self.keys_total = r.gauge(p + "keys_total", "Number of keys.")
         self.current_revision = r.gauge(p + "current_revision", "Current revision.")
         self.compact_revision = r.gauge(p + "compact_revision", "Compacted revision, or -1.")

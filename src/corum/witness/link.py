@@ -137,7 +137,7 @@ class Link:
             return {"OK": True, "Now": now.isoformat()}
         if path == "/version" and self.identity.server_version:
             return {"etcdserver": self.identity.server_version, "corum": CORUM_VERSION}
-        if path == POSITION_PATH:  # it takes no side about a skipped entry
+        if path == POSITION_PATH:  # the witness neither applies nor skips entries
             return {"applied": 0, "skipped": ()}
         if path == SPARE_PATH:
             return UNLIMITED

@@ -246,7 +246,8 @@ class Access:
             known(Caller(user, auth.is_root(user), proven, is_wrong))
 
         if name:
-            hashes = tuple([v3_hash] * auth.enabled + [v2_hash] * self.permissions.enabled)
+            stores = ((v3_hash, auth.enabled), (v2_hash, self.permissions.enabled))
+            hashes = tuple(hashed for hashed, is_enabled in stores if is_enabled)
             who, job = LoginAttempt(name, address_of(peer)), CheckPasswords(password, hashes)
             self._work(call, partial(auth.check_password, who, job), checked)
         else:

@@ -124,8 +124,11 @@ class Keys:
     def _answer(self, call: int, event: Event, no_value: bool) -> None:
         body = event.to_json(KEYS_PREFIX, no_value=no_value).encode("utf-8", "replace") + b"\n"
         lines = b"%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
-            self._fixed, event.etcd_index, self._v2.raft_index, self._v2.raft_term
-        )  # fmt: skip
+            self._fixed,
+            event.etcd_index,
+            self._v2.raft_index,
+            self._v2.raft_term,
+        )
         self._http.answer_with(call, 201 if event.created else 200, lines, body)
 
     def refuse(self, call: int, cause: str) -> None:

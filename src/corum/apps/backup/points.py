@@ -278,7 +278,8 @@ def replaced_history(log: Log) -> Iterator[str]:
             yield (
                 f"timeline {timeline.number} does not continue the one before it "
                 f"({timeline.reason}). Timeline {older.last.timeline.number} ends with revision "
-                f"{older.last.revision}; --time {format_time(older.last.time_ns)} chooses it"
+                f"{older.last.revision}; --time {format_time(older.last.time_ns)} chooses "
+                "that point"
             )
             return
 

@@ -91,9 +91,16 @@ def save_snapshot(
     revision, size_bytes = copy.revision, copy.size_bytes
     logs.get().info("saved a snapshot", file=name, revision=revision, size_bytes=size_bytes)
     return Snapshot(
-        name, v2_name, revision, copy.time_ns, size_bytes, copy.users.state, sequence, sequence,
+        name,
+        v2_name,
+        revision,
+        copy.time_ns,
+        size_bytes,
+        copy.users.state,
+        sequence,
+        sequence,
         v2_error,
-    )  # fmt: skip
+    )
 
 
 def describe_saved(log: Log, name: str, time_ns: int) -> Snapshot:

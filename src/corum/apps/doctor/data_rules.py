@@ -81,10 +81,13 @@ def scrubs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         waited_s = time.time() - max(metrics.total(SCRUBBED), metrics.total(STARTED))
         if interval_s and waited_s > 2 * interval_s + SCRUB_GRACE_S:
             yield Finding(
-                "warning", "scrub", cluster.name_of(answer), f"is overdue: {_last_scrub(metrics)}",
+                "warning",
+                "scrub",
+                cluster.name_of(answer),
+                f"is overdue: {_last_scrub(metrics)}",
                 "Damage to data that nobody reads goes unnoticed.",
                 ("# Read its log, and check whether its disk is overloaded.",),
-            )  # fmt: skip
+            )
 
 
 def repairs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
@@ -92,20 +95,28 @@ def repairs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     for answer in cluster.answers:
         if answer.metrics.total(DAMAGED):
             yield Finding(
-                "critical", "damage", cluster.name_of(answer), "runs with damaged data",
+                "critical",
+                "damage",
+                cluster.name_of(answer),
+                "runs with damaged data",
                 "Calls that need that data fail there, and its compactions free no space.",
-                ("# Bring all other members up. It then exits, and its next start repairs it:",
-                 *cluster.remedies.start(cluster.name_of(answer)),
-                 "# A sole member: restart it, or stop it and run etcdutl salvage."),
-            )  # fmt: skip
+                (
+                    "# Bring all other members up. This member then exits; start it for repair:",
+                    *cluster.remedies.start(cluster.name_of(answer)),
+                    "# A sole member: restart it, or stop it and run etcdutl salvage.",
+                ),
+            )
         times_s = answer.metrics.by_label(REPAIRED, "kind")
         for kind, text in _repairs(answer.metrics):
             if kind != "restore" and time.time() - times_s[kind] < RECENT_REPAIR_S:
                 yield Finding(
-                    "note", "repair", cluster.name_of(answer), text,
+                    "note",
+                    "repair",
+                    cluster.name_of(answer),
+                    text,
                     "It serves again, but a disk that has damaged data may do so again.",
                     ("# Its log names the cause. On its machine: dmesg; smartctl -a DISK",),
-                )  # fmt: skip
+                )
 
 
 def replaced(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
@@ -167,25 +178,38 @@ def backup_files(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         return
     if found.damage:
         yield Finding(
-            "warning", "backup", "", f"{saved.store} {found.damage}",
+            "warning",
+            "backup",
+            "",
+            f"{saved.store} {found.damage}",
             "A recovery may lose recent writes, or fail. A running agent takes a new snapshot.",
-            ("# Check the store's disk, and whatever else deletes files there. Then:",
-             f"corum backup snapshot {shlex.quote(saved.store)}"),
-        )  # fmt: skip
+            (
+                "# Check the store's disk, and whatever else deletes files there. Then:",
+                f"corum backup snapshot {shlex.quote(saved.store)}",
+            ),
+        )
     elif found.overdue and not completeness.is_behind(found.newest):
         yield Finding(
-            "warning", "backup", "", f"{saved.store} {found.overdue}",
+            "warning",
+            "backup",
+            "",
+            f"{saved.store} {found.overdue}",
             "Damage goes unnoticed. The agent cannot read the store, or is of release 0.7 or less.",
             cluster.remedies.resume_backup(),
-        )  # fmt: skip
+        )
     if found.lost_history:
         yield Finding(
-            "warning", "backup", "", f"{saved.store} {found.lost_history}",
+            "warning",
+            "backup",
+            "",
+            f"{saved.store} {found.lost_history}",
             f"Some earlier points cannot be restored. The backup {found.extent}.",
-            ("# Check the store's disk, and remove any rule or job that deletes its files.",
-             "# This warning ends when the files expire, or are put back. To name them all:",
-             f"corum backup verify {shlex.quote(saved.store)}"),
-        )  # fmt: skip
+            (
+                "# Check the store's disk, and remove any rule or job that deletes its files.",
+                "# This warning ends when the files expire, or are put back. To name them all:",
+                f"corum backup verify {shlex.quote(saved.store)}",
+            ),
+        )
 
 
 def _has_just_replaced(cluster: Cluster, saved: Header) -> bool:
@@ -210,10 +234,13 @@ def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         fact += f"; the backup {saved.store} {found.end}"
         steps[:1] = [f"# Note that {text}." for text in completeness.omissions(found.newest)]
     yield Finding(
-        "critical", "recovery", "", fact,
+        "critical",
+        "recovery",
+        "",
+        fact,
         "Members that still have their data only need to be started; that loses nothing.",
         tuple(steps),
-    )  # fmt: skip
+    )
 
 
 def compared_with_backup(cluster: Cluster, revision: int) -> list[str]:

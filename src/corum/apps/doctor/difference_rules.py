@@ -21,24 +21,36 @@ def differences(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     odd = _odd_members(cluster)
     if not odd:
         yield Finding(
-            "critical", "difference", "", f"the members differ, and no majority agrees: {evidence}",
+            "critical",
+            "difference",
+            "",
+            f"the members differ, and no majority agrees: {evidence}",
             meaning,
-            ("# Start any voter that is down, and run this command again. If none is, save all:",
-             *(step for one in cluster.serving for step in _save(cluster, shell, one.member_id)),
-             "# Choose the MEMBER whose data to keep. Stop all others, move their data aside, and "
-             "start them after this:",
-             *cluster.remedies.recover("MEMBER")),
-        )  # fmt: skip
+            (
+                "# Start any voter that is down, and run this command again. If none is, save all:",
+                *(step for one in cluster.serving for step in _save(cluster, shell, one.member_id)),
+                "# Choose the MEMBER whose data to keep. Stop all others, move their data aside, "
+                "and start them after this:",
+                *cluster.remedies.recover("MEMBER"),
+            ),
+        )
     for answer, _ in cluster.statuses:
         if answer.member_id in odd:
             name = cluster.name_of(answer)
             yield Finding(
-                "critical", "difference", name, f"differs from the majority: {evidence}", meaning,
-                ("# It may hold writes that the others lack, so keep a copy of its data.",
-                 *_save(cluster, shell, answer.member_id),
-                 "# While all others serve, let it fetch their data. Then run this command again.",
-                 *cluster.remedies.rejoin(name, answer.data_folders)),
-            )  # fmt: skip
+                "critical",
+                "difference",
+                name,
+                f"differs from the majority: {evidence}",
+                meaning,
+                (
+                    "# It may hold writes that the others lack, so keep a copy of its data.",
+                    *_save(cluster, shell, answer.member_id),
+                    "# While all others serve, let it fetch their data. "
+                    "Then run this command again.",
+                    *cluster.remedies.rejoin(name, answer.data_folders),
+                ),
+            )
 
 
 def _odd_members(cluster: Cluster) -> set[int]:
@@ -72,12 +84,19 @@ def not_compared(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     comparison = cluster.comparison
     if comparison.spared:
         yield Finding(
-            "note", "comparison", "", f"did not hash the data of {', '.join(comparison.spared)}",
+            "note",
+            "comparison",
+            "",
+            f"did not hash the data of {', '.join(comparison.spared)}",
             "Go's etcd stalls its writes while it hashes a large database.",
             ("# At a quiet time, run this command with --hashes.",),
-        )  # fmt: skip
+        )
     if comparison.obstacle:
         yield Finding(
-            "note", "comparison", "", f"could not compare all members: {comparison.obstacle}",
-            "Their data may not be the same.", ("# Run this command again, with the role root.",),
-        )  # fmt: skip
+            "note",
+            "comparison",
+            "",
+            f"could not compare all members: {comparison.obstacle}",
+            "Their data may not be the same.",
+            ("# Run this command again, with the role root.",),
+        )

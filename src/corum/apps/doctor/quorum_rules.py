@@ -26,12 +26,16 @@ def timeouts(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         slow = [answer for answer in cluster.answers if answer.is_slow]
     if slow:
         yield Finding(
-            "critical", "timeout", "",
+            "critical",
+            "timeout",
+            "",
             f"a read has timed out at {', '.join(map(cluster.name_of, slow))}",
             "Clients wait too. Overload or a hanging disk does that, and needs no repair of data.",
-            ("# Look at the CPU, memory and disk there, and on this machine: top; iostat -x 1",
-             "# Then run this command again, with --command-timeout=30s."),
-        )  # fmt: skip
+            (
+                "# Look at the CPU, memory and disk there, and on this machine: top; iostat -x 1",
+                "# Then run this command again, with --command-timeout=30s.",
+            ),
+        )
 
 
 def lost(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
@@ -60,7 +64,7 @@ def lost(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def _survivors(cluster: Cluster) -> list[tuple[Answer, Status]]:
-    """Return the members that answer, except learners with a leader, which are asked no read."""
+    """Return the members that answer, except learners with a leader: no read has tested those."""
     return [(a, s) for a, s in cluster.statuses if not s.is_learner or not s.leader]
 
 
@@ -110,16 +114,22 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     fact = f"{serving} of {voters} voting members serve this client; {needed} are needed"
     if voters == 1:
         yield Finding(
-            "note", "quorum", "", "the cluster has one member",
+            "note",
+            "quorum",
+            "",
+            "the cluster has one member",
             "Service stops with this machine, and its disk holds the only copy.",
             ("# For production, grow to three members.", *cluster.remedies.grow(3)),
-        )  # fmt: skip
+        )
     elif serving < needed:
         yield Finding(
-            "warning", "quorum", "", fact,
+            "warning",
+            "quorum",
+            "",
+            fact,
             "The cluster has a quorum, so further members run but do not answer here.",
             ("# Check the other members' client URLs and firewalls.",),
-        )  # fmt: skip
+        )
     elif serving == needed:
         if serving < voters and not unasked:
             return  # each missing voter has a finding of its own, and the verdict names the risk
@@ -129,10 +139,13 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         yield Finding("warning", "quorum", "", fact, "One more failure stops all writes.", steps)
     elif voters % 2 == 0:
         yield Finding(
-            "note", "quorum", "", f"the cluster has {voters} voting members",
+            "note",
+            "quorum",
+            "",
+            f"the cluster has {voters} voting members",
             f"It survives no more failures than one with {voters - 1}, and writes cost more.",
             ("# Remove one member, or add one.", *cluster.remedies.grow(voters + 1)),
-        )  # fmt: skip
+        )
 
 
 def _unasked_voters(cluster: Cluster) -> list[str]:

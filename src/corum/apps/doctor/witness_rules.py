@@ -15,16 +15,21 @@ def agents(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         return
     if cluster.journal_problem:
         yield Finding(
-            "warning", "witness", "",
+            "warning",
+            "witness",
+            "",
             f"the witness cannot vote: {printable(cluster.journal_problem)}",
             "Neither machine serves without the other.",
             ("# Stop no machine until that is solved.",),
-        )  # fmt: skip
+        )
     for answer, status in cluster.statuses:
         if not status.is_learner and (problem := answer.agent_problem(cluster.witness)):
             name = cluster.name_of(answer)
             yield Finding(
-                "warning", "witness", name, f"cannot use the witness: {problem}",
+                "warning",
+                "witness",
+                name,
+                f"cannot use the witness: {problem}",
                 "It does not serve without the other machine.",
                 (f"# For the cause, run on {name}: sudo corum doctor",),
-            )  # fmt: skip
+            )

@@ -195,20 +195,30 @@ def _show_status(out: Printer, answers: list[tuple[str, rpc.StatusResponse]]) ->
 
 def _row(name: str, answer: rpc.StatusResponse) -> tuple[str, ...]:
     return (
-        name, f"{answer.header.member_id:x}", answer.version, human_bytes(answer.dbSize),
+        name,
+        f"{answer.header.member_id:x}",
+        answer.version,
+        human_bytes(answer.dbSize),
         *_raft_cells(answer),
-    )  # fmt: skip
+    )
 
 
 def _row_36(name: str, answer: rpc.StatusResponse) -> tuple[str, ...]:
     unused = 100 - answer.dbSizeInUse * 100 // answer.dbSize if answer.dbSize else 0
     info = answer.downgradeInfo
     return (
-        name, f"{answer.header.member_id:x}", answer.version, answer.storageVersion,
-        human_bytes(answer.dbSize), human_bytes(answer.dbSizeInUse), f"{unused}%",
-        human_bytes(max(answer.dbSizeQuota, 0)), *_raft_cells(answer), info.targetVersion,
+        name,
+        f"{answer.header.member_id:x}",
+        answer.version,
+        answer.storageVersion,
+        human_bytes(answer.dbSize),
+        human_bytes(answer.dbSizeInUse),
+        f"{unused}%",
+        human_bytes(max(answer.dbSizeQuota, 0)),
+        *_raft_cells(answer),
+        info.targetVersion,
         "true" if info.enabled else "false",
-    )  # fmt: skip
+    )
 
 
 def _raft_cells(answer: rpc.StatusResponse) -> tuple[str, ...]:

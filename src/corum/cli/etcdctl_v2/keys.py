@@ -65,10 +65,13 @@ def set_value(run: Run) -> None:
     key, value = _key(run), _value(run)
     index = run.values.integer("swap-with-index")
     _write(
-        run, "PUT", key, value=value,
+        run,
+        "PUT",
+        key,
+        value=value,
         prevValue=run.values.string("swap-with-value") or None,
         prevIndex=str(index) if index else None,
-    )  # fmt: skip
+    )
 
 
 def mk(run: Run) -> None:

@@ -91,8 +91,8 @@ def _require_fit_with_witness(manager: Manager, roster: Roster, place: Place) ->
     if not place.is_replica and len(others) > 1:
         raise Refused(
             f"only two machines may vote beside a witness, and those are {' and '.join(others)}. "
-            "For a third, first run `corum witness remove`. To replace one, first `corum member "
-            "remove` it. Or give --replica"
+            "For a third voter, first run `corum witness remove`. To replace a voter, first run "
+            "`corum member remove NAME`. Or give --replica"
         )
 
 

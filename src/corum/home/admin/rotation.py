@@ -60,7 +60,7 @@ class Rotation:
             self._retry(partial(manager.change, partial(self._begin, new)))
             if supplied and self._side == "clients":
                 self._report(
-                    "The cluster knows no revocations of this CA, even if it has used it before. "
+                    "The cluster knows no revocations of this CA, not even from an earlier use. "
                     f"If there are any, name their list as {revocations.VARIABLE} in each etcd.env."
                 )
         elif supplied and supplied.chain != before.trust[self._side].newest:
@@ -89,7 +89,7 @@ class Rotation:
             if known.isdisjoint(member.peer_urls):
                 raise Refused(
                     f"the member at {member.peer_urls[0]} has no home, so it would be cut off: "
-                    f"run `etcdctl member remove {member.member_id:x}`, and invite it"
+                    f"run `etcdctl member remove {member.member_id:x}`, and invite its machine"
                 )
         self._manager.require_applied(roster)
 

@@ -187,7 +187,8 @@ def _install(home: Home, roster: Roster, now_s: float) -> list[str]:
             given = machine.certificates.get(name, old)
             new = issue(name, machine, roster, secrets, now_s, old) if secrets else given
             home.write(f"tls/{name}.crt", new.encode())
-            renewed += [name] * (new != old)
+            if new != old:
+                renewed.append(name)
     home.write(layout.LOGIN, lines_of(login(home, roster)))
     if secrets and roster.store:
         _install_backup(home, roster, secrets)

@@ -110,10 +110,13 @@ def _authentication(site: Site) -> Iterator[Finding]:
     if not auth.is_enabled():
         add_root = [] if "root" in auth.users() else ["etcdctl user add root --no-password"]
         yield Finding(
-            "critical", "authentication", "", "authentication is off",
+            "critical",
+            "authentication",
+            "",
+            "authentication is off",
             "Every program with a certificate may read and write all keys.",
             (_login(site), *add_root, "etcdctl user grant-role root root", "etcdctl auth enable"),
-        )  # fmt: skip
+        )
 
 
 def _login(site: Site) -> str:
@@ -126,17 +129,23 @@ def _users(site: Site) -> Iterator[Finding]:
     users, marked = set(client.auth.users()), Manager(site.home, client).marked_users()
     for user in marked:
         yield Finding(
-            "warning", "users", "", f"the certificates of {printable(user)} are not revoked yet",
+            "warning",
+            "users",
+            "",
+            f"the certificates of {printable(user)} are not revoked yet",
             "Its user is deleted, so it can use no key, but it can still connect.",
             ("# End the alarm NOSPACE, as corum doctor says. The voters then revoke them.",),
-        )  # fmt: skip
+        )
     for machine in roster.machines:
         if machine.user not in (*users, *marked):
             yield Finding(
-                "warning", "users", machine.place.name, "has no user",
+                "warning",
+                "users",
+                machine.place.name,
+                "has no user",
                 "It cannot renew its files, save the backup or rejoin.",
                 ("# A voter's steward adds it within a minute. If not, read that voter's log.",),
-            )  # fmt: skip
+            )
     current = {program.user for program in roster.programs.values()}
     for name, program in sorted(roster.programs.items()):
         if program.user and program.user not in marked:
@@ -144,10 +153,13 @@ def _users(site: Site) -> Iterator[Finding]:
         earlier = {access.user_of(name, life + 1) for life in range(program.lives)} - current
         for ended in sorted(earlier & users):
             yield Finding(
-                "warning", "users", "", f"the removed user {ended} exists again",
+                "warning",
+                "users",
+                "",
+                f"the removed user {ended} exists again",
                 "Its certificates stay revoked, but any other with that name has its permissions.",
                 (_login(site), f"etcdctl user delete {ended}"),
-            )  # fmt: skip
+            )
 
 
 def _permissions(client: Client, name: str, program: Program) -> Iterator[Finding]:
@@ -159,18 +171,26 @@ def _permissions(client: Client, name: str, program: Program) -> Iterator[Findin
     cause += f" It was given: {printable(', '.join(given))}." if given else ""
     if not found:
         yield Finding(
-            "critical", "users", "", f"the program {name} has lost its user or its permissions",
+            "critical",
+            "users",
+            "",
+            f"the program {name} has lost its user or its permissions",
             f"Its calls are refused. {cause}",
             (f"{add} --prefix PREFIX", f"# If it is not needed: corum access remove {name}"),
-        )  # fmt: skip
+        )
     elif given is not None and set(found) != set(given):
         yield Finding(
-            "warning", "users", "",
+            "warning",
+            "users",
+            "",
             f"the permissions of the program {name} have changed to: {printable(', '.join(found))}",
             cause,
-            ("# If it has got another role: etcdctl user revoke-role USER ROLE",
-             f"{add} --prefix PREFIX", f"# To keep the change: {add}"),
-        )  # fmt: skip
+            (
+                "# If it has got another role: etcdctl user revoke-role USER ROLE",
+                f"{add} --prefix PREFIX",
+                f"# To keep the change: {add}",
+            ),
+        )
 
 
 def _backup(site: Site) -> Iterator[Finding]:
@@ -181,10 +201,13 @@ def _backup(site: Site) -> Iterator[Finding]:
     secrets = derived.own_secrets(site.home, roster)
     if secrets and (token := token_in(secrets.backup_variables)):
         yield Finding(
-            "warning", "backup", "", f"the store's credentials are temporary ({token})",
+            "warning",
+            "backup",
+            "",
+            f"the store's credentials are temporary ({token})",
             "The backup stops when they expire, often within hours.",
             ("# In a shell with lasting keys, or with none if the machines have a role:", use),
-        )  # fmt: skip
+        )
     manager, silent = Manager(site.home, site.cluster(as_root=True)), list[str]()
     for name, report in saving.reports(manager, roster).items():
         if report is None:
@@ -192,16 +215,22 @@ def _backup(site: Site) -> Iterator[Finding]:
             continue
         for flaw in report.flaws:
             yield Finding(
-                "warning", "backup", "", f"{roster.store} {printable(flaw)}",
+                "warning",
+                "backup",
+                "",
+                f"{roster.store} {printable(flaw)}",
                 f"The agent on {name} reports that. The backup {printable(report.extent)}.",
                 (f"# On {name}, this names the files: corum backup list",),
-            )  # fmt: skip
+            )
         if report.problem:
             yield Finding(
-                "warning", "backup", name, f"cannot save the backup: {printable(report.problem)}",
+                "warning",
+                "backup",
+                name,
+                f"cannot save the backup: {printable(report.problem)}",
                 "While no voter can, new writes are not saved.",
                 ("# Correct that on its machine. For new credentials, or another store:", use),
-            )  # fmt: skip
+            )
     if silent:
         fact = f"no report from {', '.join(silent)}"
         if abs(site.now_s - roster.signed_ns / NS_PER_S) > REPORT_S:
@@ -242,18 +271,23 @@ def _certificates(site: Site) -> Iterator[Finding]:
     for side, trust in roster.trust.items():
         if trust.step:
             yield Finding(
-                "warning", "certificate", "",
+                "warning",
+                "certificate",
+                "",
                 f"the rotation of the {side}' authority is in step {trust.step} of 3",
                 "Until it is finished, certificates of the old authority may be accepted.",
                 (f"corum authority rotate {side}",),
-            )  # fmt: skip
+            )
     pairs = product(roster.trust["clients"].trusted, roster.trust["members"].trusted)
     if any(certificates.is_below(*pair) for pair in pairs):
         yield Finding(
-            "critical", "certificate", "", "the members' authority has signed the clients'",
+            "critical",
+            "certificate",
+            "",
+            "the members' authority has signed the clients'",
             "Every program's certificate opens the peer port, which gives all data.",
             ("corum authority rotate members",),
-        )  # fmt: skip
+        )
     for expiry in expiries(site.home, roster, site.now_s):
         if (days := (expiry.time_s - site.now_s) / DAY_S) < CERTIFICATE_WARNING_DAYS:
             yield _expiring(expiry, days)
@@ -270,9 +304,13 @@ def _without_files(manager: Manager, roster: Roster) -> Iterator[Finding]:
     if logins.accepts_unknown_certificates(roster):
         meaning = "The expiry of their own certificates is not checked."
     yield Finding(
-        "note", "certificate", "", f"corum has issued no certificate for {', '.join(names)}",
-        meaning, ("# To give one of them files: corum access add NAME",),
-    )  # fmt: skip
+        "note",
+        "certificate",
+        "",
+        f"corum has issued no certificate for {', '.join(names)}",
+        meaning,
+        ("# To give one of them files: corum access add NAME",),
+    )
 
 
 def _expiring(expiry: Expiry, days: float) -> Finding:
@@ -292,9 +330,13 @@ def _expiring(expiry: Expiry, days: float) -> Finding:
     end = f"expires within {ceil(days)} days" if days > 0 else "is no longer valid"
     is_urgent = days < CERTIFICATE_CRITICAL_DAYS and not expiry.has_successor
     return Finding(
-        "critical" if is_urgent else "warning", "certificate", member, f"{subject} {end}",
-        "New connections that depend on an expired certificate fail.", tuple(steps),
-    )  # fmt: skip
+        "critical" if is_urgent else "warning",
+        "certificate",
+        member,
+        f"{subject} {end}",
+        "New connections that depend on an expired certificate fail.",
+        tuple(steps),
+    )
 
 
 def _members(site: Site) -> Iterator[Finding]:
@@ -305,28 +347,40 @@ def _members(site: Site) -> Iterator[Finding]:
         member = member_at(members, place)
         if member is None and place in invited:
             yield Finding(
-                "note", "members", place.name, "is invited again, and has not joined yet",
-                "Its old keys can log in until then.", ("# On that machine: corum join -",),
-            )  # fmt: skip
+                "note",
+                "members",
+                place.name,
+                "is invited again, and has not joined yet",
+                "Its old keys can log in until then.",
+                ("# On that machine: corum join -",),
+            )
         elif member is None:  # a recovery drops the other members, but not their machines
             yield Finding(
-                "warning", "members", place.name,
+                "warning",
+                "members",
+                place.name,
                 "has keys of this cluster, but is not in the member list",
                 "That machine can still log in, and blocks the rotation of an authority.",
-                ("# After a join or a recovery, start its member.",
-                 "# Otherwise stop the member, and invite the machine again.",
-                 f"# If it is gone for good: corum member remove {place.name}"),
-            )  # fmt: skip
+                (
+                    "# After a join or a recovery, start its member.",
+                    "# Otherwise stop the member, and invite the machine again.",
+                    f"# If it is gone for good: corum member remove {place.name}",
+                ),
+            )
         elif not member.client_urls or (member.is_learner and not place.is_replica):
             error = connect_error(place.peer_url)
             yield Finding(
-                "warning", "members", place.name,
+                "warning",
+                "members",
+                place.name,
                 f"has joined, but does not {'serve' if place.is_replica else 'vote'}"
                 + (f" ({place.peer_url}: {error})" if error else ""),
-                "It still catches up, or the other members cannot reach it.",
-                (f"# Open ports {place.port} and {place.port + 1} of {place.host} to the members, "
-                 "and read its log.",),
-            )  # fmt: skip
+                "The member still catches up, or the others cannot reach it.",
+                (
+                    f"# Open ports {place.port} and {place.port + 1} of {place.host} to the "
+                    "members, and read its log.",
+                ),
+            )
         elif place != own:
             others[member.member_id] = place
     if others:
@@ -341,10 +395,13 @@ def _unconnected(site: Site, others: dict[int, Place]) -> Iterator[Finding]:
     for member_id, place in others.items():
         if member_id not in page.active_peers:
             yield Finding(
-                "warning", "reachability", place.name, f"is not connected to {own.name}",
-                "It is down, or the network separates them.",
+                "warning",
+                "reachability",
+                place.name,
+                f"is not connected to {own.name}",
+                "That member is down, or the network separates the two machines.",
                 (f"# Start it. If it is gone for good: corum member remove {place.name}",),
-            )  # fmt: skip
+            )
 
 
 def _witness(site: Site) -> Iterator[Finding]:
@@ -372,21 +429,32 @@ def _settings(site: Site) -> Iterator[Finding]:
         env_files.parse(text, lines)
     except ValueError as error:
         yield Finding(
-            "critical", "settings", site.own.place.name, f"cannot read {path}:{error}",
-            "Its next start fails.", ("# Correct that line.",),
-        )  # fmt: skip
+            "critical",
+            "settings",
+            site.own.place.name,
+            f"cannot read {path}:{error}",
+            "Its next start fails.",
+            ("# Correct that line.",),
+        )
     idle = list(idle_lines(text))
     for found in idle:
         yield Finding(
-            "warning" if found.is_mistake else "note", "settings", site.own.place.name,
+            "warning" if found.is_mistake else "note",
+            "settings",
+            site.own.place.name,
             f"sets {found.name} in {path}:{found.number}, which has no effect",
-            "The member runs as it would without that line.", (f"# {found.advice}",),
-        )  # fmt: skip
+            "The member runs as it would without that line.",
+            (f"# {found.advice}",),
+        )
     for line in sorted(set(lines) - {found.number for found in idle}):
         yield Finding(
-            "warning", "settings", site.own.place.name, f"has shell syntax in {path}:{line}",
-            "The value is taken literally, or ignored after `export`.", (f"# {env_files.ADVICE}",),
-        )  # fmt: skip
+            "warning",
+            "settings",
+            site.own.place.name,
+            f"has shell syntax in {path}:{line}",
+            "The value is taken literally, or ignored after `export`.",
+            (f"# {env_files.ADVICE}",),
+        )
 
 
 AUTHENTICATION: Final = Promise("authentication", "authentication is on", _authentication)

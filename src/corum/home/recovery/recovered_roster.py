@@ -265,7 +265,7 @@ class Change:
     # ---- the act
 
     def claim(self) -> None:
-        """Make room for the new data. A repeated command still chooses the roster afresh."""
+        """Prepare for the new data. A repeated command still chooses the roster afresh."""
         if self.moves:
             with self._home.setting_up():
                 init_and_join.require_same_cluster(self._home, self._first.cluster)

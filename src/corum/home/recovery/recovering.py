@@ -99,7 +99,7 @@ def _fetch_own(home: Home, source: Source, scratch: Path) -> Content:
     known = {one.serial for one in roster.revoked} | {serial_of(m.user) for m in roster.machines}
     if known.isdisjoint(map(serial_of, users_in(content.database))):
         raise ValueError(
-            "it has no user of this home's machines. To make a new home from it, run "
+            "it has no user of this home's machines. To make a new home from this copy, run "
             f"`corum init --from {source.copy.name}`"
         )
     return content

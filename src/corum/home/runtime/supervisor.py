@@ -130,9 +130,9 @@ def _duties(
     roster, found = derived.own_roster(home), dict[str, Callable[[], None]]()
     own = derived.own_machine(home, roster)
     if own.place.name in roster.tiebreakers:
-        from corum.home.runtime.tiebreaker import HandBack
+        from corum.home.runtime.tiebreaker import LeadershipReturn
 
-        found["tiebreaker's hand-back"] = HandBack(home).run
+        found["tiebreaker's hand-back"] = LeadershipReturn(home).run
     if roster.witness:
         from corum.home.witnessing.agent import duty_of
         from corum.home.witnessing.supervisor import Supervisor

@@ -79,7 +79,7 @@ class Backoff:
         return now_s >= self._due_s
 
 
-class HandBack:
+class LeadershipReturn:
     def __init__(self, home: Home) -> None:
         self._home = home
         self._backoffs = defaultdict[str, Backoff](Backoff)

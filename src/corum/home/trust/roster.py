@@ -85,7 +85,9 @@ class Place:
         if not 0 < port <= 65_536 - PORTS:
             raise Refused(f"cannot use port {port} and the next three: give another --port")
         if name is None:
-            name = host.replace(":", "-").strip("-")[:34] + f"-{port}" * (port != PORT)
+            name = host.replace(":", "-").strip("-")[:34]
+            if port != PORT:
+                name += f"-{port}"
         if not NAME.fullmatch(name):
             raise Refused(f"{name!r} is not a name: use up to 40 letters, digits and . _ -")
         return Place(name, host, port, is_replica)
@@ -117,7 +119,7 @@ class Place:
     def hosts(self) -> list[str]:
         """The certificates' addresses. Connections within one machine come from 127.0.0.1."""
         is_local = self.host == "localhost" or self.listen_host.startswith("127.")
-        return list(dict.fromkeys([self.host, *["127.0.0.1"] * is_local]))
+        return [self.host, "127.0.0.1"] if is_local and self.host != "127.0.0.1" else [self.host]
 
 
 @dataclass

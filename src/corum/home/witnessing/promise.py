@@ -25,17 +25,23 @@ def check(home: Home, roster: Roster, witness: Witness, client: Client | None) -
     voters = [m.member_id for m in client.members() if not m.is_learner] if client else []
     if voters and witness.member not in voters:
         yield Finding(
-            "warning", "witness", "", "the witness does not vote",
+            "warning",
+            "witness",
+            "",
+            "the witness does not vote",
             "A recovery does that, or an interrupted command.",
             ("# With two voters: corum witness add", "# To do without it: corum witness remove"),
-        )  # fmt: skip
+        )
         return
     if len(voters) > 3:
         yield Finding(
-            "critical", "witness", "", "more than two machines vote beside the witness",
+            "critical",
+            "witness",
+            "",
+            "more than two machines vote beside the witness",
             "After a failure, the cluster may wait although most voters run.",
             ("corum witness remove",),
-        )  # fmt: skip
+        )
     if not own.has_voted:
         raise Blocked("only a voter's machine can check it")
     if client is None and connect_error(own.place.client_url):
@@ -58,10 +64,13 @@ def _agent(home: Home, roster: Roster, witness: Witness, name: str) -> Iterator[
         problem = status.problem or f"its agent is {status.state}"
         steps = _ANEW if is_stopped else ("# If this lasts, check the bucket and its credentials.",)
     yield Finding(
-        "critical" if is_stopped else "warning", "witness", name,
+        "critical" if is_stopped else "warning",
+        "witness",
+        name,
         f"cannot use the witness: {printable(problem)}",
-        "It does not serve without the other machine.", steps,
-    )  # fmt: skip
+        "It does not serve without the other machine.",
+        steps,
+    )
 
 
 def site_of_bucket(own: Place, others: list[Place], endpoint: str) -> Iterator[Finding]:

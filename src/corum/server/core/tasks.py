@@ -1,4 +1,4 @@
-"""How a part of a node gets its share of a turn: it asks for it, and is otherwise left alone."""
+"""Schedules the parts of a node: the loop runs a part only when that part has asked for it."""
 
 from __future__ import annotations
 

@@ -15,10 +15,16 @@ def encode(request: Request, identity: bytes) -> bytes:
     path, val = request.path.encode("utf-8", "replace"), request.val.encode("utf-8", "replace")
     # Most requests have only a value.
     is_plain = not (
-        request.dir or request.prev_value or request.prev_index or request.prev_exist is not None
-        or request.expiration_ns or request.recursive or request.sorted or request.refresh
+        request.dir
+        or request.prev_value
+        or request.prev_index
+        or request.prev_exist is not None
+        or request.expiration_ns
+        or request.recursive
+        or request.sorted
+        or request.refresh
         or request.time_ns
-    )  # fmt: skip
+    )
     options = _PLAIN if is_plain else _options(request)
     return encode_request(identity, request.method, path, val, options)
 

@@ -79,7 +79,7 @@ class FairQueue:
     def account_of(self, ticket: Ticket) -> object:
         return ticket.client
 
-    def has_room_for(self, ticket: Ticket) -> bool:
+    def has_capacity_for(self, ticket: Ticket) -> bool:
         return True
 
     def add(self, ticket: Ticket, cost_bytes: int) -> None:
@@ -105,7 +105,7 @@ class FairQueue:
     def peek(self) -> Ticket | None:
         """Return the next read that may start."""
         for account in self._order:
-            if self._may_start(account) and self.has_room_for(account.waiting[0]):
+            if self._may_start(account) and self.has_capacity_for(account.waiting[0]):
                 return account.waiting[0]
         return None
 

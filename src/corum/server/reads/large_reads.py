@@ -40,7 +40,7 @@ class LargeReads(FairQueue):
     def account_of(self, ticket: Ticket) -> object:
         return ticket.client, ticket.size_class
 
-    def has_room_for(self, ticket: Ticket) -> bool:
+    def has_capacity_for(self, ticket: Ticket) -> bool:
         return self._running[ticket.size_class] < JOBS_MAX
 
     def run(

@@ -88,7 +88,7 @@ class Ranges:
             self._durations.observe_ns(took_ns, count)
             self._requests.observe_ns(took_ns, count)
 
-    def _measured(self, read: Read, start_ns: int, *, has_failed: bool = False) -> None:
+    def _record_duration(self, read: Read, start_ns: int, *, has_failed: bool = False) -> None:
         """Record the duration of one read."""
         took_ns, success = self._clock() - start_ns, "false" if has_failed else "true"
         name = "Range" if read.is_range else "ReadonlyTxn"
@@ -149,8 +149,8 @@ class Ranges:
         propose()
 
     def _has_turn(self, read: Read) -> bool:
-        has_room = self._spent_ns < SLICE_NS and self._copying < COPIES_MAX
-        return has_room and self.medium.is_open(read.client)
+        has_capacity = self._spent_ns < SLICE_NS and self._copying < COPIES_MAX
+        return has_capacity and self.medium.is_open(read.client)
 
     def _arrive(self, read: Read, has_turn: bool) -> None:
         start_ns, budget = self._clock(), self._budget
@@ -159,7 +159,7 @@ class Ranges:
         except (errors.EtcdError, BackendCorrupt) as error:
             self._out.error(read.call, error)
             self._apart_total += int(read.is_range)
-            self._measured(read, start_ns, has_failed=True)
+            self._record_duration(read, start_ns, has_failed=True)
             return
         if isinstance(answer, bytes) and len(answer) <= SMALL_BYTES:
             if isinstance(read, StreamRead):
@@ -173,7 +173,7 @@ class Ranges:
             answer = None
             self._enqueue(self._tracked(read), self.medium)
         if not read.is_range and answer is not None:
-            self._measured(read, start_ns)
+            self._record_duration(read, start_ns)
         self._spent_ns += self._clock() - start_ns
 
     def _attempt(self, read: Read, budget: int, may_copy: bool) -> bytes | Page | None:
@@ -282,9 +282,9 @@ class Ranges:
                     return
         except (errors.EtcdError, BackendCorrupt) as error:
             self._out.error(read.call, error)
-            self._measured(read, start_ns, has_failed=True)
+            self._record_duration(read, start_ns, has_failed=True)
         else:
-            self._measured(read, start_ns)
+            self._record_duration(read, start_ns)
 
     def tick(self, now_ns: int) -> None:
         self.medium.tick(now_ns)
@@ -305,7 +305,7 @@ class Ranges:
         """Send a worker's page. If it was far larger than its estimate, queue the read as large."""
         self._copying -= 1
         if answer is not None:
-            self._measured(read, start_ns, has_failed=isinstance(answer, BaseException))
+            self._record_duration(read, start_ns, has_failed=isinstance(answer, BaseException))
         if read.has_ended:
             return
         self.medium.remove(read)
@@ -335,7 +335,7 @@ class Ranges:
 
     def _ran(self, read: Read, start_ns: int, result: tuple[Message, int] | BaseException) -> None:
         read.cancel = None
-        self._measured(read, start_ns, has_failed=isinstance(result, BaseException))
+        self._record_duration(read, start_ns, has_failed=isinstance(result, BaseException))
         if read.has_ended:
             return
         if isinstance(result, BaseException):

@@ -161,4 +161,4 @@ class DiskPoll:
         space.written_bytes_max = last_of_majority.written_bytes + last_of_majority.spare_bytes
         self._disk.majority_reported(is_full=is_full)
         if last_of_majority.spare_bytes < 0 and self._state.leader:
-            space.check_disks(0)  # writes also enter through members that do not check
+            space.check_disks(0)  # other members may admit writes without checking the disks
