@@ -34,6 +34,7 @@ from corum.home.files.layout import Home
 from corum.membership import bootstrap
 from corum.membership.bootstrap import AlreadyBootstrapped, FirstList
 from corum.membership.copies import Copy
+from corum.membership.first_log import first_entries
 from corum.membership.lineage import Replaced, Successor
 from corum.membership.members import Member
 from corum.mvcc.rebuild import rebuild_index
@@ -166,7 +167,7 @@ def written(world: World, first: FirstList, rows: Rows, plan: Plan | None = None
     content = [
         (records.METADATA, encode_metadata(first.local, first.cluster)),
         (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot())),
-        *records.batch(HardState(TERM, first.local, index), bootstrap.first_entries(first)[1]),
+        *records.batch(HardState(TERM, first.local, index), first_entries(first)[1]),
         (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot(index, TERM, voters))),
     ]
     image = records.encode_crc(0) + records.encode(content, 0)[0]

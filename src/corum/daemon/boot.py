@@ -21,6 +21,7 @@ from corum.datadir import markers
 from corum.datadir.force_new_cluster import make_sole_member
 from corum.datadir.stopped import has_lost_entries
 from corum.membership import bootstrap
+from corum.membership.first_log import first_entries
 from corum.membership.members import Members, Writes, write_rows
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.pb.codec.log import decode_metadata, encode_metadata
@@ -70,7 +71,7 @@ def new_members(
 
 def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT_BYTES) -> Booted:
     """Create and sync a new member's log atomically, including the initial members."""
-    state, entries = bootstrap.first_entries(first)
+    state, entries = first_entries(first)
     wal = Wal.create(
         data.wal,
         encode_metadata(first.local, first.cluster),
@@ -92,7 +93,7 @@ def join(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT
 
 def in_memory(first: bootstrap.FirstList) -> Booted:
     """Create a new member without a log on disk."""
-    state, entries = bootstrap.first_entries(first)
+    state, entries = first_entries(first)
     storage = MemoryStorage()
     storage.append(entries)
     storage.set_hard_state(state)

@@ -24,7 +24,8 @@ from corum.backend.saved import open_saved
 from corum.common import progress
 from corum.common.values import MIB, value
 from corum.datadir.packed import CannotUnpack, unpacked
-from corum.membership.bootstrap import FirstList, first_entries
+from corum.membership.bootstrap import FirstList
+from corum.membership.first_log import first_entries
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import main_of, stored_key
 from corum.pb.codec.log import encode_metadata

@@ -11,7 +11,6 @@ from typing import Final
 
 from corum.common.values import ClusterId, MemberId, value
 from corum.membership.members import Member, cluster_id, member_id
-from corum.raft import ConfChange, ConfChangeType, Entry, HardState, encode
 
 Resolve = Callable[[str], str]
 """Replaces a URL's host name with its address; raises OSError."""
@@ -131,10 +130,3 @@ def _quoted(urls: Sequence[str]) -> str:
 def render(initial_cluster: Mapping[str, Sequence[str]]) -> str:
     """Format a cluster as `a=http://x,b=http://y`, sorted by name as in etcd."""
     return ",".join(sorted(f"{n}={u}" for n, urls in initial_cluster.items() for u in urls))
-
-
-def first_entries(first: FirstList) -> tuple[HardState, list[Entry]]:
-    """Build a new cluster's hard state and log: one committed configuration change per member."""
-    changes = [ConfChange(ConfChangeType.ADD_NODE, one.id, one.to_json()) for one in first.members]
-    entries = [Entry(1, index, *encode(change)) for index, change in enumerate(changes, 1)]
-    return HardState(term=1, vote=0, commit=len(entries)), entries

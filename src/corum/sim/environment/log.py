@@ -11,7 +11,8 @@ from typing import Final, Protocol
 
 from corum._transport import LOG_SYNCED, SyncFailed
 from corum.common.values import TransportEvent
-from corum.membership.bootstrap import FirstList, first_entries
+from corum.membership.bootstrap import FirstList
+from corum.membership.first_log import first_entries
 from corum.pb.codec.log import WalSnapshot, encode_metadata, encode_wal_snapshot
 from corum.pb.codec.raft_values import HardState, Snapshot
 from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
