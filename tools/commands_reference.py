@@ -15,6 +15,7 @@ from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdctl_v2 import commands as v2
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
 from corum.cli.flags import Flag
+from corum.cli.long_help import MAIN, LongHelp
 
 _INTRODUCTION = """\
 Each command prints the same with `--help`. The daemon `etcd` has [its own page](flags.md).
@@ -33,7 +34,7 @@ On a machine with a home, the commands of `corum` need none of these. `CORUM_HOM
 
 def page(note: str) -> str:
     """Return the whole page, with `note` below its title."""
-    blocks = ["# Commands", note + _INTRODUCTION, _SHARED, _table(_options(_LOGIN))]
+    blocks = ["# Commands", note + _INTRODUCTION, _SHARED, _table(_options(_LOGIN.params))]
     blocks += _click_command(corum.program, ["corum"])
     for program in (ETCDCTL, ETCDUTL):
         blocks += _command(program, [program.name])
@@ -54,17 +55,31 @@ def _click_command(command: click.Command, words: list[str]) -> Iterator[str]:
     if arguments:
         yield _code(" ".join([*words, "[OPTIONS]", *arguments]))
     yield from _paragraphs(command.help or "")
-    options, shared = _options(command), _options(_LOGIN)
-    if set(shared) <= set(options):
-        yield _table(option for option in options if option not in shared)
-        yield "It takes the [connection options](#connection-options)."
-    else:
-        yield _table(options)
+    yield from _option_tables(command)
     yield from _paragraphs(command.epilog or "")
     if isinstance(command, click.Group):
         for name, below in command.commands.items():
             if not below.hidden:
                 yield from _click_command(below, [*words, name])
+
+
+def _option_tables(command: click.Command) -> Iterator[str]:
+    sections = {MAIN: command.params}
+    if isinstance(command, LongHelp):
+        yield f"Example: `{command.example}`"
+        sections = {
+            heading: [option for option in command.params if command.heading_of(option) == heading]
+            for heading in (MAIN, *command.headings)
+        }
+    shared = set(_options(_LOGIN.params))
+    connects = shared <= set(_options(command.params))
+    for heading, parameters in sections.items():
+        rows = [row for row in _options(parameters) if not (connects and row in shared)]
+        if rows and heading != MAIN:
+            yield f"**{heading}**"
+        yield _table(rows)
+    if connects:
+        yield "It takes the [connection options](#connection-options)."
 
 
 def _argument(argument: click.Argument) -> str:
@@ -73,10 +88,10 @@ def _argument(argument: click.Argument) -> str:
     return argument.metavar or shown + ("..." if argument.nargs == -1 else "")
 
 
-def _options(command: click.Command) -> list[tuple[str, str]]:
+def _options(parameters: Iterable[click.Parameter]) -> list[tuple[str, str]]:
     return [
         _option(option)
-        for option in command.params
+        for option in parameters
         if isinstance(option, click.Option) and not option.hidden and "--version" not in option.opts
     ]
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from corum.cli.long_help import CONNECTION, LongHelp
 from corum.common.versions import BUILD_VERSION
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ _LEVELS: Final = {
 }
 
 
-class _GoFlags(click.Command):
+class _GoFlags(LongHelp):
     """Accepts `-flag` for `--flag`, as Go programs do."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -56,6 +57,13 @@ def _switch(name: str, help: str, *others: str) -> Any:
 
 @click.command(
     cls=_GoFlags,
+    example="corum confd --watch --node 127.0.0.1:2379",
+    headings={
+        "Trying templates": "--noop --diff --sync-only --keep-stage-file",
+        CONNECTION: "--backend --node --srv-domain --srv-record --scheme",
+        "Login and TLS": "--basic-auth --username --password --user --client-cert --client-key "
+        "--client-ca-keys --client-insecure",
+    },
     context_settings={"auto_envvar_prefix": "CONFD"},
     epilog="Flags may begin with one dash. Each can also be set by an environment variable "
     "(CONFD_PREFIX for --prefix) or in the config file. If none of these gives members or a "

@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.connection import Address, cluster_options, connection_of, serve
+from corum.cli.long_help import LongHelp, LongHelpGroup
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -33,7 +34,9 @@ _path = click.option(
 )
 
 
-@click.group(invoke_without_command=True)
+@click.group(
+    invoke_without_command=True, cls=LongHelpGroup, example="corum dns --zone skydns.local"
+)
 @click.option("--zone", "zones", multiple=True, help="domain to answer for; may be repeated")
 @click.option(
     "--listen",
@@ -87,7 +90,11 @@ def _serve(options: dict[str, Any]) -> None:
     serve(connection, lambda client: DnsDaemon(client, settings))
 
 
-@dns.command()
+@dns.command(
+    cls=LongHelp,
+    example="corum dns register web.skydns.local 10.0.0.1 --port 80",
+    headings={"Record": "--port --priority --weight --text --mail --ttl --group"},
+)
 @click.argument("name")
 @click.argument("host", default="")
 @click.option("--port", type=click.IntRange(1, 65_535), help="port in SRV records")

@@ -24,6 +24,7 @@ from corum.cli.backup import (
     timeline_option,
 )
 from corum.cli.connection import F, cluster_options, connection_of, current_home, home_backup
+from corum.cli.long_help import LongHelp
 from corum.cli.progress import progress_bar
 from corum.common import progress
 from corum.common.files import write_file
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from corum.apps.edits.plans import Edit, Plan
     from corum.client.results import KeyValue
 
+_HEADINGS: Final = {"Reading a backup": "--store --timeline --key-file"}
 _TIMEOUT_S: Final = 30
 _VALUE_BYTES_SHOWN: Final = 60
 _EDITS_SHOWN: Final = 50
@@ -70,7 +72,7 @@ def _source_options(command: F) -> F:
     return command
 
 
-@click.command()
+@click.command(cls=LongHelp, example="corum history /app/ --deleted", headings=_HEADINGS)
 @click.argument("prefix", default="", type=os.fsencode)
 @click.option(
     "--limit",
@@ -136,7 +138,7 @@ def _print_revisions(revisions: list[tuple[list[KeyValue], str]], *, all_keys: b
         click.echo("No changes found.")
 
 
-@click.command()
+@click.command(cls=LongHelp, example="corum undo 5121", headings=_HEADINGS)
 @click.argument("revision", type=_revision_range)
 @click.option("--prefix", default="", type=os.fsencode, metavar="PREFIX", help="only these keys")
 @_leased_option
@@ -157,7 +159,9 @@ def undo(revision: tuple[int, int], prefix: bytes, include_leased: bool, **optio
         _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
 
 
-@click.command()
+@click.command(
+    cls=LongHelp, example="corum rollback /app/ --time '10 minutes ago'", headings=_HEADINGS
+)
 @click.argument("prefix", type=os.fsencode)
 @click.option("--revision", type=REVISION, metavar="N", help="revision to return to")
 @time_option
@@ -177,7 +181,7 @@ def rollback(prefix: bytes, include_leased: bool, **options: Any) -> None:
         _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
 
 
-@click.command()
+@click.command(cls=LongHelp, example="corum export /app/ --output app.jsonl", headings=_HEADINGS)
 @click.argument("prefix", default="", type=os.fsencode)
 @click.option("--revision", type=REVISION, metavar="N", help="default: the newest")
 @time_option
@@ -220,7 +224,7 @@ def export(prefix: bytes, output: Path | None, **options: Any) -> None:
             sys.stdout.buffer.flush()
 
 
-@click.command("import")
+@click.command("import", cls=LongHelp, example="corum import app.jsonl --dry-run")
 @click.argument("file", type=click.File("rb"), default="-")
 @click.option("--keep-existing", is_flag=True, help="do not overwrite keys")
 @click.option("--drop-leases", is_flag=True, help="write keys that had a lease as permanent keys")

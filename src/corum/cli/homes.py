@@ -16,6 +16,7 @@ import click
 
 from corum.apps.backup.flags import duration
 from corum.cli import predictions
+from corum.cli.long_help import LongHelp
 from corum.cli.repeating import prints_json, repeatable
 from corum.client.errors import ClientError
 from corum.common.textfiles import pasted
@@ -96,7 +97,16 @@ def supplied_authority(chain: Path | None, key: Path | None, flag: str) -> Autho
         raise click.ClickException(f"{chain} with {key}: {error}") from None
 
 
-@click.command()
+@click.command(
+    cls=LongHelp,
+    example="corum init --address 10.0.0.1 --backup s3://bucket/etcd",
+    headings={
+        "Moving in": "--from --key-file --settings --admit --allow-stale",
+        "Your own CA": "--clients-ca --clients-ca-key --client-crl-file "
+        "--members-ca --members-ca-key",
+        "Scripts": "--if-needed --check --json",
+    },
+)
 @_place_options
 @click.option(
     "--backup", metavar="STORE", help="keep an encrypted backup in a directory or a bucket"

@@ -7,9 +7,10 @@ from typing import Any
 import click
 
 from corum.cli.connection import cluster_options, connection_of, serve
+from corum.cli.long_help import LongHelp
 
 
-@click.command()
+@click.command(cls=LongHelp, example="corum metadata --listen 10.0.0.1:8080")
 @click.option(
     "--listen",
     default="127.0.0.1:8080",

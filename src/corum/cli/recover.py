@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from corum.cli.backup import STORE_VARIABLE, key_file_option, time_option
 from corum.cli.connection import connection_of, current_home, home_backup, member_options
 from corum.cli.homes import plain_errors
+from corum.cli.long_help import LongHelp
 from corum.cli.progress import progress_bar
 from corum.client.options import Options
 from corum.common.plain_text import printable
@@ -29,7 +30,14 @@ if TYPE_CHECKING:
     from corum.repair.survey import Survey
 
 
-@click.command()
+@click.command(
+    cls=LongHelp,
+    example="corum recover --dry-run",
+    headings={
+        "Reading a backup": "--store --key-file --time",
+        "A new machine or address": "--address --name --port",
+    },
+)
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- ETCD-FLAGS]")
 @click.option(
     "--store", metavar="STORE", envvar=STORE_VARIABLE, help="the backup  [default: the home's]"

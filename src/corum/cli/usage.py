@@ -11,6 +11,7 @@ from typing import Any, Final
 import click
 
 from corum.cli.connection import cluster_options, connection_of
+from corum.cli.long_help import LongHelp
 from corum.cli.progress import progress_bar
 from corum.client.options import Options
 from corum.common.gotext import human_bytes
@@ -21,7 +22,9 @@ _AMOUNTS: Final = ("keys", "live_bytes", "history_bytes")
 _LINE: Final = "{:>11} {:>9} {:>9} {:>6}  {}"
 
 
-@click.command(context_settings={"show_default": True})
+@click.command(
+    context_settings={"show_default": True}, cls=LongHelp, example="corum usage /app/ --limit 5"
+)
 @click.argument("prefix", default="")
 @click.option(
     "--snapshot",
