@@ -6,6 +6,7 @@ files of the packages.
 
 from __future__ import annotations
 
+import html
 import re
 from pathlib import Path
 
@@ -16,6 +17,9 @@ from mkdocs.structure.pages import Page
 ROOT = Path(__file__).resolve().parents[1]
 _NOT_SEARCHED = ("docs/reference/etcd/", "tests/compat/")
 _LINK = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
+_BLOCK = re.compile(r"<pre>(.*?)</pre>", re.DOTALL)
+_COMMAND = re.compile(r"^[\w-]*\$ ((?:.*\\\n)*.*)", re.MULTILINE)
+"""What follows a prompt such as `m1$`, with its continuation lines."""
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -42,3 +46,15 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     if page.file.src_uri.startswith(_NOT_SEARCHED):
         page.meta["search"] = {"exclude": True}
     return markdown
+
+
+def on_page_content(content: str, **_: object) -> str:
+    """Have the copy button of a block with prompts copy only the commands."""
+
+    def with_commands(block: re.Match[str]) -> str:
+        commands = "\n".join(_COMMAND.findall(html.unescape(re.sub(r"<[^>]*>", "", block[1]))))
+        if not commands:
+            return block[0]
+        return f'<pre data-copy="{html.escape(commands)}">{block[1]}</pre>'
+
+    return _BLOCK.sub(with_commands, content)

@@ -1,0 +1,25 @@
+"""The site's copy button, which takes a block's `data-copy` if it has one."""
+
+import html
+import re
+import runpy
+
+import markdown
+import pytest
+
+from support.servers import REPOSITORY
+
+
+@pytest.mark.parametrize(
+    ("block", "copied"),
+    [
+        ("```console\nm1$ a | b\nDone: 5$ each\nm2$ c '\"<d>\"' &\n```", ["a | b\nc '\"<d>\"' &"]),
+        ("```console\nm1$ etcd \\\n  --name m1\nready\n```", ["etcd \\\n  --name m1"]),
+        ("    $ etcdctl put k v\n    OK", ["etcdctl put k v"]),
+        ("```sh\nmember=$!\n$command\n```", []),
+    ],
+)
+def test_prompts_and_output_are_not_copied(block: str, copied: list[str]) -> None:
+    hook = runpy.run_path(str(REPOSITORY / "tools/site_files.py"))["on_page_content"]
+    page = hook(markdown.markdown(block, extensions=["pymdownx.highlight", "pymdownx.superfences"]))
+    assert list(map(html.unescape, re.findall(r'data-copy="([^"]*)"', page))) == copied
