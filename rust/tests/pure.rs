@@ -16,7 +16,7 @@ mod cache;
 #[path = "../src/runtime/rate.rs"]
 mod rate;
 
-#[path = "../src/system.rs"]
+#[path = "../src/system/mod.rs"]
 mod system;
 
 #[path = "../src/client/proxy.rs"]

@@ -13,7 +13,7 @@ from support.servers import REPOSITORY
 
 
 def test_python_and_the_transport_know_the_same_bundles() -> None:
-    source = (REPOSITORY / "rust/src/system.rs").read_text()
+    source = (REPOSITORY / "rust/src/system/unix.rs").read_text()
     listed = source.partition("const CA_FILES")[2].partition("];")[0]
     assert tuple(re.findall(r'"(.*)"', listed)) == sockets.CA_FILES
 

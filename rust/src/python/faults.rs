@@ -1,60 +1,15 @@
-//! Replaces the process with another program when it gets a signal such as SIGBUS.
-//!
-//! Python cannot handle these signals: its handlers run after the faulting instruction, which is
-//! repeated forever. A handler may do very little, but it may call `execve`.
-
-use std::ffi::{CString, c_char, c_int};
-use std::ptr::null;
-use std::sync::atomic::{AtomicPtr, Ordering};
+//! Lets Python name a program that replaces the process after a crash.
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-/// The arguments of `execve`. They are never freed, because a handler may be reading them.
-struct Program {
-    argv: *const *const c_char,
-    environment: *const *const c_char,
-}
-
-static PROGRAMS: [AtomicPtr<Program>; 32] = [const { AtomicPtr::new(std::ptr::null_mut()) }; 32];
-
-extern "C" fn replace_process(signal: c_int) {
-    let program = PROGRAMS[signal as usize].load(Ordering::Acquire);
-    // SAFETY: the program was stored before this handler was installed, and has at least one
-    // argument. All three calls are async-signal-safe.
-    unsafe {
-        libc::execve(*(*program).argv, (*program).argv, (*program).environment);
-        libc::signal(signal, libc::SIG_DFL);
-        libc::raise(signal);
-    }
-}
-
-/// Leak the strings as an array that ends with a null pointer.
-fn leaked(strings: Vec<Vec<u8>>) -> PyResult<*const *const c_char> {
-    let mut pointers = Vec::new();
-    for string in strings {
-        pointers.push(CString::new(string)?.into_raw().cast_const());
-    }
-    pointers.push(null());
-    Ok(pointers.leak().as_ptr())
-}
+use crate::system;
 
 #[pyfunction]
 #[pyo3(signature = (signal, argv, environment, /))]
 pub fn exec_on_signal(signal: u8, argv: Vec<Vec<u8>>, environment: Vec<Vec<u8>>) -> PyResult<()> {
-    let Some(slot) = PROGRAMS.get(usize::from(signal)).filter(|_| !argv.is_empty()) else {
-        return Err(PyValueError::new_err("expected a standard signal and a program"));
-    };
-    let program = Program { argv: leaked(argv)?, environment: leaked(environment)? };
-    slot.store(Box::into_raw(Box::new(program)), Ordering::Release);
-    // SAFETY: all zeros are a valid `sigaction` with an empty mask, and the handler has the type
-    // that is expected without SA_SIGINFO.
-    let result = unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        action.sa_sigaction = replace_process as extern "C" fn(c_int) as libc::sighandler_t;
-        // The next program would inherit a blocked signal.
-        action.sa_flags = libc::SA_NODEFER | libc::SA_ONSTACK;
-        libc::sigaction(c_int::from(signal), &action, std::ptr::null_mut())
-    };
-    if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error().into()) }
+    system::exec_on_signal(signal, argv, environment).map_err(|error| match system::errno(&error) {
+        Some(_) => error.into(),
+        None => PyValueError::new_err(error.to_string()),
+    })
 }

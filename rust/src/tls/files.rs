@@ -211,14 +211,18 @@ fn read_roots(file: &str) -> io::Result<(Arc<Roots>, bool)> {
 }
 
 /// The CAs of the first readable file and of all directories; unreadable ones are left out.
+/// Windows has no such files, unless `SSL_CERT_FILE` names one.
 fn system_roots(files: &[PathBuf], directories: &[PathBuf]) -> Arc<Roots> {
     let bundle = files.iter().find_map(|file| std::fs::read(file).ok());
     let entries = directories.iter().flat_map(std::fs::read_dir).flatten().flatten();
     let paths = entries.map(|entry| entry.path()).filter(|path| path.is_file());
     let contents = bundle.into_iter().chain(paths.flat_map(std::fs::read));
     let blocks = contents.flat_map(|data| pem::parse(&data).blocks);
-    let unique: HashSet<_> =
+    let mut unique: HashSet<_> =
         blocks.filter(|block| block.label == "CERTIFICATE").map(|block| block.der).collect();
+    if files.is_empty() {
+        unique.extend(system::stored_cas());
+    }
     let mut roots = Roots::default();
     for der in unique {
         roots.add(der.into());

@@ -1,0 +1,23 @@
+//! Every call that differs between operating systems.
+//!
+//! `unix` serves Linux and macOS, and documents each name. `windows` has the same names. No other
+//! module asks which system it runs on; tests/common/test_system_boundary.py checks that.
+
+#[cfg(unix)]
+mod signals;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+pub use libc::{EBADMSG, EIO};
+#[cfg(windows)]
+pub use windows::*;
+#[cfg(unix)]
+pub use {signals::exec_on_signal, unix::*};
+
+/// The system's own words for an error, without its number.
+fn own_text(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    text.split_once(" (os error").map_or(text.as_str(), |(words, _)| words).to_owned()
+}

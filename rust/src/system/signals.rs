@@ -1,0 +1,59 @@
+//! Replaces the process with another program when it gets a signal such as SIGBUS.
+//!
+//! Python cannot handle these signals: its handlers run after the faulting instruction, which is
+//! repeated forever. A handler may do very little, but it may call `execve`.
+
+use std::ffi::{CString, c_char, c_int};
+use std::io;
+use std::ptr::null;
+use std::sync::atomic::{AtomicPtr, Ordering};
+
+/// The arguments of `execve`. They are never freed, because a handler may be reading them.
+struct Program {
+    argv: *const *const c_char,
+    environment: *const *const c_char,
+}
+
+static PROGRAMS: [AtomicPtr<Program>; 32] = [const { AtomicPtr::new(std::ptr::null_mut()) }; 32];
+
+extern "C" fn replace_process(signal: c_int) {
+    let program = PROGRAMS[signal as usize].load(Ordering::Acquire);
+    // SAFETY: the program was stored before this handler was installed, and has at least one
+    // argument. All three calls are async-signal-safe.
+    unsafe {
+        libc::execve(*(*program).argv, (*program).argv, (*program).environment);
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+}
+
+/// Leak the strings as an array that ends with a null pointer.
+fn leaked(strings: Vec<Vec<u8>>) -> io::Result<*const *const c_char> {
+    let mut pointers = Vec::new();
+    for string in strings {
+        pointers.push(CString::new(string)?.into_raw().cast_const());
+    }
+    pointers.push(null());
+    Ok(pointers.leak().as_ptr())
+}
+
+pub fn exec_on_signal(signal: u8, argv: Vec<Vec<u8>>, environment: Vec<Vec<u8>>) -> io::Result<()> {
+    let Some(slot) = PROGRAMS.get(usize::from(signal)).filter(|_| !argv.is_empty()) else {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "expected a standard signal and a program",
+        ));
+    };
+    let program = Program { argv: leaked(argv)?, environment: leaked(environment)? };
+    slot.store(Box::into_raw(Box::new(program)), Ordering::Release);
+    // SAFETY: all zeros are a valid `sigaction` with an empty mask, and the handler has the type
+    // that is expected without SA_SIGINFO.
+    let result = unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        action.sa_sigaction = replace_process as extern "C" fn(c_int) as libc::sighandler_t;
+        // The next program would inherit a blocked signal.
+        action.sa_flags = libc::SA_NODEFER | libc::SA_ONSTACK;
+        libc::sigaction(c_int::from(signal), &action, std::ptr::null_mut())
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
