@@ -41,7 +41,7 @@ def sees_its_write(client: corum.Client) -> bool:
 HUNDRED = """
 import os, sys, corum
 from corum import etcd3
-from corum.common.system import thread_count
+from corum.common.system.own_process import thread_count
 def report():
     print(len(os.listdir("/dev/fd")) - before, thread_count())
 before = len(os.listdir("/dev/fd"))

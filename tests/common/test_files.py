@@ -5,16 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from corum.common import files, system
+from corum.common import files
+from corum.common.system import fs
 
 
 def test_the_content_is_synced_before_the_rename_and_every_new_name_after_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path, synced = tmp_path / "a/b/file", []
-    monkeypatch.setattr(
-        system, "sync", lambda fd: synced.append((os.fstat(fd).st_ino, path.exists()))
-    )
+    monkeypatch.setattr(fs, "sync", lambda fd: synced.append((os.fstat(fd).st_ino, path.exists())))
     files.make_directories(path.parent)
     files.write_file(path, [b"one", b"two"])
     order = [(tmp_path, False), (tmp_path / "a", False), (path, False), (path.parent, True)]
@@ -34,6 +33,6 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -
 def test_a_large_file_is_synced_in_parts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes: list[int] = []
     monkeypatch.setattr(files, "UNSYNCED_BYTES_MAX", 10)
-    monkeypatch.setattr(system, "sync_data", lambda fd: sizes.append(os.fstat(fd).st_size))
+    monkeypatch.setattr(fs, "sync_data", lambda fd: sizes.append(os.fstat(fd).st_size))
     files.write_file(tmp_path / "file", [b"four"] * 8)
     assert (sizes, (tmp_path / "file").read_bytes()) == ([12, 24], b"four" * 8)

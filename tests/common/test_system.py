@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from corum.common import system
-from corum.daemon import descriptors
+from corum.common.system import fs, net, own_process
 from support.servers import REPOSITORY
 
 LINUX_ONLY = {
@@ -48,7 +48,7 @@ def test_no_other_module_uses_a_call_that_macos_lacks() -> None:
     calls = [rf"{module}\.{name}" for module, names in LINUX_ONLY.items() for name in names.split()]
     pattern = re.compile("|".join([*calls, r"os\.fsync", '"/proc/']))
     sources = (REPOSITORY / "src").rglob("*.py")
-    assert [path.name for path in sources if pattern.search(path.read_text())] == ["system.py"]
+    assert {path.parent.name for path in sources if pattern.search(path.read_text())} == {"system"}
 
 
 @pytest.mark.process
@@ -63,14 +63,14 @@ def test_linux_and_portable_branches_give_the_same_results(
     monkeypatch.setattr(system, "is_linux", is_linux)
     path = tmp_path / "file"
     with path.open("wb") as first, path.open("wb") as second:
-        assert system.try_lock(first.fileno())
-        assert not system.try_lock(second.fileno())
-        system.reserve(first.fileno(), 5_000)
+        assert fs.try_lock(first.fileno())
+        assert not fs.try_lock(second.fileno())
+        fs.reserve(first.fileno(), 5_000)
         assert path.stat().st_size == 5_000
-        assert system.open_fds() >= 5
-    assert system.usable_cpus() >= 1
-    assert system.thread_count() >= 1
-    assert bool(system.read_proc("self/stat")) == is_linux
+        assert own_process.open_fds() >= 5
+    assert own_process.usable_cpus() >= 1
+    assert own_process.thread_count() >= 1
+    assert bool(own_process.read_proc("self/stat")) == is_linux
 
 
 @pytest.mark.skipif(not system.is_linux, reason="control groups")
@@ -105,9 +105,11 @@ def test_the_limit_of_a_control_group_counts_as_its_cores(
         groups, kind = f"0::{group}\n", "cgroup2"
         (folder / "cpu.max").write_text(f"{quota if quota > 0 else 'max'} 100000\n")
     mounts = f"37 36 0:33 {root} {tmp_path} rw,relatime shared:9 - {kind} cgroup rw\n"
-    monkeypatch.setattr(system, "read_proc", {"self/cgroup": groups, "self/mountinfo": mounts}.get)
+    monkeypatch.setattr(
+        own_process, "read_proc", {"self/cgroup": groups, "self/mountinfo": mounts}.get
+    )
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(8))
-    assert system.usable_cpus() == cores
+    assert own_process.usable_cpus() == cores
 
 
 def test_a_full_sync_falls_back_only_where_it_is_unsupported(
@@ -118,11 +120,11 @@ def test_a_full_sync_falls_back_only_where_it_is_unsupported(
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", full)
     monkeypatch.setattr(os, "fsync", plain)
-    system.sync(7)
+    fs.sync(7)
     with pytest.raises(OSError, match="I/O error"):
-        system.sync(7)
+        fs.sync(7)
     plain.assert_not_called()
-    system.sync(7)
+    fs.sync(7)
     plain.assert_called_once_with(7)
 
 
@@ -130,8 +132,8 @@ def test_a_socket_is_found_by_its_two_addresses() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         with socket.create_connection(server.getsockname()) as client:
             ends = client.getsockname(), client.getpeername()
-            assert system.tcp_inode(*ends) == os.fstat(client.fileno()).st_ino
-        assert system.tcp_inode(*ends) == 0
+            assert net.tcp_inode(*ends) == os.fstat(client.fileno()).st_ino
+        assert net.tcp_inode(*ends) == 0
 
 
 @pytest.mark.parametrize(("hard", "allowed", "expected"), [
@@ -149,7 +151,7 @@ def test_the_limit_of_files_rises_as_far_as_macos_allows(
 
     patch_io.setattr("resource.getrlimit", lambda _: limits[-1])
     patch_io.setattr("resource.setrlimit", set_limit)
-    descriptors.raise_limit()
+    own_process.raise_fd_limit()
     assert limits[-1] == (expected, hard)
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from corum import config
-from corum.common import system
+from corum.common.system import own_process
 
 OWN = "var/lib/etcd/default"
 BITNAMI = {"ALLOW_NONE_AUTHENTICATION": "yes"}
@@ -61,7 +61,7 @@ def test_new_data_goes_to_bitnamis_place_only_if_a_volume_is_there(
     (tmp_path / "bitnami/etcd").mkdir(parents=True)
     assert parse(tmp_path, **BITNAMI).data_dir == str(tmp_path / OWN)
     mount = f"36 35 98:0 /volumes/data {tmp_path}/bitnami/etcd rw - ext4 /dev/sda rw\n"
-    monkeypatch.setattr(system, "read_proc", lambda _: mount)
+    monkeypatch.setattr(own_process, "read_proc", lambda _: mount)
     assert parse(tmp_path, **BITNAMI).data_dir == str(tmp_path / "bitnami/etcd/data")
 
 

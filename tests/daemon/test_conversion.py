@@ -12,8 +12,9 @@ import corum
 from corum.backend import schema
 from corum.backend.bbolt import write_database
 from corum.backend.incoming import convert
-from corum.common import progress, system
+from corum.common import progress
 from corum.common.steps import complete
+from corum.common.system import own_process
 from corum.daemon import runtime
 from corum.datadir.export import export
 from corum.datadir.rewriting import image_of_rows
@@ -26,11 +27,11 @@ from support.waiting import WAIT_S
 
 
 def written_bytes() -> int:
-    return int(re.findall(r"wchar: (\d+)", system.read_proc("self/io"))[0])
+    return int(re.findall(r"wchar: (\d+)", own_process.read_proc("self/io"))[0])
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not system.read_proc("self/io"), reason="needs Linux's I/O counters")
+@pytest.mark.skipif(not own_process.read_proc("self/io"), reason="needs Linux's I/O counters")
 @pytest.mark.parametrize("versions", [1, 10])
 def test_random_names_cost_at_most_twice_the_new_file(tmp_path: Path, versions: int) -> None:
     rng, rows = random.Random(1), {}

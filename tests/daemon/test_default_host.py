@@ -66,6 +66,6 @@ def test_a_client_url_is_replaced_unless_it_was_typed(tmp_path: Path) -> None:
 def test_the_kernel_names_the_address(routing: str, address: str) -> None:
     link = "ip link add v0 type veth peer name v1; ip link set v0 up; ip link set v1 up"
     script = f'{link}; ip addr add 10.9.0.1/24 dev v0; {routing}; exec "$@"'
-    program = "from corum.common import system; print(system.default_route_address())"
+    program = "from corum.common.system import net; print(net.default_route_address())"
     command = ["unshare", "-rn", "sh", "-ec", script, "sh", sys.executable, "-c", program]
     assert subprocess.check_output(command, text=True).strip() == address

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from corum.common.system.fs import usable_bytes
 from corum.common.values import MIB
-from corum.daemon.free_space import usable_bytes
 
 
 @pytest.mark.parametrize(

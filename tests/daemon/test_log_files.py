@@ -12,13 +12,14 @@ from typing import Any
 import pytest
 
 from corum import _transport
+from corum.common.system import fs
 from corum.daemon.jobs import Jobs, Poster
 from corum.daemon.log_files import QUICK_NS, RETRY_NS, LogFiles
 from corum.raft import Entry, HardState, Snapshot
 from corum.server.core.ports import RECOVERY
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
-from corum.wal import Wal, WalSnapshot, segments
+from corum.wal import Wal, WalSnapshot
 from corum.wal.replay import replay, segments_from
 from support.lone_node import HandJobs
 from support.stand_ins import stand_in
@@ -130,7 +131,7 @@ def test_writes_are_retried_when_disk_space_returns(tmp_path: Path, code: int) -
     assert log.synced(1, None, 0)
     assert log.full is None
     with pytest.MonkeyPatch.context() as full:
-        full.setattr(segments, "reserve", no_space(code))
+        full.setattr(fs, "reserve", no_space(code))
         jobs.run()  # the cut
     assert log.full is not None
     assert log.write(2, HardState(1, 1, 1), [entry(2)], True)

@@ -14,7 +14,8 @@ from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import check_database
-from corum.common import progress, system
+from corum.common import progress
+from corum.common.system import own_process
 from corum.daemon import runtime, service_manager
 
 
@@ -52,7 +53,7 @@ def test_systemd_is_asked_for_more_time(
             listener.recv(4_096)
 
 
-@pytest.mark.skipif(not system.read_proc("self/io"), reason="needs Linux's I/O counters")
+@pytest.mark.skipif(not own_process.read_proc("self/io"), reason="needs Linux's I/O counters")
 def test_a_call_that_cannot_report_is_judged_by_its_reads(database: Path) -> None:
     notice = threading.Event()
     with progress.reported_to(lambda *_: notice.set()), progress.of_io("reading", 1):

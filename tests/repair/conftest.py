@@ -4,7 +4,7 @@ import pytest
 
 import corum
 from corum.apps.backup.log import Log
-from corum.common import system
+from corum.common.system import fs
 from corum.repair.flags import Request
 from corum.stores.store import open_store
 from support.backups import agent_thread, wait_saved
@@ -12,7 +12,7 @@ from support.backups import agent_thread, wait_saved
 
 @pytest.fixture
 def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(system, "sync", lambda _: None)
+    monkeypatch.setattr(fs, "sync", lambda _: None)
     monkeypatch.setattr("corum.wal.segments.reserve", lambda *_: None)
 
 

@@ -17,7 +17,7 @@ import pytest
 import corum
 from corum import config
 from corum.client.options import Options
-from corum.common import system
+from corum.common.system import fs
 from corum.datadir import markers
 from corum.datadir.stopped import Stopped, read_log
 from corum.membership.lineage import Replaced, to_json
@@ -111,7 +111,7 @@ def test_after_a_kill_at_any_sync_only_whole_data_starts_and_a_second_run_finish
             if not is_scratch and next(syncs) == step:
                 raise Killed
 
-        monkeypatch.setattr(system, "sync", sync)
+        monkeypatch.setattr(fs, "sync", sync)
         with suppress(Killed):
             recover(data, "--from=m1")
             break

@@ -13,7 +13,7 @@ import pytest
 
 import corum
 from corum.apps.backup.log import Log
-from corum.common import system
+from corum.common.system import fs
 from corum.datadir import markers
 from corum.datadir.restore import write_member
 from corum.membership.bootstrap import BootstrapError, static
@@ -40,7 +40,7 @@ def test_a_kill_at_any_sync_still_gives_one_cluster(
             if next(syncs) == step:
                 raise Killed
 
-        monkeypatch.setattr(system, "sync", sync)
+        monkeypatch.setattr(fs, "sync", sync)
         every = machines(tmp_path / "all", backup[0] if restores else None)
         (cluster,) = run(every)
         assert cluster, [machine.said for machine in every]

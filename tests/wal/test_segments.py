@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from corum.common.system import try_lock
+from corum.common.system import fs
+from corum.common.system.fs import try_lock
 from corum.pb.codec.raft import decode_entry, encode_hard_state
 from corum.pb.codec.raft_values import ConfState, Entry, HardState, Snapshot
 from corum.wal import (
@@ -25,7 +26,6 @@ from corum.wal import (
     preallocation,
     repair,
     replay,
-    segments,
     valid_snapshots,
 )
 
@@ -283,9 +283,8 @@ def test_failed_cut_leaves_the_log_as_it_was(
 
     wal = create(directory)
     save(wal, entries(1, 20, data=b"x" * 250))
-    place = os if step == "rename" else segments
     with patch_io.context() as broken:
-        broken.setattr(place, step, full)
+        broken.setattr(fs, step, full)
         with pytest.raises(OSError, match="No space left"):
             wal.cut()
     save(wal, entries(21, 22))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import lmdb
 
 from corum.backend.backend import BackendCorrupt, BackendError, BackendFull
+from corum.common.system import fs
 from corum.common.values import MIB
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
     """Convert an LMDB error. `size` is the number of bytes that the failed write needed."""
     words = str(error).removeprefix(f"{path}: ")
     no_space = any(os.strerror(reason) in words for reason in NO_SPACE)
+    no_space |= getattr(error, "code", 0) in fs.NATIVE_NO_SPACE
     if no_space or isinstance(error, lmdb.MapFullError | lmdb.DiskError):
         return BackendFull(f"{path}: {words}")
     if size and os.strerror(errno.EIO) in words and not _can_grow(path, size):

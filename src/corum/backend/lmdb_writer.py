@@ -13,12 +13,13 @@ import lmdb
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError, BackendFull
 from corum.backend.layers import Data, Reader, Row
-from corum.backend.lmdb_checksums import SUMS, Checksums
+from corum.backend.lmdb_checksums import SUMS, Checksums, written_bytes
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES
 from corum.backend.lmdb_map import MAP_BYTES, lock_of, open_mapped
 from corum.common import progress
-from corum.common.files import is_same_file, link_file, sync_directory
+from corum.common.files import is_same_file, link_file
+from corum.common.system import fs
 from corum.common.values import MIB
 
 if TYPE_CHECKING:
@@ -52,10 +53,11 @@ class Writer:
         """If the file had no valid checksums: a checksum of the rows of each table."""
         self.databases: Final[dict[str, Any]] = {}
         self.env = open_mapped(path, map_bytes, durable=durable, expected_bytes=expected_bytes)
+        self._is_mapped = True
         try:
             self._open_tables()
             if is_new:
-                sync_directory(path.parent)
+                fs.sync_directory(path.parent)
         except BaseException:
             self.close()
             raise
@@ -122,8 +124,24 @@ class Writer:
         except lmdb.Error as error:
             raise as_error(error, self.path) from error
 
-    def close(self) -> None:
+    @property
+    def has_foreign_readers(self) -> bool:
+        """Whether another process is reading the file through LMDB."""
+        self.env.reader_check()
+        pids = {line.split()[0] for line in self.env.readers().splitlines()}
+        return any(pid.isdecimal() and int(pid) != os.getpid() for pid in pids)
+
+    def unmap(self) -> None:
+        """End LMDB's use of the file. Views still read it, because nothing changes it any more."""
+        was_mapped, self._is_mapped = self._is_mapped, False
         self.env.close()
+        if was_mapped and fs.map_sets_length:
+            known_bytes = (self.checksums.meta.last_page + 1) * self.checksums.pages.page_bytes
+            with suppress(OSError):  # another process has mapped it, and the hole does no harm
+                os.truncate(self.path, max(known_bytes, written_bytes(self.path)))
+
+    def close(self) -> None:
+        self.unmap()
         self.checksums.pages.close()
 
 
@@ -145,15 +163,15 @@ def replace_database(new: Path, path: Path) -> None:
     """Rename `new` over `path`, durably. A link without the suffix follows. Raises OSError."""
     link = path.with_suffix("")
     is_linked = link != path and is_same_file(link, path)
-    os.replace(new, path)
+    fs.replace_open(new, path)
     if is_linked:
         _link_again(path, link)
     # The old file's lock table must not be shared with the new one.
     try:
-        os.replace(lock_of(new), lock_of(path))
+        fs.rename(lock_of(new), lock_of(path))
     except FileNotFoundError:
         lock_of(path).unlink(missing_ok=True)
-    sync_directory(path.parent)
+    fs.sync_directory(path.parent)
 
 
 def remove_database(path: Path) -> None:
@@ -169,7 +187,7 @@ def _make_writable(path: Path) -> None:
     path.open("r+b").close()
     if is_linked and not is_same_file(link, path):
         _link_again(path, link)
-        sync_directory(path.parent)
+        fs.sync_directory(path.parent)
 
 
 def _link_again(path: Path, link: Path) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import os
 import shlex
 import signal
 import sys
@@ -27,6 +26,8 @@ from corum.cluster.cluster import LocalCluster
 from corum.cluster.commands import HELP, execute
 from corum.cluster.control import Control, ask
 from corum.cluster.process import ClusterError, LocalMember, own_etcd
+from corum.common import system
+from corum.common.system import signals
 
 COLOURS: Final = ("cyan", "yellow", "green", "magenta", "blue", "red")
 OWN_LABEL: Final = "corum"
@@ -88,7 +89,7 @@ def cluster(command: tuple[str, ...], directory: Path, **options: object) -> Non
         else:
             _run(directory, options)
     except ClusterError as error:
-        is_taken = not command and os.strerror(errno.EADDRINUSE) in str(error)
+        is_taken = not command and system.error_text(errno.EADDRINUSE) in str(error)
         raise click.ClickException(f"{error}{PORT_ADVICE if is_taken else ''}") from None
 
 
@@ -198,7 +199,7 @@ class _Session:
 
     def run(self) -> None:
         """Run until a signal or `quit`, then stop all members with SIGTERM."""
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        for number in (*signals.STOPS, *signals.HANGUPS):
             signal.signal(number, self._on_signal)
         control = None
         directory = self._cluster.directory

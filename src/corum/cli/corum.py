@@ -26,6 +26,7 @@ from corum.cli.top import top
 from corum.cli.usage import usage
 from corum.cli.v2_commands import copy_v2, discovery
 from corum.cli.witness import witness
+from corum.common.system import features
 from corum.common.versions import BUILD_VERSION
 
 SENTENCE_CHARS_MAX: Final = 200
@@ -39,8 +40,16 @@ class _Program(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, command, words = super().resolve_command(ctx, args)
         if command and not ctx.resilient_parsing:  # not during completion
+            if not set(words) & set(ctx.help_option_names):
+                _check_system(command, words, "corum")
             warn_of_dropped_values(command, with_two_dashes(words) if command is confd else words)
         return name, command, words
+
+    def invoke(self, ctx: click.Context) -> object:
+        try:
+            return super().invoke(ctx)
+        except features.Unsupported as error:
+            raise click.ClickException(str(error)) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
@@ -114,6 +123,30 @@ SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
     "About corum": (version, completion),
 }
 
+_TRY_A_CLUSTER: Final = "`corum cluster` starts members for development"
+_ON_A_MEMBER: Final = "log in to a machine of the cluster and run it there"
+NEEDS_LINUX: Final[dict[click.Command, str]] = {
+    **dict.fromkeys((init, join), _TRY_A_CLUSTER),
+    **dict.fromkeys((invite, witness, access, authority, remove_member, use_store), _ON_A_MEMBER),
+}
+"""The commands of homes, each with what to do on another system."""
+NEEDS_POSIX: Final[dict[click.Command, str]] = {
+    member.commands["run"]: "run `etcd`",
+    recover: "use `etcdutl snapshot restore` or `etcd --force-new-cluster`",
+    confd: "run it in WSL",
+}
+
+
+def _check_system(command: click.Command, words: list[str], name: str) -> None:
+    """Refuse a command that this system lacks, before its options are checked."""
+    name = f"{name} {command.name}"
+    if instead := NEEDS_LINUX.get(command):
+        features.require_linux(f"`{name}`", instead)
+    if instead := NEEDS_POSIX.get(command):
+        features.require_posix(f"`{name}`", instead)
+    if isinstance(command, click.Group) and words and words[0] in command.commands:
+        _check_system(command.commands[words[0]], words[1:], name)
+
 
 def _finish(command: click.Command, name: str) -> None:
     """Give `command` and its subcommands --version, and a summary that click does not cut."""
@@ -132,8 +165,8 @@ _finish(program, "corum")
 
 def main() -> int:
     """Run the command line of this process and return the exit status."""
-    stdio.open_missing()
-    program(prog_name="corum")
+    stdio.prepare()
+    program(prog_name="corum", windows_expand_args=False)  # keys are no file patterns
     return 0
 
 

@@ -22,6 +22,7 @@ from corum.cli.connection import (
 )
 from corum.cli.homes import plain_errors
 from corum.cli.moving import swap_report
+from corum.common.system import features
 from corum.common.values import MIB
 from corum.common.versions import BUILD_VERSION
 
@@ -115,6 +116,9 @@ def doctor(
     if (member and not can_stop) or (can_stop and move):
         raise click.UsageError("--member needs --can-stop, which does not go with --move")
     if move:
+        features.require_linux(
+            "`corum doctor --move`", "start corum's `etcd` on a copy of the data"
+        )
         typed, may_hash = _typed_options(options), hashes is not False
         _print_swap(swap_report(settings, rehearse, options, typed, may_hash=may_hash), as_json)
     if settings:

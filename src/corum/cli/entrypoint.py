@@ -19,6 +19,7 @@ from typing import Final, NoReturn
 
 from corum import config as configuration
 from corum.common.files import make_directories
+from corum.common.system import features
 from corum.config import Config, ConfigError, images
 
 BITNAMI_RUN: Final = "/opt/bitnami/scripts/etcd/run.sh"
@@ -34,6 +35,7 @@ def main() -> int:
     for number in (signal.SIGTERM, signal.SIGINT):  # PID 1 ignores signals without a handler
         signal.signal(number, lambda received, _: os._exit(128 + received))
     try:
+        features.require_posix("The image's entry point", "run `etcd`")
         if words == ["bitnami-setup"]:  # the member does the rest when it starts
             make_directories(Path(configuration.parse([], os.environ).data_dir))
             return 0

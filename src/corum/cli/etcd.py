@@ -13,7 +13,8 @@ from importlib import import_module
 
 from corum import config
 from corum.cli import stdio
-from corum.common.system import rename_process
+from corum.common.system import features
+from corum.common.system.own_process import rename_process
 from corum.config import Config, ConfigError
 from corum.telemetry import logs
 
@@ -28,7 +29,7 @@ def main(
     `ready(settings)` is called once the member serves clients.
     """
     gc.disable()  # imports create little garbage; the member's loop enables collection again
-    stdio.open_missing()
+    stdio.prepare()
     words = list(sys.argv[1:] if argv is None else argv)
     if not __debug__:
         print("etcd does not run without its assertions: leave out -O", file=sys.stderr)
@@ -79,6 +80,8 @@ def _run(settings: Config, words: Sequence[str], ready: Callable[[Config], None]
             outputs=settings.log_outputs,
             rotation=settings.log_rotation_config_json if settings.enable_log_rotation else None,
         )
+    except features.Unsupported as error:
+        return refuse(ConfigError(str(error)), words)
     except OSError as error:
         return refuse(ConfigError(f"open {error.filename}: {error.strerror}"), words)
     for level, message, fields in settings.notes:

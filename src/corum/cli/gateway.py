@@ -16,8 +16,8 @@ from corum.cli.flags import Values
 from corum.common.addresses import BadAddress, parse, split
 from corum.common.gotext import format_duration
 from corum.common.srv import NoRecords
+from corum.common.system import own_process
 from corum.config.urls import host_port
-from corum.daemon.descriptors import raise_limit
 from corum.daemon.process import notify
 from corum.telemetry import logs
 
@@ -37,7 +37,7 @@ def start(values: Values) -> int:
     except (InvalidFlags, NoRecords) as error:
         print(error, file=sys.stderr)
         return 1
-    raise_limit()
+    own_process.raise_fd_limit()
     delay_ns = values.integer("retry-delay") or 300 * 1_000_000_000
     picker = Picker(targets, random.Random())
     gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _log)

@@ -16,9 +16,9 @@ from corum.client.options import KEEPALIVE_MIN_S
 from corum.common import garbage
 from corum.common.addresses import split
 from corum.common.srv import NoRecords
+from corum.common.system import own_process
 from corum.common.values import NS_PER_MS
 from corum.daemon import tls
-from corum.daemon.descriptors import raise_limit
 from corum.daemon.listeners import listen_all
 from corum.daemon.process import notify
 from corum.server.core.callers import METADATA_KEYS
@@ -39,7 +39,7 @@ def start(values: Values) -> int:
     try:
         _check(values)
         logs.configure(level="debug" if values.boolean("debug") else "info")
-        raise_limit()
+        own_process.raise_fd_limit()
         transport = _transport.Transport(_client_port_settings(values))
         proxy = _proxy(transport, values)
     except (InvalidFlags, NoRecords, tls.TlsError, OSError, ValueError) as error:

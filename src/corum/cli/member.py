@@ -16,7 +16,7 @@ from corum.cli.backup import moment
 from corum.cli.connection import cluster_options, connection_of, current_home, member_options
 from corum.cli.homes import plain_errors
 from corum.client.options import DEFAULT_ENDPOINT, Options
-from corum.common.system import rename_process
+from corum.common.system.own_process import rename_process
 
 if TYPE_CHECKING:
     from corum.repair.flags import Request

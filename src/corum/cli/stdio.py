@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import sys
 
+from corum.common import system
 
-def open_missing() -> None:
-    """Open the null device for each stream that the caller has closed, as with `2>&-`.
+
+def prepare() -> None:
+    """Make the streams plain, and open the null device for each that is closed, as with `2>&-`.
 
     Otherwise a socket or a data file would get that descriptor, and with it any stray output.
     """
@@ -16,3 +18,4 @@ def open_missing() -> None:
             descriptor = os.open(os.devnull, os.O_RDWR)
             os.set_inheritable(descriptor, True)
             setattr(sys, name, os.fdopen(descriptor, mode, errors="backslashreplace"))
+    system.use_plain_streams()

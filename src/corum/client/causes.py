@@ -24,6 +24,7 @@ _LASTING: Final = (
     ("Name or service not known", "no such host", ""),
     ("No address associated with hostname", "no such host", ""),
     ("no such host", "no such host", ""),
+    ("sockets need Linux", "Unix sockets need Linux or macOS", "name a host and a port"),
     ("UnknownIssuer", "certificate not trusted, its authority is unknown", "name the CA file"),
     (
         "not valid for any names",

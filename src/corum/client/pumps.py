@@ -12,11 +12,10 @@ Finalizers and signal handlers come here too, so `attach` and `Pump.detach` take
 
 from __future__ import annotations
 
-import os
-
 from corum._transport import Settings, Transport
 from corum.client.forks import Guard, are_greenlets
 from corum.client.streams import PENDING_BYTES_MAX, POLL_EVENTS_MAX
+from corum.common import system
 from corum.common.hints import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -104,8 +103,8 @@ class Pump:
 
 _unshared: set[Pump] = set()
 _shared: dict[object, Pump] = {}  # by the namespaces that their threads inherit
-os.register_at_fork(after_in_child=_unshared.clear)
-os.register_at_fork(after_in_child=_shared.clear)
+system.after_fork(_unshared.clear)
+system.after_fork(_shared.clear)
 
 
 def attach(user: object) -> Pump:
@@ -113,7 +112,7 @@ def attach(user: object) -> Pump:
     if len(_unshared) < UNSHARED_MAX or are_greenlets():
         _unshared.add(pump := Pump(user))
         return pump
-    from corum.common.system import thread_namespaces
+    from corum.common.system.own_process import thread_namespaces
 
     place = thread_namespaces()
     pump = _shared.get(place)

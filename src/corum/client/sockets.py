@@ -13,7 +13,9 @@ from typing import Final
 
 from corum.client.causes import NO_ANSWER
 from corum.client.options import DIAL_TIMEOUT_S, Tls, target
+from corum.common import system
 from corum.common.addresses import parse
+from corum.common.system import net
 
 CA_FILES: Final = (
     "/etc/ssl/certs/ca-certificates.crt",
@@ -23,7 +25,7 @@ CA_FILES: Final = (
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/ssl/cert.pem",
 )
-"""Bundles of trusted CAs, as in rust/src/system.rs; the first readable one counts."""
+"""Bundles of trusted CAs, as in rust/src/system/unix.rs; the first readable one counts."""
 
 
 def tls_context(tls: Tls | None) -> ssl.SSLContext:
@@ -59,7 +61,7 @@ def connect(scheme: str, host: str, port: int, timeout_s: float | None) -> socke
         made = socket.create_connection((host or "localhost", port), timeout_s)
         made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return made
-    made = socket.socket(socket.AF_UNIX)
+    made = net.unix_socket()
     try:
         made.settimeout(timeout_s)
         made.connect(host)
@@ -96,5 +98,5 @@ def reason(error: BaseException) -> str:
     if isinstance(error, ssl.SSLError) and getattr(error, "reason", None):
         return f"TLS: {error.reason.lower().replace('_', ' ')}"
     if isinstance(error, OSError) and error.strerror:
-        return error.strerror.lower()
+        return system.reason_of(error).lower()
     return str(error) or type(error).__name__

@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, TypeVar, cast
 
-from corum.common import system
+from corum.common.system import net, own_process
 
 Address = tuple[str, int]
 GONE: Final = 0
@@ -33,7 +33,7 @@ CALL_TIMEOUT_S: Final = 10.0
 
 def can_tell() -> bool:
     """Whether `owner` works on this system."""
-    return bool(system.read_proc("net/sockstat"))
+    return bool(own_process.read_proc("net/sockstat"))
 
 
 def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
@@ -41,11 +41,11 @@ def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
 
     Returns GONE if the socket is closed, and None if another process owns it or there is no /proc.
     """
-    inode = system.tcp_inode(near, far)
+    inode = net.tcp_inode(near, far)
     if inode is None:
         return None
-    found = next((pid for pid in pids if inode and system.holds_socket(pid, inode)), None)
-    return found or (None if system.tcp_inode(near, far) == inode != 0 else GONE)
+    found = next((pid for pid in pids if inode and own_process.holds_socket(pid, inode)), None)
+    return found or (None if net.tcp_inode(near, far) == inode != 0 else GONE)
 
 
 class Relays:

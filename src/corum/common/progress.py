@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar, copy_context
 from typing import Final
 
-from corum.common import system
+from corum.common.system import own_process
 
 Listener = Callable[[str, int, int], None]
 """Takes the step's name, the work done, and all its work in the same unit (0 if unknown)."""
@@ -86,5 +86,5 @@ def of_io(step: str, total_bytes: int) -> Generator[None]:
 
 
 def _read_bytes() -> int:
-    words = system.read_proc("self/io").split()
+    words = own_process.read_proc("self/io").split()
     return int(words[1]) if words else 0

@@ -12,7 +12,8 @@ from glob import glob
 from pathlib import Path
 from typing import Final
 
-from corum.common import system, textfiles
+from corum.common import textfiles
+from corum.common.system import own_process
 from corum.config.errors import ConfigError
 from corum.config.model import Config
 from corum.config.unknown_settings import Note
@@ -161,7 +162,7 @@ def find_data(config: Config, environ: Mapping[str, str], locate: Locate) -> tup
 
 def _has_volume(folder: Path) -> bool:
     """Whether something is mounted at or below a folder of this process. See proc(5)."""
-    points = (line.split(" ")[4] for line in system.read_proc("self/mountinfo").splitlines())
+    points = (line.split(" ")[4] for line in own_process.read_proc("self/mountinfo").splitlines())
     return any(Path(point).is_relative_to(folder) for point in points)
 
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 from corum.common.addresses import bracketed
-from corum.common.system import default_route_address
+from corum.common.system.net import default_route_address
 from corum.config import Config
 from corum.config.model import CLIENT_URL, PEER_URL
 from corum.telemetry.logger import Logger

@@ -10,7 +10,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol, TypeAlias
 
-from corum.common import system
+from corum.common.system import own_process
 from corum.daemon.scheduler import Scheduler
 from corum.server.core.ports import Share
 
@@ -42,7 +42,7 @@ class Jobs:
     def __init__(self, transport: Poster, name: str) -> None:
         self._transport = transport
         self._name = name
-        cpus = system.usable_cpus()
+        cpus = own_process.usable_cpus()
         self.login_workers = min(max(cpus, 2), LOGIN_WORKERS_MAX)
         self._copy_workers = min(max(cpus // 2, 1), COPY_WORKERS_MAX)
         self._scheduler = Scheduler(name, cores=max(cpus - 1, 1))  # the loop needs one

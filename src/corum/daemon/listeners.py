@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from corum.common import system
 from corum.daemon.tls import is_secure
 
 if TYPE_CHECKING:
@@ -76,6 +76,6 @@ def _bind_error(url: str, error: OSError) -> str:
     where = urlsplit(url)
     if isinstance(error, socket.gaierror):
         return f"listen tcp: lookup {where.hostname}: no such host"
-    why = os.strerror(error.errno).lower() if error.errno else str(error)
+    why = system.error_text(error.errno).lower() if error.errno else str(error)
     kind = "unix" if where.scheme.startswith("unix") else "tcp"
     return f"listen {kind} {where.netloc or where.path}: bind: {why}"

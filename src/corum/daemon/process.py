@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corum.backend import schema
 from corum.common import garbage, versions
-from corum.common.system import lock_memory, usable_cpus
+from corum.common.system import features, os_arch, own_process, signals
 from corum.config import Config
 from corum.daemon import (
     descriptors,
@@ -47,14 +47,15 @@ if TYPE_CHECKING:
 _log = logs.get()
 PANICKED: Final = 2
 """Exit code after an unexpected exception."""
-_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 def _lock_memory() -> None:
     """Lock the process's memory; raises BootstrapError with a remedy."""
 
     try:
-        lock_memory()
+        own_process.lock_memory()
+    except features.Unsupported:
+        raise
     except OSError as error:
         why = (error.strerror or str(error)).lower()
         text = f"--memory-mlock: {why}; raise the limit (ulimit -l), or leave the flag out"
@@ -68,7 +69,7 @@ def _exit_during_start(number: int, frame: FrameType | None) -> None:
 
 def _end_at_signals() -> None:
     # The first process of a container gets only signals that it handles.
-    for number in _SIGNALS:
+    for number in signals.STOPS:
         signal.signal(number, _exit_during_start if os.getpid() == 1 else signal.SIG_DFL)
 
 
@@ -104,7 +105,7 @@ class Daemon:
         return self._be_member(settings_of(self.config))
 
     def _be_member(self, settings: Settings) -> int:
-        descriptors.raise_limit()
+        own_process.raise_fd_limit()
         faults.handle_signals(self.config)
         try:
             from corum.daemon.runtime import Runtime
@@ -190,14 +191,14 @@ class Daemon:
         return 0
 
     def _handle_signals(self) -> None:
-        for number in _SIGNALS:
+        for number in signals.STOPS:
             signal.signal(number, self._signalled)
+        signals.accept_terminate()
 
     def _die_of_signal(self) -> None:
         """Re-raise the received signal, if any, so that the exit status reports it."""
         if self.signal:
-            signal.signal(self.signal, signal.SIG_DFL)
-            os.kill(os.getpid(), self.signal)
+            signals.die_of(self.signal)
 
     def _secured(self, settings: Settings) -> Settings:
         """Add the certificates that the flags name or request; raises TlsError."""
@@ -288,8 +289,8 @@ class Daemon:
     def _announce(self, settings: Settings) -> None:
         node = settings.node
         cpus = os.cpu_count() or 1
-        usable = usable_cpus()
-        system, machine = versions.os_arch()
+        usable = own_process.usable_cpus()
+        system, machine = os_arch()
         fresh = not self._data.has_wal()
         _log.info(
             "starting an etcd server",

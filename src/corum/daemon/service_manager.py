@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final
 
 from corum.common import progress
+from corum.common.system import net
 from corum.telemetry import logs
 
 EXTENSION_S: Final = 600
@@ -23,7 +24,7 @@ _TELL_S: Final = 1.0
 def send(state: str) -> None:
     """Send `state` to the service manager (sd_notify), if there is one. Raises OSError."""
     if path := os.environ.get("NOTIFY_SOCKET"):
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+        with net.unix_socket(socket.SOCK_DGRAM) as sock:
             sock.connect("\0" + path[1:] if path.startswith("@") else path)
             sock.sendall(state.encode())
 

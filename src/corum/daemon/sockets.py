@@ -10,7 +10,7 @@ from typing import Final
 
 from corum import _transport
 from corum.api.grpc.methods import METHODS, PACED_METHODS
-from corum.common import system
+from corum.common.system import own_process
 from corum.common.values import NS_PER_MS
 from corum.daemon.host_names import belongs
 from corum.daemon.listeners import listen_all
@@ -26,7 +26,7 @@ class Sockets:
 
     def __init__(self, settings: Settings, cleanup: ExitStack, *, embedded: bool) -> None:
         """Everything that is opened gets closed by `cleanup`."""
-        flags, spare_cpus = settings.flags, system.usable_cpus() - 1  # the loop needs one
+        flags, spare_cpus = settings.flags, own_process.usable_cpus() - 1  # the loop needs one
         self._settings = settings
         self._cleanup = cleanup
         self.transport = _transport.Transport(

@@ -13,6 +13,7 @@ from typing import BinaryIO, cast
 from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_map import map_bytes_for
 from corum.backend.saved import is_bbolt
 from corum.daemon import boot
 from corum.daemon.log_files import LogFiles
@@ -25,6 +26,7 @@ from corum.mvcc.index import INDEXED_KEY
 from corum.mvcc.revision import stored_key
 from corum.server.cluster.true_members import CORRECTED
 from corum.server.core.ports import NodeConfig
+from corum.server.core.space import QUOTA_DEFAULT
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir
 from corum.wal.live_check import check_live
@@ -48,7 +50,8 @@ def open_data(
     damage = check_for_start(data, logger) if is_suspect else None
     if first is None:
         received.take_over_etcd(logger)
-    backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
+    map_bytes = map_bytes_for(settings.node.quota_bytes or QUOTA_DEFAULT)
+    backend = LmdbBackend(data.backend, map_bytes=map_bytes, thresholds=settings.node.thresholds)
     backend.damage = damage
     cleanup.callback(backend.close)
     if first is None:

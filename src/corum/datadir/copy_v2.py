@@ -19,7 +19,7 @@ from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import open_saved, position_in
-from corum.common.files import give_to_owner, sync_directory
+from corum.common.system import fs
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import applied, bbolt_locked, member_locked
 from corum.datadir.stopped import (
@@ -86,9 +86,9 @@ def _into_bbolt(data: DataDir, copy: Copy) -> Done:
             done = _write(data, backend, stored, copy)
             with closing(backend.view()) as view:
                 write_database(Path(folder) / "db", image_of(view))
-        give_to_owner(data.bbolt, Path(folder) / "db")
-        (Path(folder) / "db").rename(data.bbolt)
-        sync_directory(data.snap)
+        fs.give_to_owner(data.bbolt, Path(folder) / "db")
+        fs.replace_open(Path(folder) / "db", data.bbolt)
+        fs.sync_directory(data.snap)
     return done
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from corum.common import system
+from corum.common.system import fs
 from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import etcdserver
@@ -47,7 +47,7 @@ def make_sole_member(wal: Wal, snapshot: Snapshot | None, stored: StoredMembers)
     assert write is not None
     with naming(wal.path):
         write_all(write.fd, write.data)
-        system.sync(write.fd)
+        fs.sync(write.fd)
     wal.replay = replace(found, hard_state=state, entries=[*kept, *added])
 
 

@@ -35,7 +35,8 @@ from pathlib import Path
 from typing import Final, Literal, get_args
 
 from corum.backend.backend import SCRUB_START, ScrubPlace
-from corum.common.files import remove_file, sync_directory, write_file
+from corum.common.files import remove_file, write_file
+from corum.common.system.fs import sync_directory
 from corum.common.values import NS_PER_S, value
 from corum.config import images
 from corum.membership.bootstrap import BootstrapError

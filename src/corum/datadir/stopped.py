@@ -21,6 +21,7 @@ from google.protobuf.message import DecodeError
 from corum import v2store
 from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.bbolt import BboltError, Database
+from corum.backend.lmdb_checksums import written_bytes
 from corum.backend.saved import Saved, index_in, is_bbolt, open_saved, position_in, value_in
 from corum.common.values import MIB, ClusterId, MemberId, value
 from corum.datadir import markers
@@ -282,7 +283,7 @@ def has_lost_entries(data: DataDir, last: int, applied: int) -> bool:
 
 
 def needs_check(data: DataDir, database: Path) -> bool:
-    is_small = database.exists() and database.stat().st_size <= ALWAYS_CHECKED_BYTES
+    is_small = database.exists() and written_bytes(database) <= ALWAYS_CHECKED_BYTES
     return is_small or bool(markers.DAMAGED.read(data))
 
 

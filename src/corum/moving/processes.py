@@ -9,7 +9,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final, NamedTuple
 
-from corum.common import system
+from corum.common.system import own_process
 from corum.home.files.layout import Refused
 
 PROCESSES: Final = Path("/proc")
@@ -71,7 +71,7 @@ class Process:
     def started_s(self) -> float:
         """Return the time that Go's etcd reports as process_start_time_seconds."""
         ticks = int(self._read("stat").rpartition(")")[2].split()[_STARTED_AT])
-        booted_s = int(system.read_proc("stat").partition("btime")[2].split()[0])
+        booted_s = int(own_process.read_proc("stat").partition("btime")[2].split()[0])
         return booted_s + ticks / os.sysconf("SC_CLK_TCK")
 
     def volumes(self) -> dict[str, str]:
@@ -99,11 +99,11 @@ class Process:
         files = {"/etc/nsswitch.conf": b"passwd: files\nhosts: files dns\n"}
         for name, path in (("/etc/hosts", hosts), ("/etc/resolv.conf", resolver)):
             files[name] = path.read_bytes() if path.is_file() else b""
-        system.enter_network(self._folder / "ns/net")
+        own_process.enter_network(self._folder / "ns/net")
         for name in filter(os.path.exists, files):
             with NamedTemporaryFile(buffering=0) as copy:  # another namespace's cannot be mounted
                 copy.write(files[name])
-                system.mount_privately(copy.name, name)
+                own_process.mount_privately(copy.name, name)
         os.environ["NO_PROXY"] = os.environ["no_proxy"] = "*"  # a proxy is in another network
 
 
@@ -121,7 +121,7 @@ def names() -> dict[str, str]:
     """Return the names of this machine's processes, by process id."""
     found: dict[str, str] = {}
     for pid in filter(str.isdigit, os.listdir(PROCESSES) if PROCESSES.exists() else ()):
-        found[pid] = system.read_proc(f"{pid}/comm").strip()
+        found[pid] = own_process.read_proc(f"{pid}/comm").strip()
     return found
 
 

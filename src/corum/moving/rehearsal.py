@@ -21,8 +21,9 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import open_saved, value_in
 from corum.client import methods
 from corum.client.options import Options
-from corum.common import progress, system
+from corum.common import progress
 from corum.common.gotext import human_bytes
+from corum.common.system import own_process
 from corum.common.values import value
 from corum.home.files.layout import Refused
 from corum.moving.machine_checks import LOG_BYTES, Sizes
@@ -127,7 +128,7 @@ def _convert(snapshot: Path, converted: Path) -> Sizes:
         for _ in steps:
             if time.monotonic() >= due_s:
                 due_s = time.monotonic() + SAMPLE_S
-                peak = max(peak, system.open_bytes(folder))
+                peak = max(peak, own_process.open_bytes(folder))
                 _require_space(folder, 0)
     size = converted.stat().st_size
     return Sizes(snapshot.stat().st_size, size, max(peak, size))

@@ -23,10 +23,10 @@ from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.client.requests import key_range
-from corum.common.files import give_to_owner
 from corum.common.gotext import human_bytes
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
+from corum.common.system.fs import give_to_owner
 from corum.common.values import NS_PER_S
 from corum.datadir.packed import scratch_folder
 from corum.datadir.restore import TERM

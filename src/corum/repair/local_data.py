@@ -9,7 +9,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Literal
 
-from corum.common.files import remove_file, sync_directory
+from corum.common.files import remove_file
+from corum.common.system.fs import sync_directory
 from corum.daemon import boot, storage
 from corum.datadir import markers, stopped
 from corum.datadir.markers import Marker

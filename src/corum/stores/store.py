@@ -10,8 +10,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, Protocol
 
-from corum.common import system
-from corum.common.files import make_directories, sync_directory
+from corum.common.files import make_directories
+from corum.common.system import fs
 from corum.stores import kinds
 from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 
@@ -99,7 +99,7 @@ class Directory(Store):
     def open(self, name: str) -> IO[bytes]:
         with _translated(self._root):
             try:
-                return (self._root / name).open("rb")
+                return open(self._root / name, "rb", opener=fs.open_fd)
             except FileNotFoundError:
                 self._root.stat()
                 raise Damaged(name) from None
@@ -126,7 +126,7 @@ class Directory(Store):
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
         with self._staged(name, chunks) as part:
-            part.replace(self._root / name)
+            fs.rename(part, self._root / name)
 
     def names(self, folder: str, after: str = "") -> Iterator[str]:
         with _translated(self._root), suppress(FileNotFoundError):
@@ -153,19 +153,21 @@ class Directory(Store):
         part = self._root / f".{secrets.token_hex(8)}{_PART}"
         with _translated(self._root):
             try:
-                with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                with open(
+                    fs.open_fd(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb"
+                ) as file:
                     self._delete_abandoned_parts(os.fstat(file.fileno()).st_mtime)
                     file.writelines(chunks)
                     file.flush()
-                    system.sync(file.fileno())
+                    fs.sync(file.fileno())
                 folder = self._root
                 for step in name.split("/")[:-1]:
                     folder /= step
                     with suppress(FileExistsError):
                         folder.mkdir(mode=0o700)
-                        sync_directory(folder.parent)
+                        fs.sync_directory(folder.parent)
                 yield part
-                sync_directory(folder)
+                fs.sync_directory(folder)
             finally:
                 part.unlink(missing_ok=True)
 

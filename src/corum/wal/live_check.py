@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from corum.common import system
+from corum.common.system import fs
 from corum.wal import records
 from corum.wal.datadir import DataDir
 from corum.wal.errors import UNREADABLE, WalCorrupt, WalError, WalFilesMissing
@@ -73,5 +73,5 @@ def _check(path: Path, crc: int, is_last: bool) -> tuple[int, int]:
 
 
 def _uncache(path: Path) -> None:
-    with path.open("rb") as file:
-        system.drop_cache(file.fileno())
+    with open(path, "rb", opener=fs.open_fd) as file:
+        fs.drop_cache(file.fileno())

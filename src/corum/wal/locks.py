@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from corum.common.system import try_lock
+from corum.common.system.fs import try_lock
 from corum.wal.errors import WalLocked
 
 

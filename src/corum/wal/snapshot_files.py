@@ -104,7 +104,7 @@ class SnapshotFiles:
                 snapshot = self.load(path)
             except SnapshotBroken:
                 if rename:
-                    path.rename(path.with_name(path.name + ".broken"))
+                    path.replace(path.with_name(path.name + ".broken"))
                 continue
             if (term, index) == (snapshot.term, snapshot.index):  # else another file's content
                 return snapshot

@@ -15,7 +15,7 @@ import pytest
 import corum
 from corum import errors
 from corum.auth.password_cache import PasswordCache
-from corum.common import system
+from corum.common.system import own_process
 from corum.daemon.jobs import Jobs, Poster
 from corum.server.auth import logins
 from corum.server.auth.logins import LoginAttempt
@@ -186,7 +186,7 @@ def test_a_member_reports_failed_logins() -> None:
 
 def test_passwords_are_checked_on_all_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     """Go's etcd does so too, and a fleet with a user for each machine logs in at once."""
-    monkeypatch.setattr(system, "usable_cpus", lambda: 6)
+    monkeypatch.setattr(own_process, "usable_cpus", lambda: 6)
     posted, together = SimpleQueue(), Barrier(6, timeout=10)
     with closing(Jobs(stand_in(Poster, post=posted.put), "test")) as jobs:
         checks = logins.Logins(HandClock(), jobs, stand_in(Ports).logger, PasswordCache(b"key", 0))

@@ -11,6 +11,7 @@ from typing import Final
 from corum.apps.backup.agent import Agent
 from corum.apps.http_server import HttpPort
 from corum.apps.threads import in_thread
+from corum.common.system import loops
 
 STOP_TIMEOUT_S: Final = 10
 """How long an agent may save its last changes after a signal. A store may hang."""
@@ -24,7 +25,7 @@ def serve(agent: Agent, metrics_address: str | None, signals: Iterable[Signals] 
 async def _serve(agent: Agent, metrics_address: str | None, signals: Iterable[Signals]) -> None:
     ending = asyncio.Event()
     for number in signals:
-        asyncio.get_running_loop().add_signal_handler(number, ending.set)
+        loops.on_signal(number, ending.set)
     with closing(HttpPort()) as port:
         if metrics_address:
             port.listen(metrics_address, agent.metrics.answer)

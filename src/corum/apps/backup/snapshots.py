@@ -12,7 +12,6 @@ import secrets
 import time
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final
 
@@ -26,6 +25,7 @@ from corum.backend import schema
 from corum.backend.bbolt import Database
 from corum.backend.bbolt.read import Bucket
 from corum.client.errors import ClientError
+from corum.common.system import fs
 from corum.common.values import value
 from corum.membership.lineage import Lineage
 from corum.mvcc.revision import main_of
@@ -132,7 +132,7 @@ def open_database(file: IO[bytes]) -> Database:
     The file is unnamed, so that a crash leaves no secrets behind.
     """
     file.flush()
-    return Database(Path(f"/dev/fd/{file.fileno()}"))
+    return Database(fs.path_of(file))
 
 
 def _download(member: Member, file: IO[bytes]) -> int:

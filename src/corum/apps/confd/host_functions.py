@@ -11,7 +11,8 @@ from typing import Final
 
 from corum.apps.confd.gotemplate.times import Time
 from corum.apps.confd.gotemplate.values import Slice, Strings, Struct, Value
-from corum.common import srv, system
+from corum.common import srv
+from corum.common.system import net, own_process
 
 
 class Service(Struct):
@@ -72,7 +73,7 @@ def _lookup_srv(service: str, proto: str, name: str) -> Slice:
 
 
 def _interface_ipv6(name: str) -> str:
-    lines = system.read_proc("net/if_inet6").splitlines()
+    lines = own_process.read_proc("net/if_inet6").splitlines()
     found = (line.split()[0] for line in lines if line.split()[-1] == name)
     address = next(found, "")
     return socket.inet_ntop(socket.AF_INET6, bytes.fromhex(address)) if address else ""
@@ -86,7 +87,7 @@ FUNCTIONS: Final[dict[str, Callable[..., Value]]] = {
     "lookupIP": _lookup_ip,
     "lookupIPV4": _lookup_ipv4,
     "lookupIPV6": _lookup_ipv6,
-    "lookupIfaceIPV4": system.interface_ipv4,
+    "lookupIfaceIPV4": net.interface_ipv4,
     "lookupIfaceIPV6": _interface_ipv6,
     "lookupSRV": _lookup_srv,
 }

@@ -13,6 +13,7 @@ from dns.rcode import SERVFAIL, Rcode
 from dns.rcode import to_text as rcode_text
 
 from corum.apps.dns.messages import failure, read_query
+from corum.common.system import loops
 from corum.telemetry.prometheus import exponential
 
 if TYPE_CHECKING:
@@ -65,14 +66,14 @@ class DnsServer:
             self._servers.append(await asyncio.start_server(self._connected, host, port))
         except OSError as error:
             raise OSError(f"cannot listen at {host}:{port}: {error.strerror}") from None
-        asyncio.get_running_loop().add_reader(link, self._readable, link)
+        loops.add_reader(asyncio.get_running_loop(), link.fileno(), lambda: self._readable(link))
 
     def close(self) -> None:
         """Close the listeners and cancel pending UDP queries."""
         for server in self._servers:
             server.close()
         for link in self._datagrams:
-            asyncio.get_running_loop().remove_reader(link)
+            loops.remove_reader(asyncio.get_running_loop(), link.fileno())
             link.close()
         for task in self._waiting:
             task.cancel()

@@ -14,6 +14,7 @@ import os
 import sys
 
 from corum.cli import stdio
+from corum.common import system
 from corum.common.hints import TYPE_CHECKING
 from corum.pb import skip_well_known_types
 
@@ -31,7 +32,7 @@ def main() -> NoReturn:
     """
     gc.set_threshold(GARBAGE_MAX)
     skip_well_known_types()
-    stdio.open_missing()
+    stdio.prepare()
     try:
         status = command_line()
     except BaseException as error:
@@ -63,7 +64,10 @@ def command_line() -> int:
         sys.stdout.flush()
     except KeyboardInterrupt:
         status = 130
-    except BrokenPipeError:  # stdout's reader has exited; end quietly
+    except OSError as error:
+        if not system.is_broken_pipe(error):
+            raise
+        # stdout's reader has exited; end quietly
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         status = 141
     return status

@@ -14,5 +14,5 @@ def main() -> int:
     from corum.cli import command, stdio
     from corum.cli.etcdutl.commands import PROGRAM
 
-    stdio.open_missing()
+    stdio.prepare()
     return command.run(PROGRAM, sys.argv[1:])

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from corum.backend.backend import BackendError
 from corum.backend.bbolt import BboltError
+from corum.backend.lmdb_checksums import written_bytes
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import Shown, check_format, refused, render, require, timeout_s
 from corum.cli.progress import progress_bar
@@ -55,13 +56,13 @@ def defrag(invocation: Invocation) -> int:
     data = DataDir(Path(directory))
     try:
         path = database_of(data)
-        before = path.stat().st_size
+        before = written_bytes(path)
         if path == data.backend:
             with progress_bar():
                 defragment_lmdb(data, timeout_s(invocation))
         else:
             defragment_bbolt(path, timeout_s(invocation))
-        size = path.stat().st_size
+        size = written_bytes(path)
     except OSError as error:
         reason = refused("stat", error).text
         raise _failed(directory, reason) from None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import shlex
 import signal
@@ -16,7 +15,8 @@ from threading import current_thread, main_thread
 from typing import Final
 
 from corum.client.options import FLAGS, Options
-from corum.common.files import as_owner_of, locked, make_directories, remove_file, write_file
+from corum.common.files import locked, make_directories, remove_file, write_file
+from corum.common.system.fs import as_owner_of
 from corum.home.files import env_files
 
 DEFAULT: Final = Path("/var/lib/etcd")
@@ -100,7 +100,7 @@ class Home:
         make_directories(self.path)
         with ExitStack() as stack:
             try:
-                stack.enter_context(locked(self.path, fcntl.LOCK_NB))
+                stack.enter_context(locked(self.path, waits=False))
             except BlockingIOError:
                 raise Refused(f"another command is setting up {self.path}: wait for it") from None
             try:

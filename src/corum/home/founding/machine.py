@@ -15,7 +15,8 @@ from pathlib import Path
 from corum.auth.store import AuthStore
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.common.files import make_directories, sync_directory
+from corum.common.files import make_directories
+from corum.common.system.fs import sync_directory
 from corum.datadir.restore import write_member
 from corum.datadir.stopped import Stopped
 from corum.home.files import layout

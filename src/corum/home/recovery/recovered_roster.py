@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.common.files import as_owner_of
+from corum.common.system.fs import as_owner_of
 from corum.common.textfiles import pasted
 from corum.common.values import value
 from corum.home.files import derived, layout

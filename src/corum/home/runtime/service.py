@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
 import re
 import shlex
 import subprocess
@@ -58,6 +57,8 @@ class Service:
 
     def give(self, folder: Path) -> None:
         """Make the service's user the owner of a folder, but not of its contents."""
+        import pwd
+
         if user := self.shows("User"):
             with suppress(KeyError, PermissionError):
                 entry = pwd.getpwnam(user)

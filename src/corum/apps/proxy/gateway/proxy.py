@@ -21,6 +21,7 @@ from contextlib import suppress
 from typing import Final
 
 from corum.apps.proxy.gateway.targets import Picker, Target
+from corum.common.system import net
 from corum.common.values import NS_PER_S
 from corum.config.urls import is_ip
 from corum.telemetry.logger import Logger
@@ -155,7 +156,7 @@ class Dial:
                 code = self._sock.connect_ex(where)
             except OSError as error:
                 code = error.errno or errno.EIO
-            if code in (0, errno.EINPROGRESS) and self._sock is not None:
+            if code in (0, net.CONNECTING) and self._sock is not None:
                 self.due_ns = time.monotonic_ns() + DIAL_NS
                 self.gateway.watch(self._sock, 0, WRITE, self.ready)
                 return True
@@ -368,7 +369,4 @@ class TcpGateway:
 def _keep_alive(sock: socket.socket) -> None:
     """Send small requests at once, and detect peers that have vanished."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name in ("TCP_KEEPIDLE", "TCP_KEEPINTVL"):
-        if hasattr(socket, name):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), KEEPALIVE_S)
+    net.keep_alive(sock, KEEPALIVE_S)
