@@ -63,7 +63,7 @@ def test_compiled_base_classes_allow_their_interpreted_subclasses():
     bases = {
         base
         for name in names
-        if not name.endswith("__main__")
+        if not name.endswith(("__main__", "system.windows"))
         for kind in vars(importlib.import_module(name)).values()
         if isinstance(kind, type) and kind.__module__ == name
         for base in kind.__bases__

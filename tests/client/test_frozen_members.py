@@ -19,6 +19,7 @@ from corum.common.probe_read import PROBE_READ
 from corum.pb import rpc
 from support.fake_services import serving
 from support.load_balancers import balancing
+from support.systems import needs_posix
 from support.waiting import WAIT_S, beside, keys, run, until
 
 pytestmark = pytest.mark.slow
@@ -92,6 +93,7 @@ def test_the_asyncio_client_moves_too(cluster: LocalCluster, follower: str) -> N
 
 
 @pytest.mark.process
+@needs_posix
 def test_a_greenlets_read_moves_too(cluster: LocalCluster, follower: str) -> None:
     program = """
 from gevent import monkey; monkey.patch_all()

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 import corum
+from support.systems import needs_posix
 
 SCRIPT = """
 import sys
@@ -68,7 +69,7 @@ for client in clients:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("worker", ["forks", "stays"])
+@pytest.mark.parametrize("worker", [pytest.param("forks", marks=needs_posix), "stays"])
 def test_callbacks_run_for_clients_from_before_and_after_the_patches(worker: str) -> None:
     with corum.Member() as member:
         subprocess.run([sys.executable, "-c", CALLBACKS, member.endpoint, worker], check=True)

@@ -18,6 +18,7 @@ from corum.client.options import Tls
 from support import servers
 from support.certificates import Authority
 from support.forking import in_child
+from support.systems import needs_posix
 from support.waiting import WAIT_S, beside, until
 
 
@@ -57,6 +58,7 @@ report()
 
 
 @pytest.mark.slow
+@needs_posix
 def test_an_idle_client_costs_one_descriptor_and_no_thread(endpoint: str) -> None:
     said = subprocess.check_output([sys.executable, "-c", HUNDRED, endpoint], text=True)
     descriptors, threads, descriptors_left, _ = map(int, said.split())
@@ -66,6 +68,7 @@ def test_an_idle_client_costs_one_descriptor_and_no_thread(endpoint: str) -> Non
 
 
 @pytest.mark.parametrize("is_closed", [True, False])
+@needs_posix
 def test_a_client_that_ends_frees_its_connection_and_no_other(
     endpoint: str, client: corum.Client, is_closed: bool
 ) -> None:

@@ -19,6 +19,7 @@ from corum.cluster.commands import execute
 from corum.cluster.process import ClusterError
 from support.forking import in_child
 from support.servers import Program
+from support.systems import needs_linux, needs_posix
 from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -52,6 +53,7 @@ def test_three_members_make_one_cluster(cluster: corum.LocalCluster) -> None:
     assert "--heartbeat-interval=50" in cluster.members["m2"].argv()
 
 
+@needs_linux
 def test_a_member_that_is_cut_off_is_replaced_as_leader(cluster: corum.LocalCluster) -> None:
     """The others elect a leader. The isolated member cannot read, and catches up after healing."""
     old = cluster.leader()
@@ -66,6 +68,7 @@ def test_a_member_that_is_cut_off_is_replaced_as_leader(cluster: corum.LocalClus
     assert not cluster.links_cut
 
 
+@needs_linux
 def test_a_one_way_cut_disconnects_a_follower(cluster: corum.LocalCluster) -> None:
     """A follower that receives nothing from the leader reports that it has none. All others
     continue."""
@@ -99,6 +102,7 @@ def test_members_can_be_killed_started_paused_and_resumed(cluster: corum.LocalCl
         cluster.members["m1"].spawn()
 
 
+@needs_linux
 def test_prompt_commands_control_the_members(cluster: corum.LocalCluster) -> None:
     """Commands accept names and groups, and invalid input is reported."""
     execute(cluster, ["partition", "m1", "m2,m3"])
@@ -165,6 +169,7 @@ def test_the_leader_is_found_when_users_are_on() -> None:
         assert status.leader == status.header.member_id
 
 
+@needs_linux
 def test_go_etcd_is_a_member(go_program: Program) -> None:
     """Another binary for one of them."""
     with corum.LocalCluster(3, binary={"m2": go_program.argv}) as cluster:
@@ -201,6 +206,7 @@ signal.pause()
 """
 
 
+@needs_posix
 def test_members_exit_when_their_parent_is_killed() -> None:
     """After SIGKILL the parent can neither stop them nor remove its directory."""
     words = [sys.executable, "-c", KILLED]

@@ -32,7 +32,7 @@ exec chroot --userspec=12345:12345 "$root" "$@"
 IMPORT_ALL = """
 import corum, importlib, pkgutil
 for module in pkgutil.walk_packages(corum.__path__, "corum."):
-    if not module.name.endswith(("__main__", "pytest_plugin")):
+    if not module.name.endswith(("__main__", "pytest_plugin", "system.windows")):
         importlib.import_module(module.name)
 import bcrypt, bz2, ctypes, dns.resolver, jinja2, jwt, lzma, obstore, pyexpat, yaml._yaml
 """

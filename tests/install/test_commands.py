@@ -30,7 +30,7 @@ def subcommands(command: click.Command) -> Iterator[list[str]]:
 
 def test_every_module_imports_and_every_command_has_help() -> None:
     for module in pkgutil.walk_packages(corum.__path__, "corum."):
-        if not module.name.endswith("__main__"):
+        if not module.name.endswith(("__main__", "system.windows")):
             importlib.import_module(module.name)
     for words in subcommands(program):
         assert "Usage:" in CliRunner().invoke(program, [*words, "--help"]).output, words

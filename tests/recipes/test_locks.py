@@ -18,6 +18,7 @@ from corum.recipes import (
     Session,
     SessionExpired,
 )
+from support.systems import IS_WINDOWS
 from support.waiting import WAIT_S, beside, keys, until
 
 
@@ -180,7 +181,7 @@ def test_an_interrupted_waiter_leaves_the_queue(
 
         def interrupt() -> None:
             until(lambda: len(keys(client, name)) == 2)
-            if before_the_wait:
+            if before_the_wait or IS_WINDOWS:  # there, no signal wakes a thread
                 _thread.interrupt_main()
             else:
                 signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)

@@ -9,12 +9,18 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
+from support.systems import IS_WINDOWS
+
 CHILD_S = 30.0
 
 
 def in_child(work: Callable[[], Any]) -> Any:
     """The result of `work` in a forked child. Raises the child's exception, or an error if it
     hangs."""
+    if IS_WINDOWS:
+        pytest.skip("does not apply: Windows does not fork")
     read, write = os.pipe()
     with warnings.catch_warnings():
         warnings.simplefilter(

@@ -27,6 +27,8 @@ _SHARE = 22_000 // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 PORTS = range(10_000 + _WORKER * _SHARE, 10_000 + (_WORKER + 1) * _SHARE)
 """Below the ephemeral ports. Each test process has one block, as some tests need ports in a row."""
 LOG_TAIL_CHARS = 4_000
+_SIGKILL = 9
+_IS_WINDOWS = sys.platform == "win32"
 
 
 class ServerFailed(Exception):
@@ -75,7 +77,7 @@ def ours() -> Program:
     replaced = os.environ.get("CORUM_TEST_SERVER")
     if replaced:
         return Program("replaced", (replaced,))
-    script = Path(sys.executable).with_name("etcd")
+    script = Path(sys.executable).with_name("etcd.exe" if _IS_WINDOWS else "etcd")
     if not script.exists() or "corum" not in script.read_text(errors="replace"):
         raise RuntimeError(f"{script} is not corum's: remove .venv/.corum.stamp and run `make dev`")
     return Program("corum", (str(script),))
@@ -99,7 +101,8 @@ def free_port() -> int:
         if port in _given:
             continue
         with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if not _IS_WINDOWS:  # there, it would take a port that is in use
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
@@ -237,16 +240,21 @@ class Server:
             raise ServerFailed(f"no exit within {timeout_s} s\n{self.tail()}") from None
         return 128 - code if code < 0 else code
 
-    def stop(self, how: signal.Signals = signal.SIGTERM) -> int:
+    def stop(self, how: int = signal.SIGTERM) -> int:
         """Send a signal, and return the exit status, or 0 if it is not running."""
         if not self.alive():
             return 0
         assert self.process is not None
-        self.process.send_signal(how)
+        if _IS_WINDOWS:
+            from corum.common.system import children
+
+            {signal.SIGTERM: children.terminate, _SIGKILL: children.kill}[how](self.process)
+        else:
+            self.process.send_signal(how)
         return self.wait(STOP_TIMEOUT_S)
 
     def kill(self) -> None:
-        self.stop(signal.SIGKILL)
+        self.stop(_SIGKILL)
 
     def tail(self) -> str:
         return self.log()[-LOG_TAIL_CHARS:]
