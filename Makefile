@@ -199,7 +199,7 @@ profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn
 wheel: native ## a wheel for systems like this one, in dist/
 	@VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --profile=local -q --out dist && ls dist
 
-dist: ## the sdist, and wheels, Debian packages and archives for x86_64 and aarch64, in dist/
+dist: ## the sdist, and the wheels, Debian packages and archives of all systems, in dist/
 	@$(PREPARE) build --group=release
 	@$(BIN)/python tools/release.py $(TARGETS:%=--target=%) $(PYTHONS:%=--python=%)
 

@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
 AT_START = f"""
 import corum.common.system
 corum.common.system.is_linux = False
+corum.__doc__ += "PYTEST_DONT_REWRITE"  # or pytest warns that its plugin is imported already
 for module, names in {LINUX_ONLY}.items():
     for name in names.split():
         vars(__import__(module)).pop(name, None)
