@@ -220,14 +220,14 @@ def test_stops_by_a_signal_use_no_attempt(
 ) -> None:
     tasks = Tasks(client, name, attempts=1, backoff_s=0)
     tasks.submit("", "a")
-    before = signal.signal(signal.SIGUSR1, handler)
+    before = signal.signal(signal.SIGTERM, handler)
     try:
         for _ in range(21):
             assert tasks.status("a") == "waiting"
             with pytest.raises((SystemExit, KeyboardInterrupt)), tasks.take(session, WAIT_S):
-                signal.raise_signal(signal.SIGUSR1)
+                signal.raise_signal(signal.SIGTERM)
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
     assert tasks.take(session, WAIT_S).attempt == 1
 
 
