@@ -53,6 +53,22 @@ def shows(page: Page, *keys: str) -> None:
     )
 
 
+def test_a_sole_top_folder_opens_by_itself_but_only_once(blank: Page) -> None:
+    with corum.Member() as member, corum.Client(member.endpoint) as client:
+        for key in ("/app/a", "/app/b/c", "_corum/roster"):
+            client.put(key, "")
+        blank.open(f"http://{member.endpoint}/console/#/keys")
+        shows(blank, "/app/a", "/app/b/")
+        blank.click("All keys")
+        shows(blank, "/app/", "_corum/")
+
+        client.put("other", "")
+        blank.open("about:blank")
+        blank.open(f"http://{member.endpoint}/console/#/keys")
+        shows(blank, "/app/", "_corum/", "other")
+        blank.open("about:blank")
+
+
 def test_leaving_unsaved_edits_needs_confirmation(page: Page, client: corum.Client) -> None:
     """Links, the back button and Cancel ask first. Keeping the edit also keeps the URL."""
     client.put("draft", "before")

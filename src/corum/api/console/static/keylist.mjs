@@ -18,7 +18,7 @@ const pageBefore = new Map(); // first key of a page -> first key of the previou
 
 /** Draw the list, and redraw it after changes, at most once a second.
  *
- * `where` is {prefix, from, isTree, find}; `drawn(next, isCheap)` gets the next page's start. */
+ * `where` is {prefix, from, isTree, find}; `drawn({entries, next}, isCheap)` follows each draw. */
 export function follow(where, { rows, foot, open, href, drawn, signal }) {
   const known = new Map();
   let isFirst = true;
@@ -38,8 +38,9 @@ export function follow(where, { rows, foot, open, href, drawn, signal }) {
       if (signal.aborted) return;
       const made = found.entries.map((entry) => rowOf(entry, where, known, isFirst, href));
       patchChildren(rows, made.length ? made : [note(nothingIn(where, found), "empty")]);
-      drawn(found.next, budget.isCheap);
       drawFoot(foot, where, found, open);
+      drawn(found, budget.isCheap);
+      if (signal.aborted) return; // `drawn` has opened another list
       isFirst = false;
       return { changed: changed(where.prefix, (BigInt(found.revision) + 1n).toString(), signal) };
     },

@@ -5,7 +5,7 @@ import { button, h, note, state } from "./dom.mjs";
 import { newKey } from "./editor.mjs";
 import { keyView } from "./key.mjs";
 import { follow, isBehind } from "./keylist.mjs";
-import { crumbs, folderAround, isListed } from "./listing.mjs";
+import { crumbs, folderAround, isListed, soleFolder } from "./listing.mjs";
 import { go, hrefOf, replace, whenChanged } from "./route.mjs";
 
 const TYPING_MS = 150;
@@ -41,10 +41,14 @@ export function show(place, query, signal) {
       replace("keys", { ...Object.fromEntries(query), from: key });
     }
   };
-  const drawn = (following, wasCheap) => {
+  let isFirst = true; // only the first list opens a sole folder, so that "All keys" stays in reach
+  const drawn = (found, wasCheap) => {
     isCheap = wasCheap;
-    next = following;
-    mark();
+    next = found.next;
+    const sole = isFirst && isCheap && location.hash === hrefOf("keys") && soleFolder(found);
+    isFirst = false;
+    if (sole) replace("keys", { prefix: shown(sole) });
+    else mark();
   };
   const showList = whenChanged(
     ["prefix", "from", "view", "find"],

@@ -1,12 +1,13 @@
 // Lists a flat key space as folders. The keys of a large subfolder are counted, not read.
 
 import { Budget } from "./budget.mjs";
-import { equal, startsWith } from "./bytes.mjs";
+import { equal, parsed, startsWith } from "./bytes.mjs";
 import { Cursor } from "./cursor.mjs";
 import { contains } from "./search.mjs";
 
 const SLASH = 47;
 const BATCH_KEYS = 250;
+const HOME_FOLDER = parsed("_corum/");
 
 /** List up to `size` entries directly below `prefix`, starting at the key `from`.
  *
@@ -30,6 +31,12 @@ export async function list({ prefix, from, isTree, size }, range, budget = new B
     if (skipped) entries.at(-1).keys += skipped;
   } while (cursor.canRead);
   return page(cursor.next);
+}
+
+/** Return the folder that is a whole list's only entry, apart from a home's own keys, or null. */
+export function soleFolder({ entries, next }) {
+  const others = entries.filter(({ key }) => !equal(key, HOME_FOLDER));
+  return next === null && others.length === 1 && others[0].keys ? others[0].key : null;
 }
 
 /** Return the key's first folder after `base`, or null. Leading slashes belong to its name. */

@@ -20,7 +20,14 @@ export function show(place, query, signal) {
   const space = spaceCard();
   const list = h("div");
   const charts = chartCards(signal);
-  place.append(h("h1", null, "Overview"), verdict, raised, about, card("Members", list));
+  const sizes = h(
+    "small",
+    null,
+    "Data is the keys, values and history. The file on disk is larger: see ",
+    h("a", { href: hrefOf("maintenance") }, "Maintenance"),
+    ".",
+  );
+  place.append(h("h1", null, "Overview"), verdict, raised, about, card("Members", list, sizes));
   place.append(...charts.elements, space.element);
   if (COMMAND?.hasHome) followHome(about.insertAdjacentElement("afterend", h("div")), signal);
   const draw = async () => {
@@ -64,7 +71,7 @@ function aboutCluster(found) {
     ["Leader", leader ? leader.name : badge("none", "bad")],
     ["Keys", keys === undefined ? "–" : whole(keys)],
     status && ["Revision", whole(status.header.revision)],
-    status && ["Database", bytes(status.dbSize)],
+    status && ["Data in use", bytes(status.dbSizeInUse ?? status.dbSize)],
     status && ["Version", versionOf(own)],
     status && ["Cluster ID", h("code", null, hexId(status.header.cluster_id))],
   ]);
@@ -117,7 +124,7 @@ function memberTable(found) {
       cells: [
         name,
         [roleOf(member), errors],
-        `${bytes(status.dbSize)}, ${bytes(status.dbSizeInUse)} in use`,
+        `${bytes(status.dbSizeInUse)} in use, peak ${bytes(status.dbSize)}`,
         `${whole(status.raftIndex)} / ${whole(status.raftTerm)}`,
         behind === null ? "–" : behind > 1000n ? badge(whole(behind), "warn") : whole(behind),
         [scrub, " ", repairs.map((text) => badge(text, "warn"))],
@@ -126,7 +133,7 @@ function memberTable(found) {
     };
   });
   return table(
-    ["Member", "Role", "Database", "Index / term", "Lag", "Last scrub", "Version"],
+    ["Member", "Role", "Data", "Index / term", "Lag", "Last scrub", "Version"],
     rows,
     "There are no members.",
   );
