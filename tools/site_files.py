@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import html
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
@@ -18,8 +19,8 @@ ROOT = Path(__file__).resolve().parents[1]
 _NOT_SEARCHED = ("docs/reference/etcd/", "tests/compat/")
 _LINK = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
 _BLOCK = re.compile(r"<pre>(.*?)</pre>", re.DOTALL)
-_COMMAND = re.compile(r"^[\w-]*\$ ((?:.*\\\n)*.*)", re.MULTILINE)
-"""What follows a prompt such as `m1$`, with its continuation lines."""
+_COMMAND = re.compile(r"^([\w-]*)\$ ((?:.*\\\n)*.*)", re.MULTILINE)
+"""The machine of a prompt such as `m1$`, and the command with its continuation lines."""
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -52,9 +53,17 @@ def on_page_content(content: str, **_: object) -> str:
     """Have the copy button of a block with prompts copy only the commands."""
 
     def with_commands(block: re.Match[str]) -> str:
-        commands = "\n".join(_COMMAND.findall(html.unescape(re.sub(r"<[^>]*>", "", block[1]))))
+        commands = "\n".join(_commands(html.unescape(re.sub(r"<[^>]*>", "", block[1]))))
         if not commands:
             return block[0]
         return f'<pre data-copy="{html.escape(commands)}">{block[1]}</pre>'
 
     return _BLOCK.sub(with_commands, content)
+
+
+def _commands(text: str) -> Iterator[str]:
+    """A paste runs on one machine, so all from the next machine's prompt on become comments."""
+    machines: set[str] = set()
+    for machine, command in _COMMAND.findall(text):
+        machines.add(machine)
+        yield command if len(machines) == 1 else f"# On {machine}: " + command.replace("\\\n", "")

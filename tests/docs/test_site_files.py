@@ -13,8 +13,9 @@ from support.servers import REPOSITORY
 @pytest.mark.parametrize(
     ("block", "copied"),
     [
-        ("```console\nm1$ a | b\nDone: 5$ each\nm2$ c '\"<d>\"' &\n```", ["a | b\nc '\"<d>\"' &"]),
+        ("```console\nm1$ a | b\nDone: 5$ each\nm1$ c '\"<d>\"' &\n```", ["a | b\nc '\"<d>\"' &"]),
         ("```console\nm1$ etcd \\\n  --name m1\nready\n```", ["etcd \\\n  --name m1"]),
+        ("    m2$ stop\n    m1$ remove\n    m2$ start", ["stop\n# On m1: remove\n# On m2: start"]),
         ("    $ etcdctl put k v\n    OK", ["etcdctl put k v"]),
         ("```sh\nmember=$!\n$command\n```", []),
     ],
