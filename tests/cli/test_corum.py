@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 
@@ -11,6 +12,7 @@ from click.testing import CliRunner
 
 from corum.cli import connection
 from corum.cli.corum import program
+from corum.cli.long_help import LongHelp
 from corum.cluster.commands import execute
 from corum.cluster.process import ClusterError
 from corum.common.versions import BUILD_VERSION
@@ -43,6 +45,26 @@ def test_help_groups_the_commands_and_cuts_no_description():
                 assert f" {name} {below.short_help.split()[0]}" in text
             assert "..." not in text.rpartition("this message and exit.")[2], words
     assert "Examine a cluster:\n    doctor" in CliRunner().invoke(program, ["--help"]).output
+
+
+def test_long_lists_of_options_have_headings():
+    for words, _ in every_command():
+        for block in CliRunner().invoke(program, [*words, "--help"]).output.split("\n\n"):
+            assert len(re.findall(r"^  -", block, re.M)) <= 14, words
+
+
+def test_examples_parse_and_headings_name_real_options(tmp_path, patch_io):
+    patch_io.chdir(tmp_path)
+    for name in ("app.jsonl", "backup.key"):
+        (tmp_path / name).touch()
+    for words, command in every_command():
+        if isinstance(command, LongHelp):
+            assert command.example in CliRunner().invoke(program, [*words, "--help"]).output
+            start = shlex.join(("corum", *words))
+            assert command.example.startswith(start)
+            command.make_context(start, shlex.split(command.example.removeprefix(start))).close()
+            flags = {flag for parameter in command.params for flag in parameter.opts}
+            assert set(" ".join(command.headings.values()).split()) <= flags, words
 
 
 @pytest.mark.process

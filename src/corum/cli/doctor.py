@@ -21,6 +21,7 @@ from corum.cli.connection import (
     home_backup,
 )
 from corum.cli.homes import plain_errors
+from corum.cli.long_help import LongHelp
 from corum.cli.moving import swap_report
 from corum.common.system import features
 from corum.common.values import MIB
@@ -42,7 +43,15 @@ QUIET_HASH_BYTES_MAX: Final = 256 * MIB
 _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
 
 
-@click.command()
+@click.command(
+    cls=LongHelp,
+    example="corum doctor --endpoints 10.0.0.1:2379",
+    headings={
+        "Backup": "--store --key-file",
+        "Stopping a machine": "--can-stop --member",
+        "Moving in": "--move --settings --rehearse",
+    },
+)
 @click.option("--json", "as_json", is_flag=True, help="print the findings as one JSON object")
 @click.option(
     "--metrics-port",

@@ -15,6 +15,7 @@ from click.core import ParameterSource
 from corum.cli.backup import moment
 from corum.cli.connection import cluster_options, connection_of, current_home, member_options
 from corum.cli.homes import plain_errors
+from corum.cli.long_help import LongHelp
 from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system.own_process import rename_process
 
@@ -28,7 +29,11 @@ def member() -> None:
     """Start, remove or replace a member."""
 
 
-@member.command()
+@member.command(
+    cls=LongHelp,
+    example="corum member run --home /var/lib/etcd",
+    headings={"Restoring unattended": "--restore-from --time --key-file --discard-cluster"},
+)
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="-- ETCD-FLAGS")
 @click.option(
     "--repair-only",
