@@ -68,7 +68,7 @@ def stage_of(frame: FrameType | None) -> str:
                 if re.match(pattern, inner):
                     return stage
         frame = frame.f_back
-    return "outside the rooms"
+    return "outside the packages"
 
 
 def place_of(frame: FrameType | None) -> str:

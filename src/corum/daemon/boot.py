@@ -33,7 +33,7 @@ from corum.raft import (
     Snapshot,
 )
 from corum.server.cluster.changes import StoredMembers
-from corum.server.cluster.true_members import membership_at
+from corum.server.cluster.derived_members import membership_at
 from corum.wal import (
     SEGMENT_BYTES,
     DataDir,

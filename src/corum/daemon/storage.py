@@ -24,7 +24,7 @@ from corum.datadir.stopped import check_rows
 from corum.membership.bootstrap import FirstList
 from corum.mvcc.index import INDEXED_KEY
 from corum.mvcc.revision import stored_key
-from corum.server.cluster.true_members import CORRECTED
+from corum.server.cluster.derived_members import CORRECTED
 from corum.server.core.ports import NodeConfig
 from corum.server.core.space import QUOTA_DEFAULT
 from corum.telemetry.logger import Logger

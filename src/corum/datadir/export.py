@@ -26,8 +26,8 @@ from corum.datadir.stopped import (
 from corum.membership.members import Members
 from corum.pb.codec.raft_values import Snapshot
 from corum.server.cluster.changes import StoredMembers
+from corum.server.cluster.derived_members import Membership
 from corum.server.cluster.reconfiguration import conf_state_json
-from corum.server.cluster.true_members import Membership
 from corum.server.cluster.v2_members import attributes, raft_attributes, uncounted
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, REMOVED_PREFIX, Request
 from corum.v2store.store import Store

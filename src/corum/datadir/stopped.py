@@ -36,8 +36,8 @@ from corum.pb.codec.raft_values import Entry, EntryType, Snapshot
 from corum.pb.codec.records import alarm_bytes
 from corum.pb.lenient import internal_request
 from corum.server.cluster.changes import StoredMembers
+from corum.server.cluster.derived_members import Membership, membership_at
 from corum.server.cluster.member_replay import MemberReplay
-from corum.server.cluster.true_members import Membership, membership_at
 from corum.server.cluster.v2_members import V2Members
 from corum.server.core.space import CORRUPT
 from corum.server.core.v2_entries import decode as decode_v2

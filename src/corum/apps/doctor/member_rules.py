@@ -36,13 +36,18 @@ def split_brain(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         words = f"snapshot save {cluster.remedies.writable(file)}"
         saving += (shell.etcdctl([part], words, is_slow=True), *cluster.remedies.keep(file))
     yield Finding(
-        "critical", "split", "", f"the endpoints belong to separate clusters ({', '.join(shown)})",
+        "critical",
+        "split",
+        "",
+        f"the endpoints belong to separate clusters ({', '.join(shown)})",
         "Clients see different data, and each cluster may hold writes that the others lack.",
-        ("# If --endpoints is right, stop the clients and save each cluster:",
-         *saving,
-         "# Choose the cluster to keep, and copy the keys that it lacks into it.",
-         *cluster.remedies.leave_second_cluster()),
-    )  # fmt: skip
+        (
+            "# If --endpoints is right, stop the clients and save each cluster:",
+            *saving,
+            "# Choose the cluster to keep, and copy the keys that it lacks into it.",
+            *cluster.remedies.leave_second_cluster(),
+        ),
+    )
 
 
 def rivals(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
@@ -50,11 +55,13 @@ def rivals(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     for answer in cluster.answers:
         if answer.metrics.total("corum_rival_clusters"):
             yield Finding(
-                "critical", "split", cluster.name_of(answer),
+                "critical",
+                "split",
+                cluster.name_of(answer),
                 "has found a second cluster with the same origin, as after two recoveries",
                 "Clients see different data, and each may hold writes that the other lacks.",
                 ("# Its log names the other. Run this command with the endpoints of both.",),
-            )  # fmt: skip
+            )
 
 
 def is_split(cluster: Cluster) -> bool:
@@ -80,17 +87,25 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     for answer in cluster.answers:
         if answer.is_refused:
             yield Finding(
-                "critical", "login", answer.endpoint, f"refuses this user: {answer.error}",
+                "critical",
+                "login",
+                answer.endpoint,
+                f"refuses this user: {answer.error}",
                 "The member runs, but it could not be examined.",
                 ("# Run this command as root, with --user or with --cert and --key.",),
-            )  # fmt: skip
+            )
         elif answer.status is None and is_whole and not member_at(cluster, answer.endpoint):
             yield Finding(
-                "warning", "reachability", answer.endpoint, f"does not answer: {answer.error}",
+                "warning",
+                "reachability",
+                answer.endpoint,
+                f"does not answer: {answer.error}",
                 "No member advertises this address, so the quorum does not need it.",
-                ("# If it was a member's, take it out of the endpoints here and in your programs.",
-                 "# If it is a proxy's, check that proxy."),
-            )  # fmt: skip
+                (
+                    "# If a member had this address, remove it here and in your programs.",
+                    "# If a proxy has this address, check that proxy.",
+                ),
+            )
         elif answer.status is None:
             yield _reached_elsewhere(cluster, answer) or _silent(cluster, answer)
 
@@ -101,13 +116,17 @@ def _reached_elsewhere(cluster: Cluster, failed: Answer) -> Finding | None:
     for answer, _ in cluster.statuses:
         if member and answer.member_id == member.member_id:
             return Finding(
-                "warning", "reachability", cluster.name_of(answer),
+                "warning",
+                "reachability",
+                cluster.name_of(answer),
                 f"runs, but was reached only through {answer.endpoint}: {failed.error}",
                 "Clients that use its own address may have to turn to another member.",
-                ("# If it has just started or moved, DNS may lag: run this command again.",
-                 "# If this lasts, check that address, its certificate and the firewall."),
+                (
+                    "# If it has just started or moved, DNS may lag: run this command again.",
+                    "# If this lasts, check that address, its certificate and the firewall.",
+                ),
                 failed.endpoint,
-            )  # fmt: skip
+            )
     return None
 
 
@@ -119,14 +138,18 @@ def _silent(cluster: Cluster, answer: Answer) -> Finding:
         fact = f"runs, but this command cannot connect: {answer.error}"
         meaning = "The member was not examined, and may be healthy."
     elif member and member.is_learner:
-        meaning = "It is a read replica or a learner, so the quorum does not need it."
+        meaning = "The quorum does not need a read replica or a learner."
     elif member and cluster.serving:
         meaning += f" {cluster.serving_voters} of {cluster.voters} voting members serve."
     return Finding(
-        "warning" if member and member.is_learner else "critical", "reachability",
-        cluster.name(member.member_id) if member else "", fact, meaning,
-        _reach(cluster, answer, member), answer.endpoint,
-    )  # fmt: skip
+        "warning" if member and member.is_learner else "critical",
+        "reachability",
+        cluster.name(member.member_id) if member else "",
+        fact,
+        meaning,
+        _reach(cluster, answer, member),
+        answer.endpoint,
+    )
 
 
 def _reach(cluster: Cluster, answer: Answer, member: Member | None) -> Steps:
@@ -165,23 +188,34 @@ def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             continue
         if member.is_catching_up:
             yield Finding(
-                "critical", "lag", member.name, "has received entries that it has not applied",
+                "critical",
+                "lag",
+                member.name,
+                "has received entries that it has not applied",
                 "Its clients get no writes and no linearizable reads.",
-                ("# Wait while it catches up.",
-                 "# If this lasts, look for a finding about its disk."),
-            )  # fmt: skip
+                (
+                    "# Wait while it catches up.",
+                    "# If this lasts, look for a finding about its disk.",
+                ),
+            )
         elif member.is_cut_off:
             yield Finding(
-                "warning" if member.is_learner else "critical", "isolation",
-                member.name, "runs, but does not follow the leader of the others",
+                "warning" if member.is_learner else "critical",
+                "isolation",
+                member.name,
+                "runs, but does not follow the leader of the others",
                 "Its clients get no writes and no linearizable reads.",
                 ("# Look for a finding about its disk.", CHECK_PEERS),
-            )  # fmt: skip
+            )
         elif missing := member.unconnected(running):
             yield Finding(
-                "warning", "isolation", member.name, f"is not connected to {', '.join(missing)}",
-                "If the leader fails, the others may be unable to elect a new one.", (CHECK_PEERS,),
-            )  # fmt: skip
+                "warning",
+                "isolation",
+                member.name,
+                f"is not connected to {', '.join(missing)}",
+                "If the leader fails, the others may be unable to elect a new one.",
+                (CHECK_PEERS,),
+            )
 
 
 def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
@@ -202,12 +236,15 @@ def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
             by_etcdctl = shell.etcdctl(cluster.serving[:1], f"member remove {member.member_id:x}")
             steps += ("# If it was added by mistake:", *remedies.remove(name, by_etcdctl))
         yield Finding(
-            "warning", "members", f"{member.member_id:x}",
+            "warning",
+            "members",
+            f"{member.member_id:x}",
             f"was added with {','.join(member.peer_urls)} and has not started",
-            "It can keep other learners from joining." if member.is_learner
+            "It can keep other learners from joining."
+            if member.is_learner
             else "It counts towards the size of the quorum, but cannot vote.",
             tuple(steps),
-        )  # fmt: skip
+        )
 
 
 def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
@@ -221,28 +258,41 @@ def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         behind = expected - min(status.raft_index, status.raft_applied_index)
         if behind > ENTRIES_BEHIND and answer.member_id:
             yield Finding(
-                "warning", "lag", name, f"is {behind} log entries behind",
+                "warning",
+                "lag",
+                name,
+                f"is {behind} log entries behind",
                 "Its serializable reads are old, and it may need a whole snapshot to catch up.",
                 ("# Look at its disk, CPU and network.",),
-            )  # fmt: skip
+            )
         elif answer.page.is_replica:
             if status.leader and answer.metrics.total("corum_replica_behind"):
                 yield Finding(
-                    "warning", "lag", name, "is a read replica that lags",
+                    "warning",
+                    "lag",
+                    name,
+                    "is a read replica that lags",
                     "It sends its clients to other members until it has caught up.",
                     ("# Look at its disk, CPU and network.",),
-                )  # fmt: skip
+                )
         elif status.is_learner and status.leader and not cluster.members:
             yield Finding(
-                "warning", "members", name, "is a learner, which does not list the members",
-                "The other members were not examined.", ("# Name a voting member in --endpoints.",),
-            )  # fmt: skip
+                "warning",
+                "members",
+                name,
+                "is a learner, which does not list the members",
+                "The other members were not examined.",
+                ("# Name a voting member in --endpoints.",),
+            )
         elif status.is_learner and status.leader and cluster.serving and answer.member_id:
             yield Finding(
-                "note", "members", name, "is a learner that has caught up",
+                "note",
+                "members",
+                name,
+                "is a learner that has caught up",
                 "It does not vote, so it adds nothing to the quorum.",
                 (shell.etcdctl(cluster.serving[:1], f"member promote {answer.member_id:x}"),),
-            )  # fmt: skip
+            )
 
 
 def learner_places(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
@@ -253,10 +303,13 @@ def learner_places(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     wanted = max([replicas + 1, *limits.values()])
     if low := sorted(name for name, limit in limits.items() if limit < wanted):
         yield Finding(
-            "warning", "members", "", f"--max-learners is below {wanted} on {', '.join(low)}",
+            "warning",
+            "members",
+            "",
+            f"--max-learners is below {wanted} on {', '.join(low)}",
             "They ignore a further learner, so a member that loses its data may not rejoin.",
             cluster.remedies.set_flag("max-learners", wanted),
-        )  # fmt: skip
+        )
 
 
 def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
@@ -286,7 +339,10 @@ def versions(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     if len(names) > 1:
         shown = "; ".join(f"{version}: {', '.join(who)}" for version, who in sorted(names.items()))
         yield Finding(
-            "warning", "versions", "", f"members have different versions ({shown})",
+            "warning",
+            "versions",
+            "",
+            f"members have different versions ({shown})",
             "The cluster offers only what the oldest version knows.",
             ("# Finish the upgrade, one member at a time.",),
-        )  # fmt: skip
+        )

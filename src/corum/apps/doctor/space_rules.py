@@ -58,10 +58,13 @@ def quota(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     if used >= QUOTA_WARNING:
         cause = cluster.largest_prefix or "`corum usage` shows what fills the database."
         yield Finding(
-            "critical" if used >= QUOTA_CRITICAL else "warning", "quota", cluster.name_of(answer),
+            "critical" if used >= QUOTA_CRITICAL else "warning",
+            "quota",
+            cluster.name_of(answer),
             f"uses {used:.0%} of its quota ({_sizes(status)})",
-            f"At 100 % the cluster refuses writes. {cause}", steps,
-        )  # fmt: skip
+            f"At 100 % the cluster refuses writes. {cause}",
+            steps,
+        )
 
 
 def small_disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
@@ -79,13 +82,17 @@ def small_disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         else:
             continue
         yield Finding(
-            "warning" if is_near else "note", "space", cluster.name_of(answer),
+            "warning" if is_near else "note",
+            "space",
+            cluster.name_of(answer),
             f"{fact}: it has {spare} to spare, and holds about {human_bytes(capacity)} of data",
             "The index, the log and a reserve for deletions also need space. "
             "When a majority has none to spare, the cluster refuses writes.",
-            ("# Free or add space on that disk. If the data stays small, lower the quota.",
-             LOG_NEEDS),
-        )  # fmt: skip
+            (
+                "# Free or add space on that disk. If the data stays small, lower the quota.",
+                LOG_NEEDS,
+            ),
+        )
 
 
 def _is_limited_by_disk(answer: Answer) -> bool:
@@ -182,16 +189,22 @@ def free_pages(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         pages = int(answer.metrics.total(FREE_PAGES))
         if answer.has_quorum and pages > SLOW_FREE_BYTES:
             yield Finding(
-                "note", "space", cluster.name_of(answer), f"has {human_bytes(pages)} of free pages",
+                "note",
+                "space",
+                cluster.name_of(answer),
+                f"has {human_bytes(pages)} of free pages",
                 "If they are scattered, each large value takes long to store.",
                 ("# Defragment. Calls go on:", shell.etcdctl([answer], "defrag", is_slow=True)),
-            )  # fmt: skip
+            )
         elif answer.has_quorum and free > max(FREE_BYTES_MIN, FREE_PART * status.db_size):
             yield Finding(
-                "note", "space", cluster.name_of(answer), f"has a database of {_sizes(status)}",
+                "note",
+                "space",
+                cluster.name_of(answer),
+                f"has a database of {_sizes(status)}",
                 "New writes fill the free part first. Only the file system would gain.",
                 ("# If the disk needs the space:", shell.etcdctl([answer], "defrag", is_slow=True)),
-            )  # fmt: skip
+            )
 
 
 def history(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
@@ -205,10 +218,15 @@ def history(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
             return
         if kept > max(HISTORY_MIN, HISTORY_PER_KEY * keys):
             yield Finding(
-                "warning", "history", "", f"{kept} revisions are kept for {keys:.0f} keys",
+                "warning",
+                "history",
+                "",
+                f"{kept} revisions are kept for {keys:.0f} keys",
                 "The history fills the database, and makes starts and snapshots slower.",
-                (*_compact(cluster, shell, recent_revision(current, compacted)),
-                 "# To compact regularly:",
-                 *cluster.remedies.set_flag("auto-compaction-retention", "1h")),
-            )  # fmt: skip
+                (
+                    *_compact(cluster, shell, recent_revision(current, compacted)),
+                    "# To compact regularly:",
+                    *cluster.remedies.set_flag("auto-compaction-retention", "1h"),
+                ),
+            )
             return

@@ -15,7 +15,7 @@ from corum.raft import Message, RaftError, Snapshot
 from corum.server.auth.authenticator import Auth
 from corum.server.cluster.changes import StoredMembers
 from corum.server.cluster.cluster_version import Versions
-from corum.server.cluster.true_members import CORRECTED, membership_at
+from corum.server.cluster.derived_members import CORRECTED, membership_at
 from corum.server.core.context import NodeContext
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
