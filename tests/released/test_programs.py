@@ -4,7 +4,6 @@ import re
 import shutil
 import subprocess
 import sys
-from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -12,8 +11,10 @@ import pytest
 from support.releases import RELEASES, released_files
 from support.servers import REPOSITORY
 
+from .moved import follow_moves
+
 PUBLIC = (
-    *("client", "recipes", "cluster", "pytest_plugin", "examples"),
+    *("client", "recipes", "etcd3", "cluster", "pytest_plugin", "examples"),
     *("acceptance", "cli", "apps", "home", "moving", "docs"),
 )
 """The folders of tests that use corum as programs and operators do."""
@@ -21,7 +22,8 @@ EXPECTED = Path(__file__).with_name("expected_failures.md")
 
 
 def expected_failures(folder: str) -> list[str]:
-    row = rf"^\| `({folder}/\S+)` \| (?:corrected|internal) \| \S.* \|$"
+    """Return how the listed tests' ids begin."""
+    row = rf"^\| `({folder}/\S+?)\*?` \| (?:corrected|internal) \| \S.* \|$"
     return re.findall(row, EXPECTED.read_text(), re.M)
 
 
@@ -32,7 +34,21 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.rmtree(root / "src")
     for name in ("src", ".venv", ".build"):
         (root / name).symlink_to(REPOSITORY / name)
+    for path in (root / "tests").rglob("*.py"):
+        path.write_text(follow_moves(path.read_text()))
     return root
+
+
+def failures(release: Path, folder: str, *words: str) -> set[str]:
+    options = ["-q", "-rfE", "--tb=short", "--continue-on-collection-errors"]
+    if folder == "docs":
+        options.append("--long")
+    command = [sys.executable, "-m", "pytest", *options, *words]
+    done = subprocess.run(command, cwd=release, capture_output=True, text=True)
+    print(done.stdout, done.stderr)
+    assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED)
+    assert re.search(r"\d+ (passed|failed)", done.stdout)
+    return set(re.findall(r"^(?:FAILED|ERROR) tests/([^\s\[]+)", done.stdout, re.M))
 
 
 @pytest.mark.long
@@ -40,20 +56,14 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("folder", PUBLIC)
 def test_only_the_listed_tests_fail(release: Path, folder: str) -> None:
-    words = ["-q", "-rfE", "--tb=short", "--continue-on-collection-errors", f"tests/{folder}"]
-    if folder == "docs":
-        words.append("--long")
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", *words], cwd=release, capture_output=True, text=True
-    )
-    print(done.stdout, done.stderr)
-    assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED)
-    assert re.search(r"\d+ passed", done.stdout)
+    """The listed tests run apart, because a failure can leave a shared cluster broken."""
+    listed = expected_failures(folder)
+    without = [f"--deselect=tests/{start}" for start in listed]
+    failed = failures(release, folder, f"tests/{folder}", *without)
+    if single := [start.split("::") for start in listed if "::" in start]:
+        files = sorted({f"tests/{file}" for file, _ in single})
+        failed |= failures(release, folder, *files, "-k", " or ".join(name for _, name in single))
 
-    failed = set(re.findall(r"^(?:FAILED|ERROR) tests/([^\s\[]+)", done.stdout, re.M))
-    unexplained = set(failed)
-    for pattern in expected_failures(folder):
-        explained = {name for name in failed if fnmatchcase(name, pattern)}
-        assert explained, f"{pattern} passes: remove it from {EXPECTED.name}"
-        unexplained -= explained
-    assert not unexplained
+    assert not {name for name in failed if not name.startswith(tuple(listed))}
+    passing = [start for start in listed if not any(name.startswith(start) for name in failed)]
+    assert not passing, f"remove these from {EXPECTED.name}"
