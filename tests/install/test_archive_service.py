@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from install.machines import Machines
+from install.test_own_etcd import OWN_UNIT, install_go
 from support import buckets
 from support.servers import REPOSITORY
 
@@ -97,3 +98,22 @@ def test_the_archive_and_the_debian_package_refuse_each_other(
     assert "install-service --remove" in machines.run(1, "dpkg -i /shared/new.deb", fails=True)
     machines.run(1, f"{INSTALL} --remove; dpkg --unpack /shared/new.deb")
     assert "apt remove corum" in machines.run(1, INSTALL, fails=True)
+
+
+def test_doctors_steps_swap_gos_etcd_for_the_archive_and_back(
+    machines: Machines, archive: Path
+) -> None:
+    def follow(steps: list[str], program: str) -> None:
+        machines.run(1, "\n".join(steps))
+        machines.run(1, f"sed -i 's,^ExecStart=.*,ExecStart={program},' {OWN_UNIT}")
+        machines.run(1, "systemctl daemon-reload; systemctl restart etcd")
+        assert machines.run(1, "etcdctl get key") == "key\nkept"
+
+    boot(machines, archive, 1)
+    install_go(machines, 1, {"DATA_DIR": "/var/lib/etcd"})
+    machines.wait(1, "etcdctl put key kept")
+    advice = machines.run(1, f"tar -xzf {archive.name}; corum-*/corum doctor --move")
+    there, _, back = advice.partition("Next:")[2].partition("The way back:")
+    follow([there, "rm -r corum-*/"], re.search(r"name (\S+) in ExecStart", there)[1])
+    assert "/opt/corum/" in machines.run(1, f"readlink /proc/$({PID.format('etcd')})/exe")
+    follow(["systemctl stop etcd", back], "/usr/local/bin/etcd")

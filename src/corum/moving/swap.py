@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import shutil
-import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -25,6 +24,7 @@ from corum.datadir.stopped import UNREADABLE
 from corum.home.files.layout import Refused
 from corum.moving import (
     cluster_checks,
+    installing,
     kubeadm,
     machine_checks,
     origins,
@@ -158,7 +158,7 @@ def examine(
     shown["not checked"] = ", ".join(_not_checked(setup, is_rehearsed=bool(measured)))
     if own is None or any(found.severity == "critical" for found in findings):
         return replace(refusal(setup, findings), details=shown)
-    back = tuple(_way_back(setup, config, cluster))
+    back = tuple(_way_back(setup, config, cluster, own))
     if _is_corum(own):
         step = "# Go on with the next member, or after the last with `corum init --from`."
         return Report(f"{config.name} runs corum already.", True, shown, findings, (step,), back)
@@ -275,8 +275,7 @@ def _next_steps(
         yield f"# Change the container's image to {IMAGE}, and create it again:"
         yield "docker compose up --detach"
     else:
-        yield f"apt install ./corum_{versions.CORUM_VERSION}_{versions.os_arch()[1]}.deb"
-        yield "# In a unit of your own, name corum's etcd in ExecStart, and restart it."
+        yield from installing.steps()
     if route.is_inside or setup.kind == "container":  # its network and paths end with it
         yield "# Ask doctor about the new process, until it says that corum runs."
     else:
@@ -296,18 +295,13 @@ def _save_snapshot(
     return f"nsenter --target {setup.process.pid} --net env {command}"
 
 
-def _own_etcdutl() -> str:
-    """Go's etcdutl has no `export`, and may come first on the PATH."""
-    path = Path(sys.executable).with_name("etcdutl")
-    return shlex.quote(str(path)) if path.exists() else "etcdutl"
-
-
-def _way_back(setup: Setup, config: Config, cluster: Cluster) -> Iterator[str]:
+def _way_back(setup: Setup, config: Config, cluster: Cluster, own: Answer) -> Iterator[str]:
     version = _oldest(cluster)
     if version != versions.DEFAULT:
         yield f"# If the cluster's version has risen above {version}, first downgrade it."
     yield "# Stop the member."
-    locate, etcdutl = setup.on_host, _own_etcdutl()
+    is_installing = setup.kind == "service" and not _is_corum(own)
+    locate, etcdutl = setup.on_host, installing.etcdutl(after_steps=is_installing)
     if setup.kind == "container":
         yield f"# Then, in a container of {IMAGE} with the same volume:"
         locate, etcdutl = setup.resolve, "etcdutl"
