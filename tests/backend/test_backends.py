@@ -21,6 +21,7 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_map import READERS_MAX
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from support.lmdb_pages import PAGE
+from support.systems import needs_linux
 
 
 @pytest.fixture(params=["lmdb", "memory"])
@@ -416,6 +417,7 @@ def test_a_full_memory_disk_behaves_like_a_real_one() -> None:
     assert MemoryBackend(disk).range(schema.AUTH) == [(b"a", b"1")]
 
 
+@needs_linux
 def test_a_worker_frees_the_old_file_after_a_defragmentation(tmp_path: Path) -> None:
     """Its blocks stay allocated until then. The new file keeps the old one's read permissions."""
     path = tmp_path / "db.lmdb"

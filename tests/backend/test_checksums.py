@@ -26,6 +26,7 @@ from corum.backend.lmdb_writer import Writer, finish_copy
 from corum.common.steps import complete
 from corum.pb.wire import bytes_field
 from support.lmdb_pages import PAGE
+from support.systems import needs_linux
 from support.waiting import WAIT_S
 
 NAMES = (schema.KEY, schema.LEASE, schema.CURRENT)
@@ -188,6 +189,7 @@ def test_a_gather_outlives_commits_and_a_defragmentation(
     assert (len(message), bytes(message)) == (len(expected), expected)
 
 
+@needs_linux  # elsewhere, the file is freed at once
 def test_the_old_file_is_freed_in_steps_although_a_gather_was_running(
     backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import GIB, MIB
+from support.systems import needs_linux
 
 pytestmark = pytest.mark.slow
 
@@ -79,6 +80,7 @@ def test_a_copy_started_before_a_defragmentation_is_complete(backend):
         assert len(file.read()) == size
 
 
+@needs_linux  # only Linux tells how much of the limit is in use
 @pytest.mark.parametrize("gib", [2, 17])
 def test_defragmentation_under_an_address_limit_works_or_is_refused(tmp_path, gib):
     subprocess.run([sys.executable, "-c", LIMITED, tmp_path / "db", str(gib * GIB)], check=True)
