@@ -14,6 +14,7 @@ from corum.mvcc.watch.wire import (
     PREV_KV,
     Body,
     EventBatch,
+    joined,
     size_of,
 )
 from support.watch_fakes import FakeStore, decode
@@ -34,7 +35,7 @@ def batch_of(*, response_bytes: int = 1_000, room_bytes: int = 1_000) -> EventBa
 
 def shapes(bodies: list[Body]) -> list[str]:
     """Return the keys of each response. A plus marks a fragment that is not the last."""
-    responses = [decode(b"".join(body.parts)) for body in bodies]
+    responses = [decode(joined(body.pieces)) for body in bodies]
     return [b"".join(e.key for e in one.events).decode() + "+" * one.fragment for one in responses]
 
 
@@ -95,13 +96,14 @@ def test_a_previous_value_is_read_once_and_not_for_a_new_key() -> None:
     previous = Mock(wraps=store.kv_at)
     batch = EventBatch(store.history, previous, 1_000, Thresholds())
     (body,) = batch.bodies([0, 1], PREV_KV)
-    assert [event.prev for event in decode(b"".join(body.parts)).events] == [
+    assert [event.prev for event in decode(joined(body.pieces)).events] == [
         None,
         store.history[0][2],
     ]
-    assert batch.encode_fragments([0, 1], PREV_KV) == [b"".join(body.parts)]
+    (fragment,) = batch.encode_fragments([0, 1], PREV_KV)
+    assert fragment.parts == [joined(body.pieces)]
     previous.assert_called_once_with(b"k", 2)
-    assert batch.bodies([1], 0)[0].parts[0] is batch.bodies([1], FRAGMENT)[0].parts[0]
+    assert batch.bodies([1], 0)[0].pieces[0] is batch.bodies([1], FRAGMENT)[0].pieces[0]
 
 
 def test_each_response_has_the_revision_that_it_reaches_and_its_fragments_share_it() -> None:

@@ -218,7 +218,8 @@ def test_watch_responses(watch_id, revision, one, prev, reason) -> None:
     old = prev and wire(prev)
     deleted = {"type": 1, "kv": {"key": one.key, "mod_revision": revision}, "prev_kv": prev}
     events = [kv.Event(kv=one, prev_kv=prev), kv.Event(**deleted)]
-    body = b"".join(watches.event_field(revision, one.key, new, old) for new in (wire(one), None))
+    parts = [watches.event_parts(revision, one.key, new, old) for new in (wire(one), None)]
+    body = b"".join(parts[0] + parts[1])
     assert body == b"".join(watches.field_of_event(wire(event)) for event in events)
     canceled = {"canceled": True, "cancel_reason": reason}
     for ours, theirs in (

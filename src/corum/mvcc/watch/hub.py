@@ -338,7 +338,10 @@ class WatchHub:
         self, matched: dict[Group, list[int]], batch: EventBatch, out: Output
     ) -> None:
         # In the order of their last events, so that the headers on a stream rise as etcd's do.
-        for group, hits in sorted(matched.items(), key=_last_hit):
+        matches = list(matched.items())
+        if len(matches) > 1:
+            matches.sort(key=_last_hit)
+        for group, hits in matches:
             if self._watchers.unread:
                 self._shed_blocked(group)
             if group.plain:
@@ -379,6 +382,9 @@ class WatchHub:
     def _shed_excess(self, watchers: list[Watcher], bodies: list[Body]) -> None:
         """Mark the remaining watchers as UNSYNCED once this `notify` has reached its byte limit."""
         size = size_of(bodies) + 1
+        if size * len(watchers) <= self._bytes_left:
+            self._bytes_left -= size * len(watchers)
+            return
         fitting = -(-self._bytes_left // size) if self._bytes_left > 0 else 0
         self._bytes_left -= size * min(fitting, len(watchers))
         for watcher in watchers[fitting:]:

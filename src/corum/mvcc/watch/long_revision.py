@@ -12,7 +12,7 @@ from corum.mvcc.revision import Change
 from corum.mvcc.watch.ranges import RangeIndex
 from corum.mvcc.watch.states import GATHERING
 from corum.mvcc.watch.streams import Group, Watcher
-from corum.mvcc.watch.wire import FORM, Body, EventBatch
+from corum.mvcc.watch.wire import FORM, Body, EventBatch, Piece
 
 
 class Events:
@@ -22,7 +22,7 @@ class Events:
 
     def __init__(self, form: int) -> None:
         self._form = form
-        self._pieces: list[bytes] = []
+        self._pieces: list[Piece] = []
         self.count = 0
         self.is_damaged = False
         """Whether a previous value cannot be read."""

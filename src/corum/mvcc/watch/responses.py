@@ -12,13 +12,14 @@ from corum.mvcc.revision import Change
 from corum.mvcc.watch.states import LOST, SYNCED
 from corum.mvcc.watch.streams import Stream, Watcher
 from corum.mvcc.watch.watchers import Watchers
-from corum.mvcc.watch.wire import Body, EventBatch
+from corum.mvcc.watch.wire import Body, EventBatch, joined
 from corum.pb.codec import watches
 
 Output = list[tuple[int, bytes]]
 """Encoded WatchResponses in sending order, each with the stream it belongs to."""
 
-SHARED_BYTES: Final = range(256 * KIB, 8 * MIB)
+SHARED_BYTES_MIN: Final = 256 * KIB
+SHARED_BYTES_MAX: Final = 8 * MIB
 """Sharing a shorter response saves little, and a longer one is not worth keeping."""
 
 
@@ -50,8 +51,13 @@ class Responses:
     def deliver(self, watchers: list[Watcher], bodies: list[Body], out: Output) -> None:
         """Add `bodies` to `out` for each watcher. Watchers with the same id share a response."""
         for body in bodies:
-            head, events = self._header(body.revision), body.parts
-            parts = [head, b"", b"".join(events)] if len(watchers) > 1 else [head, b"", *events]
+            head = self._header(body.revision)
+            if len(watchers) == 1:
+                only = watchers[0]
+                whole = joined(body.pieces, head + only.id_field)
+                out.append((only.stream.id, self._shared(whole)))
+                continue
+            parts = [head, b"", joined(body.pieces)]
             made: dict[bytes, bytes] = {}
             for watcher in watchers:
                 response = made.get(watcher.id_field)
@@ -62,7 +68,7 @@ class Responses:
 
     def _shared(self, response: bytes) -> bytes:
         """Return the previous large response if it is equal, so that streams share one copy."""
-        if len(response) not in SHARED_BYTES:
+        if not SHARED_BYTES_MIN <= len(response) < SHARED_BYTES_MAX:
             return response
         if response != self._last_large:
             self._last_large = response

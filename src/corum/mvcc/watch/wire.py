@@ -13,7 +13,7 @@ from corum.backend.thresholds import Thresholds
 from corum.mvcc.revision import Change
 from corum.pb.codec.headers import HEADER_BYTES_MAX
 from corum.pb.codec.key_values import was_created_at
-from corum.pb.codec.watches import FRAGMENT_FIELD, ID_FIELD_MAX, event_field
+from corum.pb.codec.watches import FRAGMENT_FIELD, ID_FIELD_MAX, event_parts
 
 NO_PUT: Final = 1
 NO_DELETE: Final = 2
@@ -26,21 +26,40 @@ FRAME_BYTES_MAX: Final = HEADER_BYTES_MAX + ID_FIELD_MAX + len(FRAGMENT_FIELD)
 """The size of a response without its events."""
 
 
-class Body:
-    """The revision for a response's header, and the parts that are joined once behind it."""
+class Piece:
+    """One or more encoded fields of a response. Their parts are copied only into the response."""
 
-    __slots__ = ("parts", "revision")
+    __slots__ = ("parts", "size")
 
-    def __init__(self, revision: int, parts: list[bytes]) -> None:
-        self.revision = revision
+    def __init__(self, parts: list[bytes]) -> None:
         self.parts = parts
+        self.size = 0
+        for part in parts:
+            self.size += len(part)
+
+
+class Body:
+    """The revision for a response's header, and the pieces that follow it."""
+
+    __slots__ = ("pieces", "revision")
+
+    def __init__(self, revision: int, pieces: list[Piece]) -> None:
+        self.revision = revision
+        self.pieces = pieces
+
+
+def joined(pieces: list[Piece], prefix: bytes = b"") -> bytes:
+    parts = [prefix] if prefix else []
+    for piece in pieces:
+        parts += piece.parts
+    return b"".join(parts)
 
 
 def size_of(bodies: list[Body]) -> int:
     size = 0
     for body in bodies:
-        for part in body.parts:
-            size += len(part)
+        for piece in body.pieces:
+            size += piece.size
     return size
 
 
@@ -72,8 +91,8 @@ class EventBatch:
         self._changes = changes
         self._previous = previous
         self._fragment_bytes = fragment_bytes - FRAME_BYTES_MAX
-        self._plain: list[bytes | None] = [None] * len(changes)
-        self._with_previous: dict[int, bytes] = {}
+        self._plain: list[Piece | None] = [None] * len(changes)
+        self._with_previous: dict[int, Piece] = {}
 
     def bodies(self, hits: Sequence[int], form: int, reached: int = 0) -> list[Body]:
         """Encode the response bodies for the changes at `hits`. Filters may leave none.
@@ -100,25 +119,25 @@ class EventBatch:
         for at in range(start, len(hits)):
             if size_bytes > 0:
                 if self._wanted([hits[at]], form):
-                    size_bytes -= len(self._event(hits[at], form))
+                    size_bytes -= self._event(hits[at], form).size
             elif self._changes[hits[at]][0] != self._changes[hits[at - 1]][0]:
                 return at
         return len(hits)
 
-    def encode_fragments(self, hits: Sequence[int], form: int) -> list[bytes]:
+    def encode_fragments(self, hits: Sequence[int], form: int) -> list[Piece]:
         """Encode a part of one revision for `bodies_of`. Each piece fits into a fragment."""
         events = [self._event(at, form) for at in self._wanted(hits, form)]
-        return [b"".join(part) for part in _packed(events, self._fragment_bytes)] if events else []
+        return [Piece([joined(some)]) for some in _packed(events, self._fragment_bytes) if some]
 
     def bodies_of(self, whole: Body, form: int) -> list[Body]:
         """Return the body unless it is empty, or its fragments. These share its revision."""
-        if not whole.parts:
+        if not whole.pieces:
             return []
         if not form & FRAGMENT:
             return [whole]
-        fragments = _packed(whole.parts, self._fragment_bytes)
+        fragments = _packed(whole.pieces, self._fragment_bytes)
         for fragment in fragments[:-1]:
-            fragment.insert(0, FRAGMENT_FIELD)
+            fragment.insert(0, Piece([FRAGMENT_FIELD]))
         return [Body(whole.revision, fragment) for fragment in fragments]
 
     def _wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
@@ -127,23 +146,26 @@ class EventBatch:
         changes, unwanted = self._changes, (NO_DELETE, NO_PUT)
         return [at for at in hits if not form & unwanted[changes[at][2] is not None]]
 
-    def _event(self, at: int, form: int) -> bytes:
+    def _event(self, at: int, form: int) -> Piece:
         return self._encode_with_previous(at) if form & PREV_KV else self._encode(at)
 
-    def _encode(self, at: int) -> bytes:
+    def _encode(self, at: int) -> Piece:
         event = self._plain[at]
         if event is None:
             revision, key, stored = self._changes[at]
-            event = self._plain[at] = event_field(revision, key, stored, None)
+            event = self._plain[at] = Piece(event_parts(revision, key, stored, None))
         return event
 
-    def _encode_with_previous(self, at: int) -> bytes:
+    def _encode_with_previous(self, at: int) -> Piece:
         event = self._with_previous.get(at)
         if event is None:
             revision, key, stored = self._changes[at]
             is_new = stored is not None and was_created_at(stored, key, revision)
             old = None if is_new else self._previous(key, revision - 1)
-            event = self._encode(at) if old is None else event_field(revision, key, stored, old)
+            if old is None:
+                event = self._encode(at)
+            else:
+                event = Piece(event_parts(revision, key, stored, old))
             self._with_previous[at] = event
         return event
 
@@ -152,10 +174,10 @@ class EventBatch:
         if self._changes[hits[0]][0] == self._changes[hits[-1]][0]:
             return [whole]
         runs: list[Body] = []
-        run: list[bytes] = []
+        run: list[Piece] = []
         size = 0
         revision = -1
-        for at, event in zip(hits, whole.parts, strict=True):
+        for at, event in zip(hits, whole.pieces, strict=True):
             main = self._changes[at][0]
             if main != revision and size >= self._thresholds.response_bytes:
                 runs.append(Body(revision, run))
@@ -163,19 +185,19 @@ class EventBatch:
                 size = 0
             revision = main
             run.append(event)
-            size += len(event)
+            size += event.size
         runs.append(Body(whole.revision, run))
         return runs
 
 
-def _packed(events: list[bytes], bytes_max: int) -> list[list[bytes]]:
-    """Group events into pieces of at most `bytes_max`. A larger event forms its own piece."""
-    pieces: list[list[bytes]] = [[]]
+def _packed(events: list[Piece], bytes_max: int) -> list[list[Piece]]:
+    """Divide events into groups of at most `bytes_max`. A larger event forms its own group."""
+    groups: list[list[Piece]] = [[]]
     size = 0
     for event in events:
-        if pieces[-1] and size + len(event) >= bytes_max:
-            pieces.append([])
+        if groups[-1] and size + event.size >= bytes_max:
+            groups.append([])
             size = 0
-        pieces[-1].append(event)
-        size += len(event)
-    return pieces
+        groups[-1].append(event)
+        size += event.size
+    return groups

@@ -36,8 +36,13 @@ def canceled_body(compact_revision: int = 0, reason: str = "") -> bytes:
     return _CANCELED + revision + text
 
 
-def event_field(revision: int, key: bytes, stored: bytes | None, previous: bytes | None) -> bytes:
-    """Encode one of the `events`. `stored` is the KeyValue of a put, or None for a deletion."""
+def event_parts(
+    revision: int, key: bytes, stored: bytes | None, previous: bytes | None
+) -> list[bytes]:
+    """Encode one of the `events` around its KeyValues, which are not copied.
+
+    `stored` is the KeyValue of a put, or None for a deletion.
+    """
     if stored is None:
         kv = tag_bytes.KV_KEY + sized(key) + tag_bytes.KV_MOD_REVISION + varint(revision)
         head = _DELETION + varint(len(kv))
@@ -47,7 +52,8 @@ def event_field(revision: int, key: bytes, stored: bytes | None, previous: bytes
     if previous is not None:
         old, old_head = previous, tag_bytes.EVENT_PREV_KV + varint(len(previous))
     size = len(head) + len(kv) + len(old_head) + len(old)
-    return b"".join((tag_bytes.WATCH_RESPONSE_EVENTS, varint(size), head, kv, old_head, old))
+    head = b"%b%b%b" % (tag_bytes.WATCH_RESPONSE_EVENTS, varint(size), head)
+    return [head, kv] if previous is None else [head, kv, old_head, old]
 
 
 def field_of_event(event: bytes) -> bytes:
