@@ -439,6 +439,6 @@ class Bucket(Reader):
         return Reader(base, pending, sealed, *keys)
 
 
-def pending_rows(buckets: dict[str, Bucket], names: Sequence[str]) -> int:
+def pending_rows(buckets: dict[str, Bucket], names: tuple[str, ...]) -> int:
     """Count the pending rows of the named buckets."""
     return sum(len(buckets[name].pending) for name in names)

@@ -26,6 +26,8 @@ class Committed:
         self.meta: Final = checksums.meta
         self.value_bytes: Final = checksums.value_bytes
         self.tables: Final = {name: checksums.table(name) for name in (*DATABASES, SUMS, CATALOG)}
+        pages = 2 + sum(table.pages() for table in self.tables.values())  # 2 meta pages
+        self.used_bytes: Final = pages * checksums.pages.page_bytes
 
     @property
     def checksums(self) -> Checksums:

@@ -140,7 +140,7 @@ def by_address(host: str, addresses: Sequence[str], names: Sequence[str]) -> str
     """
     if not (addresses or names) or not host:  # a unix socket has no IP address
         return ""
-    if any(same(host, each) for each in addresses):
+    if host in addresses or any(same(host, each) for each in addresses):
         return ""
     if names:
         return None

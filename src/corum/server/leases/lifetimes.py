@@ -47,18 +47,23 @@ class LeaseClock:
 
     def __init__(self, tick_ns: int) -> None:
         self._tick_ns = tick_ns
-        self._recent: deque[tuple[int, int]] = deque()
-        """(time, `handled_ns`) of the ticks of the last `GRACE_NS` and the one before, newest
-        first."""
+        self._ticked_ns = 0
+        """The number of ticks, times their interval."""
+        self._times_ns: deque[int] = deque()
+        """The times of the ticks of the last `GRACE_NS` and of the one before, oldest first."""
+        self._leads_ns: deque[int] = deque()
+        """For each of those, by how much its `handled_ns` was ahead of `_ticked_ns`."""
         self._limit_ns = 0
 
     def tick(self, now_ns: int, handled_ns: int) -> None:
         """Advance by one tick. All renewals that arrived before `handled_ns` have been handled."""
-        recent, tick_ns = self._recent, self._tick_ns
-        recent.appendleft((now_ns, handled_ns))
-        while len(recent) > 1 and recent[-2][0] + GRACE_NS <= now_ns:
-            recent.pop()
-        self._limit_ns = min([at_ns + age * tick_ns for age, (_, at_ns) in enumerate(recent, 1)])
+        self._times_ns.append(now_ns)
+        self._leads_ns.append(handled_ns - self._ticked_ns)
+        while len(self._times_ns) > 1 and self._times_ns[1] + GRACE_NS <= now_ns:
+            self._times_ns.popleft()
+            self._leads_ns.popleft()
+        self._ticked_ns += self._tick_ns
+        self._limit_ns = self._ticked_ns + min(self._leads_ns)
 
     def read(self, now_ns: int) -> int:
         return min(now_ns, self._limit_ns)
