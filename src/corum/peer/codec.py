@@ -12,7 +12,7 @@ from struct import Struct
 from typing import Final
 
 from corum.common.values import MIB
-from corum.pb.codec.raft import encode_message, entry_heads, entry_in, message_in
+from corum.pb.codec.raft import encode_message, entry_heads, entry_in, message_in, message_parts
 from corum.pb.wire import Malformed
 from corum.raft import Entry, Message, MessageType
 
@@ -41,7 +41,19 @@ class MessageWriter:
 
     def encode(self, messages: Sequence[Message]) -> bytes:
         """Encode the messages into one buffer."""
-        return b"".join([frame(encode_message(message)) for message in messages])
+        parts: list[bytes] = []
+        for message in messages:
+            _add_frame(parts, message)
+        return b"".join(parts)
+
+
+def _add_frame(parts: list[bytes], message: Message) -> None:
+    """Like `frame` of the encoded message, without a copy of its entries."""
+    body, size = message_parts(message), 0
+    for part in body:
+        size += len(part)
+    parts.append(_u64(size))
+    parts += body
 
 
 def frame(body: bytes) -> bytes:
@@ -78,8 +90,8 @@ class AppWriter:
                 parts.append(_u64(message.commit))
                 self._index += len(entries)
             else:
-                body = encode_message(message)
-                parts += (bytes((_APP,)), _u64(len(body)), body)
+                parts.append(bytes((_APP,)))
+                _add_frame(parts, message)
                 self._term = message.term
                 self._index = entries[-1].index if entries else message.index
         return b"".join(parts)

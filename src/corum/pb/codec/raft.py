@@ -150,6 +150,11 @@ _REJECTED: Final = tag_bytes.MESSAGE_REJECT + varint(1) + tag_bytes.MESSAGE_REJE
 
 
 def encode_message(message: Message) -> bytes:
+    return b"".join(message_parts(message))
+
+
+def message_parts(message: Message) -> list[bytes]:
+    """Encode a message without copying its entries' data."""
     parts: list[bytes] = [
         tag_bytes.MESSAGE_TYPE, varint(message.type),
         tag_bytes.MESSAGE_TO, _member_varint(message.to),
@@ -175,7 +180,7 @@ def encode_message(message: Message) -> bytes:
     parts.append(varint(message.reject_hint))
     if message.context:
         parts += (tag_bytes.MESSAGE_CONTEXT, sized(message.context))
-    return b"".join(parts)
+    return parts
 
 
 def decode_message(data: bytes) -> Message:
