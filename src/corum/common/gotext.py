@@ -274,12 +274,9 @@ def format_float(number: float) -> str:
         return "+Inf" if number > 0 else "-Inf"
     if number == int(number) and abs(number) < 1_000_000:
         return str(int(number))
-    from decimal import Decimal
-
-    sign, digits, _ = (decimal := Decimal(repr(number)).normalize()).as_tuple()
-    exponent = decimal.adjusted()
-    if -4 <= exponent < 6:
-        return format(decimal, "f")
-    text = "".join(map(str, digits))
-    fraction = f".{text[1:]}" if len(text) > 1 else ""
-    return f"{'-' if sign else ''}{text[0]}{fraction}e{exponent:+03}"
+    text = repr(number)
+    if abs(number) < 1_000_000 or "e" in text:  # Python uses an exponent only from 1e16 on
+        return text
+    whole, _, fraction = text.lstrip("-").partition(".")
+    mantissa = f"{whole[0]}.{whole[1:]}{fraction}".rstrip("0").rstrip(".")
+    return f"{'-' if number < 0 else ''}{mantissa}e+{len(whole) - 1:02}"

@@ -476,9 +476,10 @@ class Grpc:
                 yield f"{name}{{{labels}}} {count}"
         name = "grpc_server_handled_total"
         yield from header(name, "counter", "Calls ended, by code.")
+        starts = [f'{name}{{grpc_code="{code_name(code)}"' for code in range(_CODES)]
         for labels, counts in zip(self._labels, self.handled, strict=True):
-            for code, count in enumerate(counts):
-                yield f'{name}{{grpc_code="{code_name(code)}",{labels}}} {count}'
+            for start, count in zip(starts, counts, strict=True):
+                yield f"{start},{labels}}} {count}"
         if self.handling:
             name = "grpc_server_handling_seconds"
             yield from header(name, "histogram", "Time to handle a call.")

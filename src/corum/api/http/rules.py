@@ -9,7 +9,6 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterable, Sequence
-from html import escape
 from typing import Final, Protocol
 from urllib.parse import unquote
 
@@ -76,6 +75,8 @@ def wrong_verb(*allowed: str) -> Answer:
 
 def moved(verb: str, where: str) -> Answer:
     """Build a 301 response, with the HTML body that Go's `http.Redirect` adds for GET."""
+    from html import escape  # its table of entities takes 0.4 MiB
+
     if verb not in ("GET", "HEAD"):
         return Answer(301, (("location", where),), b"")
     headers = (("location", where), ("content-type", "text/html; charset=utf-8"))
