@@ -159,6 +159,6 @@ def _key_id(key: bytes | None) -> bytes:
 def _compressed(block: bytes) -> bytes:
     """Compress a block if a sample of it compresses well: zlib is slow on incompressible data."""
     sample = block[-_SAMPLE_BYTES:]
-    if 2 * len(zlib.compress(sample, 1)) > len(sample):
+    if not block or 2 * len(packed := zlib.compress(sample, 1)) > len(sample):
         return _RAW + block
-    return _ZLIB + zlib.compress(block, 1)
+    return _ZLIB + (packed if len(sample) == len(block) else zlib.compress(block, 1))

@@ -231,7 +231,9 @@ class Agent:
             if self.stopped.wait(self._settings.retry_s) or self._is_alone():
                 break
             with suppress(StoreUnavailable):
-                if (newest := self._log.newest_after(seen)) and newest != seen:
+                # A store that was emptied looks silent, which also ends the wait.
+                newest = self._log.follow(seen) if seen else self._log.newest()
+                if newest and newest != seen:
                     if not newest.agent or not seen or newest.timeline != seen.timeline:
                         break
                     seen, changed_s = newest, time.monotonic()

@@ -205,9 +205,14 @@ class Log:
     def newest_after(self, seen: Header | None) -> Header | None:
         """Like `newest`, for polling: near the end, it lists no folder of thousands of files."""
         if seen and self.store.exists(log_name(seen.sequence)):
-            for last in range(seen.sequence, seen.sequence + _PROBES_MAX):
-                if not self.store.exists(log_name(last + 1)):
-                    return self.at_or_before(last, seen.sequence + 1) or seen
+            return self.follow(seen)
+        return self.newest()
+
+    def follow(self, seen: Header) -> Header | None:
+        """Like `newest_after` with one request less: it misses that the file of `seen` is gone."""
+        for last in range(seen.sequence, seen.sequence + _PROBES_MAX):
+            if not self.store.exists(log_name(last + 1)):
+                return self.at_or_before(last, seen.sequence + 1) or seen
         return self.newest()
 
     def head(self) -> Header:

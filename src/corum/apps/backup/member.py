@@ -82,22 +82,27 @@ class Member:
         self.session.close()
         self._http.close()
 
-    def position(self) -> Position:
-        before = self.session.call(methods.STATUS, rpc.StatusRequest())
+    def position(self, earlier: Position | None = None) -> Position:
+        """If the `earlier` lead is known exactly, it is the lower bound, which saves a call."""
+        exact = earlier if earlier and earlier.index_lead_min == earlier.index_lead_max else None
+        applied = 0 if exact else self._status().raftAppliedIndex
         asked_ns = time.time_ns()
         read = self.session.call(methods.RANGE, rpc.RangeRequest(key=b"\0", count_only=True)).header
         answered_ns = time.time_ns()
-        after = self.session.call(methods.STATUS, rpc.StatusRequest())
+        after = self._status()
         return Position(
             asked_ns,
             answered_ns,
             f"{read.cluster_id:x}",
             read.revision,
             after.raftTerm,
-            before.raftAppliedIndex - read.revision,
+            exact.index_lead_min if exact else applied - read.revision,
             after.raftIndex - read.revision,
             tuple(map(int, re.findall(r"\d+", after.version))) < (3, 5, 16),
         )
+
+    def _status(self) -> rpc.StatusResponse:
+        return self.session.call(methods.STATUS, rpc.StatusRequest())
 
     def client_urls(self) -> list[str]:
         """Return the client URLs of all members of the cluster."""

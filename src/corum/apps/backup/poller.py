@@ -83,7 +83,7 @@ class Poller:
         )
 
     def poll_position(self) -> None:
-        previous, position = self.newest, self._member.position()
+        previous, position = self.newest, self._member.position(self.newest)
         # Calls reconnect silently, and another history proves nothing about the watched one.
         if position.cluster_id != previous.cluster_id or position.revision < previous.revision:
             raise MemberFailed("the endpoint has begun to answer with another history")

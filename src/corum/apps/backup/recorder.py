@@ -93,7 +93,8 @@ class Recorder:
         save_at_s, inherited = 0.0, self._saved
         try:
             while not stopped.is_set():
-                idle_s = 0 if self._batch.size_bytes else save_at_s - time.monotonic()
+                is_unchecked = self._position.drops_deletions and self._revision > self._checked
+                idle_s = 0 if is_unchecked else save_at_s - time.monotonic()
                 if not self._receive(min(max(_WAIT_S, idle_s), _IDLE_WAIT_S)):
                     self._check_progress()
                 now_s = time.monotonic()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator
 from struct import Struct
-from tempfile import SpooledTemporaryFile
-from typing import Final, TypeAlias
+from tempfile import TemporaryFile
+from typing import IO, Final, TypeAlias
 
 from corum.common.values import MIB
 from corum.stores.frames import BLOCK_BYTES
@@ -51,22 +51,36 @@ class Batch:
 
     def __init__(self) -> None:
         self.size_bytes = 0
-        self._block = bytearray()
-        self._sizes: list[int] = []
-        self._full = SpooledTemporaryFile(_MEMORY_BYTES_MAX)  # noqa: SIM115
+        self._parts: list[bytes] = []
+        self._block_end = BLOCK_BYTES
+        self._blocks: list[bytes] = []
+        self._overflow: IO[bytes] | None = None
+        self._overflow_sizes: list[int] = []
 
     def add(self, kind: int, key: bytes, value: bytes = b"") -> None:
-        record = _HEAD.pack(kind, len(key), len(value)) + key + value
-        self._block += record
-        self.size_bytes += len(record)
-        if len(self._block) >= BLOCK_BYTES:
-            self._sizes.append(self._full.write(self._block))
-            self._block.clear()
+        head = _HEAD.pack(kind, len(key), len(value)) + key
+        self._parts += head, value
+        self.size_bytes += len(head) + len(value)
+        if self.size_bytes >= self._block_end:
+            self._end_block()
+
+    def _end_block(self) -> None:
+        block = b"".join(self._parts)
+        self._parts, self._block_end = [], self.size_bytes + BLOCK_BYTES
+        if self.size_bytes <= _MEMORY_BYTES_MAX:
+            self._blocks.append(block)
+        else:
+            self._overflow = self._overflow or TemporaryFile()  # noqa: SIM115
+            self._overflow_sizes.append(self._overflow.write(block))
 
     def blocks(self) -> Iterator[bytes]:
-        self._full.seek(0)
-        yield from map(self._full.read, self._sizes)
-        yield bytes(self._block)
+        yield from self._blocks
+        if self._overflow:
+            self._overflow.seek(0)
+            yield from map(self._overflow.read, self._overflow_sizes)
+        yield b"".join(self._parts)
 
     def close(self) -> None:
-        self._full.close()
+        self._blocks.clear()
+        if self._overflow:
+            self._overflow.close()
