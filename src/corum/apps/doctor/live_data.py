@@ -6,14 +6,11 @@ import time
 from typing import Final
 
 from corum import Client
-from corum.apps.reports import usage
-from corum.apps.reports.members import Members, ReportError
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.client.results import Status
 from corum.common.gotext import human_bytes
 from corum.common.values import MIB, value
-from corum.mvcc.usage import Query
 
 SCAN_S: Final = 5.0
 USAGE_TIMEOUT_S: Final = 60.0
@@ -71,6 +68,11 @@ def _size_at(client: Client, revision: int) -> int:
 
 def largest_prefix(options: Options, endpoint: str, status: Status) -> str:
     """Return a sentence about the prefix that fills the database, or "" if it is unknown."""
+    # A home's steward imports doctor's facts, but never comes here, and so saves 3 MiB.
+    from corum.apps.reports import usage
+    from corum.apps.reports.members import Members, ReportError
+    from corum.mvcc.usage import Query
+
     try:
         try:
             report = Members(options).fetch(endpoint, "/corum/usage", USAGE_TIMEOUT_S)

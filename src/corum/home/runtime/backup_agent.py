@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import field
+from dataclasses import field, replace
 from functools import partial
 from pathlib import Path
 from threading import Event, Lock
 from typing import Any, Final
 
-import click
-
 from corum.apps.backup.agent import Agent
-from corum.apps.backup.flags import agent_options, settings_of
 from corum.apps.backup.log import Log
 from corum.apps.backup.serving import STOP_TIMEOUT_S, serve
 from corum.apps.backup.settings import Settings
@@ -57,9 +54,8 @@ def agent_settings(home: Home) -> AgentSettings:
             f"replaces that home, rename {original.path}"
         )
     member, backup = home.variables(layout.SETTINGS), home.variables(layout.BACKUP_SETTINGS)
-    # The authorities vouch for the cluster, whose id changes with a recovery.
-    flags = _parse(["--new-cluster", *shlex.split(member.get("CORUM_BACKUP_ARGS", ""))])
-    if flags["home"]:
+    saving, flags = _parse(shlex.split(member.get("CORUM_BACKUP_ARGS", "")))
+    if flags.get("home"):
         login = Home(Path(flags["home"])).variables(layout.LOGIN)
     else:
         login = home.variables(layout.LOGIN)
@@ -67,24 +63,32 @@ def agent_settings(home: Home) -> AgentSettings:
     login |= {f"ETCDCTL_{name.upper()}": str(flags[name]) for name in FLAGS if flags.get(name)}
     return AgentSettings(
         store=backup["CORUM_BACKUP_STORE"],
-        key_file=Path(flags["key_file"] or backup["CORUM_BACKUP_KEY_FILE"]),
-        metrics_address=flags["metrics_addr"] or backup["CORUM_BACKUP_METRICS"],
+        key_file=Path(flags.get("key_file") or backup["CORUM_BACKUP_KEY_FILE"]),
+        metrics_address=flags.get("metrics_addr") or backup["CORUM_BACKUP_METRICS"],
         login=login,
-        saving=settings_of(flags),
+        # The authorities vouch for the cluster, whose id changes with a recovery.
+        saving=replace(saving, accepts_new_cluster=True),
         variables={name: backup[name] for name in backup if not name.startswith("CORUM_BACKUP")},
     )
 
 
-def _parse(words: list[str]) -> dict[str, Any]:
+def _parse(words: list[str]) -> tuple[Settings, dict[str, Any]]:
     """Read the flags of `corum backup run`. Raises ValueError."""
+    if not words:  # click takes 1.5 MiB
+        return Settings(), {}
+    import click
+
+    from corum.apps.backup.flags import agent_options, settings_of
+
     parser = agent_options(click.Command("CORUM_BACKUP_ARGS", add_help_option=False))
     parser.params += [click.Option([flag]) for flag in _OVERRIDES]
     parser.params.append(click.Option(["--endpoints", "--endpoint"]))
     parser.params.append(click.Option(["--insecure-skip-tls-verify"], is_flag=True))
     try:
-        return parser.make_context(parser.name, words).params
+        flags = parser.make_context(parser.name, words).params
     except click.ClickException as error:
         raise ValueError(f"CORUM_BACKUP_ARGS: {error.format_message()}") from None
+    return settings_of(flags), flags
 
 
 def _store_of(home: Home) -> tuple[str | None, str]:

@@ -30,6 +30,7 @@ def start(home: Home) -> None:
     actions = [(os.POSIX_SPAWN_DUP2, reader, 0), (os.POSIX_SPAWN_CLOSE, writer)]
     foreign = ("ETCD", "NOTIFY_SOCKET", layout.VARIABLE, "CORUM_BACKUP")
     variables = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
+    variables.setdefault("MALLOC_ARENA_MAX", "1")  # glibc would keep free memory for each thread
     python = (sys.executable, "-P", "-m", "corum.home.runtime.supervisor", str(home.path))
     argv = ["sh", "-c", _RESTARTING, "sh", *python]
     os.posix_spawn("/bin/sh", argv, variables, file_actions=actions)
