@@ -13,7 +13,6 @@ from typing import BinaryIO, cast
 from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.lmdb_map import map_bytes_for
 from corum.backend.saved import is_bbolt
 from corum.daemon import boot
 from corum.daemon.log_files import LogFiles
@@ -50,8 +49,10 @@ def open_data(
     damage = check_for_start(data, logger) if is_suspect else None
     if first is None:
         received.take_over_etcd(logger)
-    map_bytes = map_bytes_for(settings.node.quota_bytes or QUOTA_DEFAULT)
-    backend = LmdbBackend(data.backend, map_bytes=map_bytes, thresholds=settings.node.thresholds)
+    quota_bytes = settings.node.quota_bytes or QUOTA_DEFAULT
+    backend = LmdbBackend(
+        data.backend, quota_bytes=quota_bytes, thresholds=settings.node.thresholds
+    )
     backend.damage = damage
     cleanup.callback(backend.close)
     if first is None:
