@@ -38,7 +38,12 @@ def on_signal(number: int, call: Callable[[], object]) -> None:
     try:
         loop.add_signal_handler(number, call)
     except NotImplementedError:
-        signal.signal(number, lambda *_: loop.is_closed() or loop.call_soon_threadsafe(call))
+
+        def pass_on(*_: object) -> None:
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(call)
+
+        signal.signal(number, pass_on)
 
 
 class _Reader:
