@@ -1,4 +1,4 @@
-"""The load `full_disks`: clients fill three small disks, and an operator makes room again."""
+"""The load `full_disks`: clients fill three small disks, and an operator frees space again."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def fill(
         return list(pool.map(write, range(len(members)), members))
 
 
-def make_room(members: Sequence[Server]) -> Counter[str]:
+def free_space(members: Sequence[Server]) -> Counter[str]:
     """Read at each member, delete all keys, and compact. Count the calls that fail."""
     failed = Counter[str]()
 
@@ -95,4 +95,4 @@ def measure(seed: int, commands: Path, folder: Path) -> Counter[str]:
     with on_small_disks(folder, machines, quota) as (members, _):
         ends = fill(members, small_keys, seed)
         unexplained = [f"writers without NOSPACE: {end}" for end in ends if end != NO_SPACE]
-        return Counter(unexplained) + make_room(members)
+        return Counter(unexplained) + free_space(members)

@@ -15,7 +15,7 @@ from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.cluster.read_replica import REPLICA_BEHIND
 from corum.server.core import operations as op
 from corum.server.core.callers import UnconfirmedDenial, http_meta
-from corum.server.core.deletion_room import DeletionRoom
+from corum.server.core.deletion_budget import DeletionBudget
 from corum.server.core.proposals import APPLY_GAP_MAX
 from corum.server.core.space import CORRUPT, GRANT_COST, NOSPACE, PUT_COST, Space
 from corum.server.core.stores import Stores
@@ -45,8 +45,8 @@ class Admitting(Stage):
         self.stores = stores = Stores(self)
         self.auth = Auth(self, stores, self.proposals, self.reads)
         self.space = Space(self.backend, 0, lambda: None)
-        room = DeletionRoom(self, stores, self.proposals)
-        self.part = Admission(self, self.auth, stores.alarms, self.space, room, self.proposals)
+        budget = DeletionBudget(self, stores, self.proposals)
+        self.part = Admission(self, self.auth, stores.alarms, self.space, budget, self.proposals)
 
     def log_in(self) -> Any:
         """Turn authentication on, and return a caller who has no permissions."""

@@ -31,7 +31,7 @@ from corum.server.core.callers import (
     is_http,
 )
 from corum.server.core.context import NodeContext
-from corum.server.core.deletion_room import DeletionRoom, StillCounting
+from corum.server.core.deletion_budget import DeletionBudget, StillCounting
 from corum.server.core.operations import DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
 from corum.server.core.requests import Request
@@ -69,7 +69,7 @@ class Admission:
         auth: Auth,
         alarms: Alarms,
         space: Space,
-        deletions: DeletionRoom,
+        deletions: DeletionBudget,
         proposals: Proposals,
     ) -> None:
         self._members = context.members

@@ -22,7 +22,7 @@ from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.compatibility import Compatibility
 from corum.server.core.context import NodeContext
 from corum.server.core.deadlines import Deadlines
-from corum.server.core.deletion_room import DeletionRoom
+from corum.server.core.deletion_budget import DeletionBudget
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Outbox
 from corum.server.core.ports import NodeConfig, Ports
@@ -82,7 +82,7 @@ class Node:
         self._make_queues(RequestIds(members.local, start_ms))
         proposals, reads = self.proposals, self.reads
         self.auth = auth = Auth(context, stores, proposals, reads)
-        self.deletions = deletions = DeletionRoom(context, stores, proposals)
+        self.deletions = deletions = DeletionBudget(context, stores, proposals)
         self.admission = Admission(context, auth, stores.alarms, self.space, deletions, proposals)
         self.cluster = cluster = ClusterManagement(context, stores.v2, proposals, reads)
         self.leases = Leases(context, stores.lessor, reads, proposals, cluster.leader_queries)

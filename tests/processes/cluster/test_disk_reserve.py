@@ -1,4 +1,4 @@
-"""NOSPACE comes before a majority runs out of disk, and ends when there is room again."""
+"""NOSPACE comes before a majority runs out of disk, and ends when there is space again."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from chaos.full_disks import NO_SPACE, fill, make_room, on_small_disks, small_keys
+from chaos.full_disks import NO_SPACE, fill, free_space, on_small_disks, small_keys
 from corum.common.values import MIB, NS_PER_S
 from corum.pb import rpc
-from corum.server.core.deletion_room import TOO_LARGE
+from corum.server.core.deletion_budget import TOO_LARGE
 from corum.server.upkeep.disk_poll import INTERVAL_NS, SILENCE_NS
 from support.build import delete, get, put
 from support.homes import run
@@ -25,7 +25,7 @@ from support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.usefixtures("small_disk")]
 LONG = pytest.mark.long
 COMPACTION_S = 120
-"""With the least room, a compaction takes hundreds of small commits."""
+"""With the least headroom, a compaction takes hundreds of small commits."""
 
 
 def large_value(rng: Random) -> Any:
@@ -67,7 +67,7 @@ def test_writes_stop_while_a_small_store_can_still_be_deleted(
     with on_small_disks(tmp_path, [(our_program, mib) for mib in sizes]) as (members, _):
         assert set(fill(members * 2, draw)) == {NO_SPACE}
         until(lambda: has_alarm(members[0]))
-        assert not make_room(members)
+        assert not free_space(members)
         until(lambda: serves(members[-1], put("again")))
         assert not any("failed to commit" in member.log() for member in members)
 
@@ -122,7 +122,7 @@ def test_the_log_keeps_space_for_deletions(our_program: Program, tmp_path: Path)
         until(lambda: has_alarm(members[0]))
         for _ in range(20):
             fill(members, large_value)  # clients that keep trying
-        assert not make_room(members)
+        assert not free_space(members)
         for disk in disks[:2]:
             disk.grow(400)
         until(lambda: serves(members[0], put("again")))
@@ -133,7 +133,7 @@ def test_writes_through_a_go_member_stop_and_resume(our_program: Program, tmp_pa
     go = go_newest() or pytest.skip("no Go etcd")
     with on_small_disks(tmp_path, [(go, 500), (our_program, 8), (our_program, 8)]) as (members, _):
         assert fill(members[:1], small_keys) == [NO_SPACE]
-        assert not make_room(members)
+        assert not free_space(members)
         until(lambda: serves(members[0], put("again")))
 
 
@@ -205,7 +205,7 @@ def test_doctor_erases_no_history_for_a_full_log(our_program: Program, tmp_path:
     with on_small_disks(tmp_path, [(our_program, 120)], with_log=True) as (members, _):
         overwrite = put("k", bytes(500_000))
         assert all(serves(members[0], overwrite) for _ in range(90))
-        assert not make_room(members)
+        assert not free_space(members)
         assert fill(members, lambda _: overwrite) == [NO_SPACE]
         until(lambda: has_alarm(members[0]))
         advice = run("doctor", f"--endpoints={members[0].endpoint}").stdout
@@ -221,5 +221,5 @@ def test_a_member_that_is_down_lends_no_space(our_program: Program, tmp_path: Pa
         time.sleep((INTERVAL_NS + SILENCE_NS) / NS_PER_S)
         until(lambda: serves(running[0], put("first")))
         assert set(fill(running, small_keys)) == {NO_SPACE}
-        assert not make_room(running)
+        assert not free_space(running)
         until(lambda: serves(running[0], put("again")))

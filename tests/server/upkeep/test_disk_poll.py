@@ -9,7 +9,7 @@ import pytest
 from corum import errors
 from corum.common.values import GIB, MIB
 from corum.server.core.callers import http_meta
-from corum.server.core.deletion_room import PAGE_BYTES
+from corum.server.core.deletion_budget import PAGE_BYTES
 from corum.server.core.ports import DiskReading
 from corum.server.policies import KV, MAINTENANCE
 from corum.server.upkeep.disk_poll import FULL, SPARE_PATH
@@ -119,7 +119,7 @@ def test_a_follower_decides_only_for_a_leader_that_cannot(leader: Any, stays: bo
 
 
 def test_on_a_small_disk_entries_wait_until_the_index_is_committed() -> None:
-    """Each of the 2,000 keys could rewrite a page, which one commit has no room for."""
+    """Each of the 2,000 keys could rewrite a page, which one commit has no space for."""
     member = on_disks(4 * MIB, 1)[1]
     loop, method = member.node.loop, member.calls.index[KV + "Put"]
     for call in range(2_000):

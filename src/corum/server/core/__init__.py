@@ -4,7 +4,7 @@ Start with `context`, which leads to `ports` and `peering` (the outside), `state
 `streams`. Then:
 
 - `stores` holds the state machines. `space` and `alarm_requests` guard the quota, and
-  `deletion_room` the disks. `key_waiters` reports changed keys to locks and elections.
+  `deletion_budget` the disks. `key_waiters` reports changed keys to locks and elections.
 - `proposals`, `linearizable` and `deadlines` hold waiting calls; `callers` describes their clients.
 - `operations`, `requests`, `entries`, `v2_entries`, `request_ids` and `compatibility` describe log
   entries.

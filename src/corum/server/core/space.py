@@ -133,7 +133,7 @@ class Space:
         self.written_bytes = written_bytes
         self.written_bytes_max = UNLIMITED
         """The value of that counter at which no majority has its reserve left."""
-        self.disk_room_bytes = UNLIMITED
+        self.disk_headroom_bytes = UNLIMITED
         """What a commit can write to this member's disk, including the reserve."""
         self.is_disk_nearly_full = False
 

@@ -65,7 +65,7 @@ class NodeState:
         self.backend_full = False
         """The backend's disk is full."""
         self.commit_rows_max = 1 << 60
-        """The index rows that one commit may write, because the disk has room for their pages."""
+        """The index rows that one commit may write, because the disk has space for their pages."""
         self.awaits_commit = False
         """That many rows are pending, so no entry is applied until the running commit ends."""
         self.leader = 0

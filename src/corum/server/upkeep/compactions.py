@@ -31,9 +31,9 @@ A write leaves about three rows to visit, so a compaction is faster however long
 """
 BATCHES_MAX: Final = 32
 """The largest slice, as a multiple of `--compaction-batch-limit`."""
-ROOM_PARTS: Final = 4
+HEADROOM_PARTS: Final = 4
 """One commit may rewrite this fraction of the quota's rest, or of the file's free pages, but no
-more than this fraction of the disk's room.
+more than this fraction of the disk's headroom.
 
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.
 """
@@ -202,10 +202,12 @@ class Compactions:
         self._batches = min(max(1 + extra_rows // self._rows, self._batches // 2), BATCHES_MAX)
         is_outrun = self._is_outrun(compaction)
         if is_outrun or not self._allowed_bytes:
-            room_bytes = self._space.disk_room_bytes
+            headroom_bytes = self._space.disk_headroom_bytes
             if not is_outrun:
-                room_bytes = min(room_bytes, max(self._space.free_bytes(), backend.size_reusable))
-            parts = backend.size // GROWTH_PARTS, room_bytes // ROOM_PARTS
+                headroom_bytes = min(
+                    headroom_bytes, max(self._space.free_bytes(), backend.size_reusable)
+                )
+            parts = backend.size // GROWTH_PARTS, headroom_bytes // HEADROOM_PARTS
             self._allowed_bytes = min(max(REWRITE_BYTES_MIN, *parts), REWRITE_BYTES_MAX)
         rows_max = self._batches * self._rows
         bytes_max = min(self._allowed_bytes // 2, self._batches * SLICE_BYTES)

@@ -1,4 +1,4 @@
-"""Learns how much the disks of a majority can take, and tells `Space` and `DeletionRoom`.
+"""Learns how much the disks of a majority can take, and tells `Space` and `DeletionBudget`.
 
 Every member measures its own disk and asks the voters, so it does not matter which one leads,
 or which one a client writes to. Go etcd and earlier releases do not know the question, and count as
@@ -14,7 +14,7 @@ from typing import Final
 
 from corum.common.values import GIB, KIB, NS_PER_S
 from corum.server.core.context import NodeContext
-from corum.server.core.deletion_room import DeletionRoom
+from corum.server.core.deletion_budget import DeletionBudget
 from corum.server.core.ports import DiskReading
 from corum.server.core.space import UNLIMITED, Alarms, Space
 from corum.server.core.tasks import Task
@@ -67,7 +67,7 @@ class DiskPoll:
         context: NodeContext,
         alarms: Alarms,
         space: Space,
-        deletions: DeletionRoom,
+        deletions: DeletionBudget,
         reserve: DiskReserve,
         disk: DiskSpace,
         defragmentation: Defragmentation,
@@ -168,8 +168,10 @@ class DiskPoll:
             present = reports
         is_full = present[last].spare_bytes == FULL
         # Without any space, deletions stay in memory, and there is no compaction to protect.
-        room = UNLIMITED if is_full else present[last].spare_bytes + self._reserve.deletion_bytes()
-        self._deletions.update(room, present[last].dead_keys)
+        headroom = (
+            UNLIMITED if is_full else present[last].spare_bytes + self._reserve.deletion_bytes()
+        )
+        self._deletions.update(headroom, present[last].dead_keys)
         step_bytes = max(present[last].spare_bytes // SPARE_PARTS, STEP_BYTES_MIN)
         self._next_bytes = self._round_bytes + step_bytes
         if self._local not in voters:

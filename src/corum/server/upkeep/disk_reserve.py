@@ -1,8 +1,8 @@
 """Computes how much this member's disk can take before deletions or a compaction could fail.
 
-The *room* is the free space of the file system and the file's free pages, less the log's next
-segment. Deletions and compactions write before they free anything, so a *reserve* of the room is
-kept for them. It is enough to delete in parts. The *spare* space is the rest.
+The *headroom* is the free space of the file system and the file's free pages, less the log's next
+segment. Deletions and compactions write before they free anything, so a *reserve* of the headroom
+is kept for them. It is enough to delete in parts. The *spare* space is the rest.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from typing import Final
 
 from corum.common.values import MIB
 from corum.server.core.context import NodeContext
-from corum.server.core.deletion_room import PAGE_BYTES, DeletionRoom
+from corum.server.core.deletion_budget import PAGE_BYTES, DeletionBudget
 from corum.server.core.ports import DiskReading
 from corum.server.core.space import NEARLY_FULL_PERCENT, UNLIMITED, Space
 from corum.server.upkeep.compactions import (
     GROWTH_PARTS,
+    HEADROOM_PARTS,
     REWRITE_BYTES_MAX,
     REWRITE_BYTES_MIN,
-    ROOM_PARTS,
 )
 
 DELETION_BYTES_MAX: Final = 16 * MIB
@@ -34,7 +34,7 @@ RELAXED_PERCENT: Final = 70
 class DiskReserve:
     """Combines the last reading of the disk with the present state of the backend."""
 
-    def __init__(self, context: NodeContext, space: Space, deletions: DeletionRoom) -> None:
+    def __init__(self, context: NodeContext, space: Space, deletions: DeletionBudget) -> None:
         self._backend = context.backend
         self._state = context.state
         self._deletions = deletions
@@ -49,8 +49,9 @@ class DiskReserve:
         backend = self._backend
         self._reading, self._is_pinned = reading, backend.is_pinned
         spare, needed = self.spare_bytes(), backend.size_in_use + self._reserve_bytes()
-        self._space.disk_room_bytes = room = self._room_bytes(reading) if reading else UNLIMITED
-        self._state.commit_rows_max = max(room // ROOM_PARTS // PAGE_BYTES, COMMIT_ROWS_MIN)
+        headroom = self._headroom_bytes(reading) if reading else UNLIMITED
+        self._space.disk_headroom_bytes = headroom
+        self._state.commit_rows_max = max(headroom // HEADROOM_PARTS // PAGE_BYTES, COMMIT_ROWS_MIN)
         backend.reuses_at_once = spare < backend.size
         self._warn(100 * needed // (needed + max(spare, 0)), spare)
         self._metrics.disk_spare_bytes.set(spare)
@@ -64,10 +65,10 @@ class DiskReserve:
         if reading is None:
             return UNLIMITED
         uncommitted = max(backend.uncommitted_bytes(), self._deletions.uncommitted_bytes())
-        spare = self._room_bytes(reading) - self._reserve_bytes() - uncommitted
+        spare = self._headroom_bytes(reading) - self._reserve_bytes() - uncommitted
         if reading.log_left_bytes is None:
             return spare
-        # A short log stops writes, but takes nothing from the database's room for deletions.
+        # A short log stops writes, but takes nothing from the database's headroom for deletions.
         return min(spare, max(reading.log_left_bytes - LOG_RESERVE_BYTES, -1))
 
     def deletion_bytes(self) -> int:
@@ -77,9 +78,9 @@ class DiskReserve:
 
     def _reserve_bytes(self) -> int:
         commit = min(max(self._backend.size // GROWTH_PARTS, REWRITE_BYTES_MIN), REWRITE_BYTES_MAX)
-        return self.deletion_bytes() + ROOM_PARTS * commit
+        return self.deletion_bytes() + HEADROOM_PARTS * commit
 
-    def _room_bytes(self, reading: DiskReading) -> int:
+    def _headroom_bytes(self, reading: DiskReading) -> int:
         backend = self._backend
         taken = backend.size if self._is_pinned else backend.size_in_use
         if backend.size > reading.log_claim_bytes:  # a smaller store may never need that segment
@@ -89,14 +90,14 @@ class DiskReserve:
     def _capacity(self, reading: DiskReading) -> int:
         """Estimate the data at which the spare space ends, if new data resembles the present."""
         backend = self._backend
-        room = reading.database_bytes - reading.log_claim_bytes
-        room = min(room - backend.size_in_use - self._reserve_bytes(), self.spare_bytes())
+        headroom = reading.database_bytes - reading.log_claim_bytes
+        headroom = min(headroom - backend.size_in_use - self._reserve_bytes(), self.spare_bytes())
         # Only the reserve of a small store grows with its data.
-        growing = self.deletion_bytes() if room < DELETION_BYTES_MAX else 0
+        growing = self.deletion_bytes() if headroom < DELETION_BYTES_MAX else 0
         taken = backend.size_in_use + growing
         # The fixed pages of an almost empty file say nothing about its growth.
         damping = MIB // 4
-        more = max(room, 0) * (backend.data_bytes + damping) // (taken + damping)
+        more = max(headroom, 0) * (backend.data_bytes + damping) // (taken + damping)
         return backend.data_bytes + more
 
     def _warn(self, percent: int, spare_bytes: int) -> None:

@@ -12,7 +12,7 @@ from corum.backend.thresholds import DEFAULT
 from corum.common.values import GIB, MIB
 from corum.pb import rpc
 from corum.server.core.callers import http_meta
-from corum.server.core.deletion_room import FEW_KEYS, KEY_BYTES, TOO_LARGE
+from corum.server.core.deletion_budget import FEW_KEYS, KEY_BYTES, TOO_LARGE
 from corum.server.core.ports import DiskReading
 from corum.server.policies import KV, LEASE
 from server.services.members import run_for
@@ -25,7 +25,7 @@ LARGE, SMALL = 1, 2
 
 
 class Filled(Member):
-    """A member whose disk has room to delete `FITTING` of its `KEYS`."""
+    """A member whose disk has space to delete `FITTING` of its `KEYS`."""
 
     def __init__(self, keys: int = KEYS, **options: Any) -> None:
         self.reading = DiskReading(GIB)
@@ -114,7 +114,7 @@ def test_a_few_keys_can_be_deleted_after_each_compaction() -> None:
         member.compact()
 
 
-def test_a_lease_expires_on_time_without_room_for_its_keys() -> None:
+def test_a_lease_expires_on_time_without_space_for_its_keys() -> None:
     member = Filled()
     member.resize(0)
     run_for(member, TTL_S * 1_000 - 3_000)

@@ -31,7 +31,7 @@ PAGE_BYTES: Final = 4_096
 FEW_KEYS: Final = 100
 """So many keys can always be deleted after a compaction, which permits the next compaction."""
 TOO_LARGE: Final = (
-    f"{errors.NO_SPACE.text}: the disks have no room for this deletion; "
+    f"{errors.NO_SPACE.text}: the disks have no space for this deletion; "
     "delete the keys in parts, and compact after each part"
 )
 
@@ -56,7 +56,7 @@ class _Tally:
             self.total -= self._numbers.popleft()[0]
 
 
-class DeletionRoom:
+class DeletionBudget:
     """Estimates what deletions write, and admits those that fit."""
 
     def __init__(self, context: NodeContext, stores: Stores, proposals: Proposals) -> None:
@@ -66,7 +66,7 @@ class DeletionRoom:
         self._store = stores.kv
         self._lessor = stores.lessor
         self._proposals = proposals
-        self._room_bytes = UNLIMITED
+        self._headroom_bytes = UNLIMITED
         self._dead_keys = 0
         self._under_way = _Tally()
         """The keys of admitted deletions that may not be applied yet."""
@@ -76,10 +76,10 @@ class DeletionRoom:
         self.is_limited = False
         """Whether any deletion could be too large."""
 
-    def update(self, room_bytes: int, dead_keys: int) -> None:
-        """Deletions had this room when the store had so many `dead_keys`."""
-        self._room_bytes, self._dead_keys = room_bytes, dead_keys
-        self.is_limited = room_bytes < self.all_keys_bytes()
+    def update(self, headroom_bytes: int, dead_keys: int) -> None:
+        """Deletions had this headroom when the store had so many `dead_keys`."""
+        self._headroom_bytes, self._dead_keys = headroom_bytes, dead_keys
+        self.is_limited = headroom_bytes < self.all_keys_bytes()
 
     @property
     def dead_keys(self) -> int:
@@ -148,7 +148,7 @@ class DeletionRoom:
         # The index of leased keys is not in the order of their names.
         size_bytes += min(keys * PAGE_BYTES, index.leased_bytes)
         taken = (self.dead_keys - self._dead_keys + under_way) * self._key_bytes()
-        fits = taken + min(size_bytes, self.all_keys_bytes()) <= self._room_bytes
+        fits = taken + min(size_bytes, self.all_keys_bytes()) <= self._headroom_bytes
         since_compaction = min(self.dead_keys, store.revision - store.compacted)
         if not fits and since_compaction + under_way + keys > FEW_KEYS:
             raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
