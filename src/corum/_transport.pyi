@@ -420,7 +420,7 @@ class Transport:
         """Return at most `events_max` events, oldest first; [] after `timeout_ms` or when closed.
 
         Owner thread only. -1 waits without end, always without the GIL; signals are handled
-        (KeyboardInterrupt passes).
+        (KeyboardInterrupt passes) within 0.2 s, or with -1 within a second.
         """
 
     def post(self, obj: object, /) -> None:

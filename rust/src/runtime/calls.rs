@@ -294,10 +294,13 @@ impl<Owner: Clone> Calls<Owner> {
     pub fn expired(&mut self, now_ms: u64) -> Vec<u64> {
         let mut expired = Vec::new();
         while let Some(entry) = self.client_timers.first_entry() {
-            if *entry.key() * TICK_MS > now_ms {
+            if *entry.key() * TICK_MS <= now_ms {
+                expired.extend(entry.remove());
+            } else if entry.get().iter().any(|&call| self.flows.with(call, |_| ()).is_some()) {
                 break;
+            } else {
+                entry.remove(); // its calls have ended, so it need not wake the thread
             }
-            expired.extend(entry.remove());
         }
         while let Some(entry) = self.timers.first_entry() {
             if *entry.key() * TICK_MS > now_ms {

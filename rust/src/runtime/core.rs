@@ -61,6 +61,8 @@ pub trait Connection {
     fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64);
     /// Check the timeouts of handshake, lingering and keepalive.
     fn tick(&self, core: &Rc<Core>, now: Instant);
+    /// Whether `tick` has nothing to do up to `then`, even if nothing arrives.
+    fn is_calm_until(&self, rules: &Rules, then: Instant) -> bool;
     /// When the connection may be closed to admit a new one, or None if its state forbids that.
     fn evictable_at(&self) -> Option<Instant>;
     /// Close the connection to admit a new one. Output that the client has not read is dropped.
@@ -224,6 +226,9 @@ pub struct Core {
 
 /// The most connections evicted at once.
 const EVICTED_MAX: usize = 64;
+/// While no connection is near a timeout, the checks are this many intervals apart. A timeout that
+/// begins meanwhile is at least as long.
+const CALM_TICKS: u64 = 4;
 const SCRATCH_BYTES: usize = 64 << 10;
 /// The most large answers compressed at once.
 const COMPRESSIONS_MAX: usize = 2;
@@ -434,13 +439,29 @@ impl Core {
         }
         let (now, now_ms) = (Instant::now(), self.now_ms());
         if now_ms >= self.conns_due_ms.get() {
-            self.conns_due_ms.set(now_ms + self.conn_tick_ms());
-            let conns: Vec<Rc<dyn Connection>> = self.conns.borrow().values().cloned().collect();
-            for conn in conns {
-                conn.tick(self, now);
-            }
+            self.tick_conns(now, now_ms);
         }
         self.check_drained(now);
+    }
+
+    fn tick_conns(self: &Rc<Self>, now: Instant, now_ms: u64) {
+        let calm_ms = CALM_TICKS * self.conn_tick_ms();
+        self.conns_due_ms.set(now_ms + calm_ms);
+        let conns: Vec<Rc<dyn Connection>> = self.conns.borrow().values().cloned().collect();
+        for conn in &conns {
+            conn.tick(self, now);
+        }
+        let then = now + Duration::from_millis(calm_ms);
+        if !conns.iter().all(|conn| conn.is_calm_until(&self.rules, then)) {
+            self.tick_conns_soon();
+        }
+    }
+
+    /// Check the connections' timeouts within one interval.
+    pub fn tick_conns_soon(&self) {
+        let due_ms = self.conns_due_ms.get().min(self.now_ms() + self.conn_tick_ms());
+        self.conns_due_ms.set(due_ms);
+        self.tick_by(due_ms);
     }
 
     // Calls -----------------------------------------------------------------------------------
