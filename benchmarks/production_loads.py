@@ -18,7 +18,7 @@ from support.production import Production
 from support.servers import Program, free_port, remove_folder
 
 REALLOAD = Path(os.environ.get("REALLOAD") or LOADGEN.with_name("realload"))
-IDLE_S, IDLE_QUICK_S = 60.0, 5.0  # a home has chores once a minute
+IDLE_S, IDLE_QUICK_S = 120.0, 5.0  # the longest interval of a home's frequent chores
 LEFT_AT_DEFAULT = ("--audit-log", "--bcrypt-cost", "--space-recovery")
 """Flags of the tests' cluster that would distort a comparison."""
 

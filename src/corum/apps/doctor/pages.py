@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
 from typing import Final
 
@@ -54,8 +54,7 @@ def read_page(endpoint: str, tls: Tls | None, metrics_port: int | None = None) -
     text = health = ""
     arguments: tuple[str, ...] = ()
     ahead_s = None
-    with suppress(*_FAILURES):
-        member = Http(Options(endpoint, tls=tls))
+    with suppress(*_FAILURES), closing(Http(Options(endpoint, tls=tls), idle_max=1)) as member:
         text, date = _get(member, "/metrics")
         ahead_s = parsedate_to_datetime(date).timestamp() - time.time() if date else None
         variables = json.loads(_get(member, "/debug/vars")[0] or "{}")

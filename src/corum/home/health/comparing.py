@@ -20,6 +20,8 @@ from corum.home.files.layout import Home, Refused
 
 FIRST_LOOK_S: Final = 15.0
 LOOK_S: Final = 60.0
+AGREED_LOOK_S: Final = 120.0
+"""Replaces `LOOK_S` while all members agree. The other voters make the same comparison."""
 PAUSE_S_PER_GIB: Final = 3_600.0
 RETRY_S: Final = 600.0
 """The longest pause after a comparison that has failed at a member."""
@@ -39,7 +41,7 @@ class Comparer:
                 self.look()
             except (Refused, ClientError, OSError, ValueError) as error:
                 self.last = Cluster((), (), comparison=Comparison(obstacle=str(error)))
-            time.sleep(LOOK_S)
+            time.sleep(AGREED_LOOK_S if self.last and _all_agree(self.last) else LOOK_S)
 
     def look(self) -> None:
         """Compare if that is due. Raises Refused, ClientError, OSError, ValueError."""
@@ -64,6 +66,11 @@ class Comparer:
         if self.last.comparison.differences:  # removing the member should end the report
             return _ids(cluster) != _ids(self.last)
         return bool(_ids(cluster) - _ids(self.last))
+
+
+def _all_agree(cluster: Cluster) -> bool:
+    with_data = {member.member_id for member in cluster.members} - {cluster.witness}
+    return bool(with_data) and _ids(cluster) == with_data and cluster.comparison == Comparison()
 
 
 def _ids(cluster: Cluster) -> set[int]:

@@ -120,7 +120,8 @@ class Steward:
 
     def __init__(self, home: Home) -> None:
         self._home = home
-        self._clients: dict[tuple[str, ...], Client] = {}
+        self._connected: Client | None = None
+        self._endpoints: tuple[str, ...] = ()
         self._revocations = revocations.Joiner(home)
         self._checked_s = 0.0
         self._document: bytes | None = None
@@ -131,27 +132,44 @@ class Steward:
         """The cluster as it was in the last round that found nothing left to do."""
         self._changes: Callable[[], Watch] | None = None
         """Watches the keys that the last round has read, unless it waits for something else."""
+        self._watch: Watch | None = None
+        """Stays open while the rounds find nothing new."""
 
     def close(self) -> None:
-        while self._clients:
-            self._clients.popitem()[1].close()
+        self._end_watch()
+        if self._connected is not None:
+            self._connected.close()
+        self._connected = None
 
     def round(self) -> None:
         """Raises Blocked, Refused, ClientError, OSError."""
+        seen = self._seen
         try:
             self._round(time.time())
         except BaseException:
             self._seen = None
             self.close()
             raise
+        if self._seen is not seen:
+            self._end_watch()
 
     def wait(self) -> None:
         """Return when the next round is due."""
         earliest_s = time.monotonic() + ROUND_S
         if self._seen is not None and self._changes:
-            with suppress(ClientError, TimeoutError), self._changes() as changes:
-                changes.receive(IDLE_S)
+            try:
+                self._watch = self._watch or self._changes()
+                self._watch.receive(IDLE_S)
+            except ClientError:
+                self._end_watch()
+            except TimeoutError:
+                pass
         time.sleep(max(0, earliest_s - time.monotonic()))
+
+    def _end_watch(self) -> None:
+        if self._watch:
+            self._watch.close()
+        self._watch = None
 
     def _revisions(self, client: Client, key: str, *, prefix: bool) -> list[object]:
         found = client.range(key, prefix=prefix, keys_only=True)
@@ -196,9 +214,11 @@ class Steward:
             _log.warn("the last readable revocation list stays in force", error=str(error))
 
     def _client(self, options: Options) -> Client:
-        if options.endpoints not in self._clients:
-            self._clients[options.endpoints] = Client.from_options(options)
-        return self._clients[options.endpoints]
+        """Keep only one client: an unused one would go on probing its member."""
+        if self._connected is None or options.endpoints != self._endpoints:
+            self.close()
+            self._connected, self._endpoints = Client.from_options(options), options.endpoints
+        return self._connected
 
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
         state = self._revisions(client, KEY, prefix=False)
