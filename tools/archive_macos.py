@@ -71,7 +71,7 @@ class MacOS:
                 if not (runtime / "lib" / name).exists():
                     files.append(Path(shutil.copy(python / "lib" / name, runtime / "lib")))
             # micromamba has changed paths in the file. macOS kills a program with a wrong hash.
-            _cctool("codesign", "--force", "--sign", "-", file)
+            _cctool("sigtool-codesign", "--force", "--sign", "-", file)
         for file in (runtime / self.library).glob("site-packages/**/*.so"):
             if len(_cctool("*-lipo", "-archs", file).split()) > 1:
                 _cctool("*-lipo", file, "-thin", self._machine, "-output", file)
@@ -92,7 +92,7 @@ def _libraries_of(file: Path) -> list[str]:
 
 def _cctool(pattern: str, *words: str | Path) -> str:
     """Run one of the tools with which conda-forge builds for macOS. They know both processors."""
-    tools = conda(cross.FOLDER / "cctools", "cctools_impl_osx-arm64") / "bin"
+    tools = conda(cross.FOLDER / "cctools", "cctools_impl_osx-arm64=1030.6.3") / "bin"
     allocate = next(tools.glob("*-codesign_allocate"))
     variables = {"PATH": str(tools), "CODESIGN_ALLOCATE": str(allocate)}
     return subprocess.check_output([next(tools.glob(pattern)), *words], env=variables, text=True)
