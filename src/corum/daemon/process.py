@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corum.backend import schema
 from corum.common import garbage, versions
-from corum.common.system import features, os_arch, own_process, signals
+from corum.common.system import features, fs, os_arch, own_process, signals
 from corum.config import Config
 from corum.daemon import (
     descriptors,
@@ -177,6 +177,9 @@ class Daemon:
             return 1
         except faults.DAMAGE as error:
             _log.fatal(faults.DAMAGED, **faults.fields(error))
+            return 1
+        except fs.InUse as error:
+            _log.fatal("stopped by a file that is in use", **faults.fields(error))
             return 1
         # caused by a bug, or by impossible data from a disk or peer: stopping is safer than
         # continuing

@@ -44,6 +44,11 @@ _INTERNAL_BYTES: Final = 16 * MIB
 _FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length (0: all), pid
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
 
+
+class InUse(PermissionError):
+    """Windows keeps refusing a rename, most likely because another program has the file open."""
+
+
 # ---- reading and writing
 
 
@@ -215,7 +220,10 @@ def is_only_opener(fd: int) -> bool:
 def rename(old: Path, new: Path) -> None:
     """Rename atomically, also over a file that this process has not opened."""
     if sys.platform == "win32":
-        retry(lambda: os.replace(old, new), IN_USE_S, on=(PermissionError,))
+        try:
+            retry(lambda: os.replace(old, new), IN_USE_S, on=(PermissionError,))
+        except PermissionError as error:
+            raise InUse(errno.EACCES, f"cannot rename it to {new.name}", str(old)) from error
     else:
         os.replace(old, new)
 

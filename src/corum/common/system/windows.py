@@ -64,10 +64,9 @@ class _SecurityAttributes(ctypes.Structure):
 
 def _check(has_succeeded: object, path: str | None = None) -> None:
     if not has_succeeded:
-        error = ctypes.WinError(ctypes.get_last_error())
-        if path is not None:
-            error.filename = path
-        raise error
+        code = ctypes.get_last_error()
+        # In a variable, the error would form a cycle that keeps the callers' files open.
+        raise OSError(None, ctypes.FormatError(code).rstrip("."), path, code)
 
 
 def _handle(fd: int) -> HANDLE:

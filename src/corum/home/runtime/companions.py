@@ -14,7 +14,7 @@ from corum.home.files.layout import Home
 
 RESTART_S: Final = 10
 """The pause after a failure."""
-AGAIN: Final = os.EX_TEMPFAIL
+AGAIN: Final = 75  # EX_TEMPFAIL
 """The exit status that asks for a restart at once. With 0 there is none."""
 _RESTARTING: Final = f"""until "$@"; do
   status=$?; [ $status = {AGAIN} ] && continue
