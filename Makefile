@@ -99,8 +99,8 @@ test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long
 	$(PYTEST) -m "not interpreted" --client-threads=4 --durations=15
 	$(PYTEST) -m "not interpreted and not ($(QUICK))" tests/transport
 
-check-macos: ## type-check the Rust extension for macOS, on any system
-	@$(PYTHON) tools/cross.py
+check-systems: dev ## type-check the Rust and the Python for macOS and Windows
+	@$(BIN)/python tools/check_systems.py
 
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --profile=local -q --out .build/wheel
@@ -215,4 +215,4 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: aged-clusters sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-client
 .PHONY: chaos-two-sites bench-script profile mutants diagrams
-.PHONY: check-macos releases last-release wheel dist release-check newest
+.PHONY: check-systems releases last-release wheel dist release-check newest

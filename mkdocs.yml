@@ -46,6 +46,7 @@ nav:
   - Operate:
       - Create a cluster:
           - docs/operating/install.md
+          - docs/operating/platforms.md
           - docs/operating/production.md
           - docs/operating/two-sites.md
           - Ansible: docs/operating/ansible.md

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 import archive_licenses
+import archive_windows
 import cross
 import debian_package
 from archive_linux import Linux
@@ -81,11 +82,15 @@ def system_of(wheel: Path, python: str) -> System:
     for machine in PROCESSORS:
         if "macosx" in wheel.name and wheel.stem.endswith(machine):
             return MacOS(machine, python)
+    if wheel.stem.endswith(archive_windows.PLATFORM):
+        return archive_windows.Windows(python)
     raise StepFailed(f"The system of {wheel.name} has no archive. Use a wheel of `make dist`.")
 
 
-def build(wheel: Path, out: Path, python: str = PYTHON) -> Path:
+def build(wheel: Path, out: Path, python: str | None = None) -> Path:
     """Write the archive for the system of `wheel` into `out`. Raises StepFailed."""
+    if python is None:
+        python = archive_windows.PYTHON if archive_windows.PLATFORM in wheel.name else PYTHON
     system, version = system_of(wheel, python), wheel.name.split("-")[1]
     fetched = system.fetch_python()
     with tempfile.TemporaryDirectory() as folder:
@@ -158,7 +163,7 @@ def _add_bytecode(top: Path, library: Path, python: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("wheel", type=Path, help="a wheel that `make dist` has built")
-    parser.add_argument("--python", default=PYTHON, choices=debian_package.PYTHONS)
+    parser.add_argument("--python", choices=debian_package.PYTHONS)
     parser.add_argument("--out", type=Path, default=ROOT / "dist", help="default: dist")
     given = parser.parse_args()
     given.out.mkdir(parents=True, exist_ok=True)

@@ -47,7 +47,8 @@ def _conda_packages(python: Path, runtime: Path) -> Iterator[Part]:
     """Yield the packages of which `runtime` has a file."""
     for record in sorted(python.glob("conda-meta/*.json")):
         package = json.loads(record.read_text())
-        if not any((runtime / file).is_file() for file in package["files"]):
+        files = [file.removeprefix("Library/bin/") for file in package["files"]]  # as in the zip
+        if not any((runtime / file).is_file() for file in files):
             continue
         texts = _conda_texts(python, package["name"])
         texts += [python / file for file in package["files"] if file.startswith("share/licenses/")]

@@ -1,4 +1,4 @@
-"""Toolchains for other systems, in .build/cross. As a script, it checks the extension for macOS.
+"""Toolchains for other systems, in .build/cross.
 
 A target that the installed Rust lacks comes from conda-forge, with a Rust of its own, or else from
 rustup. Python's headers come from conda-forge.
@@ -6,34 +6,31 @@ rustup. Python's headers come from conda-forge.
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import subprocess
-import sys
-import tempfile
 from pathlib import Path
 from typing import Final
 
-from steps import BUILD, ROOT, StepFailed, conda, succeeds
+from steps import BUILD, StepFailed, conda, succeeds
 
 FOLDER: Final = BUILD / "cross"
 CONDA_RUST: Final = "1.94.0"  # conda-forge has the foreign libraries for some versions only
-MACOS: Final = "aarch64-apple-darwin"
+WINDOWS: Final = "x86_64-pc-windows-gnu"
+"""conda-forge lacks its standard library, so cargo builds that from its source."""
 
 
 def rust_for(target: str) -> dict[str, str]:
     """Return an environment whose cargo builds for `target`. Raises StepFailed."""
-    if _has_library(target):
+    if target != WINDOWS and _has_library(target):
         return dict(os.environ)
     if target.endswith("-musl") or shutil.which("micromamba") is None:
         if succeeds("rustup", "target", "add", target):
             return dict(os.environ)
         raise StepFailed(f"Rust cannot build for {target}: run `rustup target add {target}`.")
     host = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
-    packages = [
-        f"{name}={CONDA_RUST}" for name in ("rust", f"rust-std-{host}", f"rust-std-{target}")
-    ]
+    library = "rust-src" if target == WINDOWS else f"rust-std-{target}"
+    packages = [f"{name}={CONDA_RUST}" for name in ("rust", f"rust-std-{host}", library)]
     prefix = conda(FOLDER / f"rust-{target}", "--no-deps", *packages)
     path = f"{prefix / 'bin'}{os.pathsep}{os.environ['PATH']}"
     # Two versions of Rust would rebuild each other's files.
@@ -63,26 +60,3 @@ def python_headers(version: str, machine: str) -> Path:
     prefix = FOLDER / f"python-{version}-{machine}"
     conda(prefix, platform, "--no-deps", f"python={version}")
     return prefix / f"include/python{version}"
-
-
-def check_macos() -> int:
-    """Run `cargo check` for macOS. It links and runs nothing, so it needs no SDK."""
-    env = rust_for(MACOS) | {"CARGO_TARGET_DIR": str(FOLDER / "target")}
-    common = ["--quiet", "--locked", f"--manifest-path={ROOT / 'rust/Cargo.toml'}"]
-    metadata = ["cargo", "metadata", *common, "--format-version=1", f"--filter-platform={MACOS}"]
-    packages = json.loads(subprocess.check_output(metadata, env=env))["packages"]
-    (links,) = (one["links"] for one in packages if one["name"] == "aws-lc-sys")
-    cfg = MACOS.replace("-", "_")  # selects the bindings
-    with tempfile.NamedTemporaryFile("w", suffix=".toml") as config:
-        # This table takes the place of the script that compiles aws-lc's C code.
-        config.write(f'[target.{MACOS}.{links}]\nrustc-cfg = ["{cfg}"]\ninclude = "."\n')
-        config.flush()
-        check = ["cargo", "check", *common, f"--target={MACOS}", f"--config={config.name}"]
-        return subprocess.call(check, env=env)
-
-
-if __name__ == "__main__":
-    try:
-        sys.exit(check_macos())
-    except StepFailed as failure:
-        sys.exit(str(failure))

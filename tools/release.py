@@ -47,11 +47,21 @@ class Target(NamedTuple):
 GLIBC: Final = Target(("--compatibility=manylinux_2_28",))
 MUSL: Final = Target(("--compatibility=musllinux_1_2",), has_archive=False)
 MACOS: Final = Target(variables={"MACOSX_DEPLOYMENT_TARGET": archive_macos.OLDEST})
+WINDOWS: Final = Target(
+    ("-Zbuild-std",),
+    {
+        "RUSTC_BOOTSTRAP": "1",  # allows that option
+        "AWS_LC_SYS_PREBUILT_NASM": "1",
+        # Otherwise, half of aws-lc's compile time goes to a header that it does not use.
+        "CFLAGS_x86_64_pc_windows_gnu": "-g0 -D__X86INTRIN_H",
+    },
+)
 TARGETS: Final = {
     "x86_64-unknown-linux-gnu": GLIBC,
     "aarch64-unknown-linux-gnu": GLIBC,
     "aarch64-apple-darwin": MACOS,
     "x86_64-apple-darwin": MACOS,
+    cross.WINDOWS: WINDOWS,
     "x86_64-unknown-linux-musl": MUSL,
     "aarch64-unknown-linux-musl": MUSL,
 }

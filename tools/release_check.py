@@ -35,12 +35,23 @@ TESTS_FAILED: Final = 1
 """pytest's exit status if it ran all tests, and some failed."""
 PYTEST: Final = f"{shlex.quote(sys.executable)} -m pytest -q --long --require-tools {RESUMING}"
 LONG: Final = f"{PYTEST} -m '(long or longer) and not interpreted'"
-OWN_STEPS: Final = ("released", "deploy", "processes", "compat", "install", "docs", "api")
+OWN_STEPS: Final = (
+    "released",
+    "deploy",
+    "processes",
+    "compat",
+    "install",
+    "docs",
+    "api",
+    "windows",
+)
 """The folders of tests that have a step of their own."""
 TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
 READ_BY: Final = {
     "docs/operating/ansible.md": ("docs", "install"),
     "docs/client.md": ("etcd3",),
+    "docs/tutorial.md": ("windows",),
+    "tests/windows/*": ("windows",),
     "docs/json.md": ("api",),
     "docs/operating/install.md": ("docs", "install"),
     "docs/operating/moving.md": ("docs", "compat", "install"),
@@ -139,6 +150,14 @@ STEPS: Final = {
         "dist/ with tar, pip, uv, pipx, apt, systemd, buildah and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
         _only("install"),
+        DIST,
+    ),
+    "windows": Step(
+        "the zip and the wheel under Wine",
+        f"{shlex.quote(sys.executable)} tools/wine.py",
+        _only(
+            "windows", "client", "etcd3", "recipes", "pytest_plugin", "cluster", "daemon", "backend"
+        ),
         DIST,
     ),
 }

@@ -17,9 +17,15 @@ COMPILED: Final = "corum/_compiled/"
 
 
 def download(
-    wheel: Path, platforms: Sequence[str], python: str, folder: Path, pins: Sequence[str] = ()
+    wheel: Path,
+    platforms: Sequence[str],
+    python: str,
+    folder: Path,
+    pins: Sequence[str] = (),
+    *,
+    more: Sequence[str] = (),
 ) -> list[Path]:
-    """Fetch the wheels of corum and of all that it needs. `pins` replace the tested versions."""
+    """Fetch the wheels of corum, its dependencies and `more`. `pins` replace tested versions."""
     target = folder / python
     target.mkdir()
     lines = [*(ROOT / "tools/constraints.txt").read_text().splitlines(), *pins]
@@ -28,7 +34,7 @@ def download(
     words = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
     words += ["--only-binary=:all:", f"--constraint={constraints}", f"--dest={target}"]
     words += [f"--python-version={python}", *(f"--platform={name}" for name in platforms)]
-    subprocess.run([*words, f"{wheel.resolve()}[backup,templating]"], check=True)
+    subprocess.run([*words, f"{wheel.resolve()}[backup,templating]", *more], check=True)
     return sorted(target.glob("*.whl"))
 
 

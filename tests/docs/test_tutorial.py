@@ -1,5 +1,6 @@
 """The tutorial as printed, with its own ports, in a network namespace."""
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -23,6 +24,8 @@ def test_the_tutorial_prints_what_its_comments_say(tmp_path: Path) -> None:
         tools.missing("network namespaces")
     blocks = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
     script = "set -eu\n" + "echo NEXT BLOCK\n".join(blocks)
+    if commands := os.environ.get("CORUM_TEST_COMMANDS"):  # from tools/wine.py
+        script = f'PATH="{commands}:$PATH"\n{script}'
     outputs = printed(script, tmp_path, isolate, TIMEOUT_S).split("NEXT BLOCK\n")
     for block, output in zip(blocks, outputs, strict=True):
         lines = iter(output.splitlines())

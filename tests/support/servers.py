@@ -199,7 +199,7 @@ class Server:
                 raise ServerFailed(f"{self.program.name} ended with {self.wait()}\n{self.tail()}")
             if time.monotonic() > end:
                 raise ServerFailed(f"not ready in {timeout_s} s\n{self.tail()}")
-            time.sleep(0.005)
+            time.sleep(0.1 if _IS_WINDOWS else 0.005)  # sockets are costly under Wine
 
     def healthy(self) -> bool:
         try:
