@@ -31,8 +31,10 @@ UNPACKED: Final = FOLDER / "größere tools"  # as in many users' folders
 COMMANDS: Final = FOLDER / "commands"
 PYTHON: Final = "3.11"
 """The oldest that the wheel supports. The zip has a newer one."""
-FOR_TESTS: Final = ("pytest", "pytest-timeout", "pytest-xdist", "hypothesis", "gevent", "grpcio")
-FOR_PYTEST: Final = ("colorama",)
+FOR_TESTS: Final = (
+    *("pytest", "colorama", "pytest-timeout", "pytest-xdist", "hypothesis"),
+    *("gevent", "cffi", "grpcio", "pydantic"),
+)
 ISOLATED: Final = ("unshare", "--map-root-user", "--net", "sh", "-c")
 COMMAND: Final = """#!/bin/bash
 exec 3> >(cat)
@@ -104,7 +106,7 @@ def _make_environment(wheel: Path) -> None:
     for library in BASE.glob("Library/bin/*.dll"):
         shutil.copy(library, BASE)
     _require(BASE / "python.exe", "-m", "venv", "--without-pip", f"Z:{VENV}")
-    more = ("pip", *archive_windows.ONLY_HERE, *FOR_TESTS, *FOR_PYTEST)
+    more = ("pip", *archive_windows.ONLY_HERE, *FOR_TESTS)
     with tempfile.TemporaryDirectory() as folder:
         for file in wheels.download(
             wheel, [archive_windows.PLATFORM], PYTHON, Path(folder), more=more

@@ -53,7 +53,7 @@ for client in clients:
     client.get("flag")
 if sys.argv[2] == "forks" and os.fork():
     sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
-import signal; signal.alarm(60)
+import faulthandler; faulthandler.dump_traceback_later(60, exit=True)
 from gevent import monkey; monkey.patch_all()
 import queue
 
@@ -76,14 +76,14 @@ def test_callbacks_run_for_clients_from_before_and_after_the_patches(worker: str
 
 
 USED_BEFORE = """
-import signal, sys, corum
+import faulthandler, sys, corum
 from corum import etcd3
 client, etcd = corum.Client(sys.argv[1], timeout_s=30), etcd3.client(sys.argv[1], timeout=30)
 client.lease(60).revoke()  # makes the renewer
 etcd.lease(60).refresh()  # starts a native thread for the streams
 from gevent import monkey; monkey.patch_all()
 import gevent, queue
-signal.alarm(60)
+faulthandler.dump_traceback_later(60, exit=True)
 
 with client.lease(600):
     gevent.idle()  # returns only if the waiting renewer lets other greenlets run

@@ -16,6 +16,7 @@ from corum.wal import WalSnapshot
 from corum.wal.replay import replay, segment_names
 from support import servers
 from support.slow_syncs import slow_syncs
+from support.systems import needs_linux
 from support.tools import need
 from support.waiting import WAIT_S, beside, until
 
@@ -126,6 +127,7 @@ def test_a_late_login_writes_no_other_entry(
 
 
 @pytest.mark.usefixtures("eager")
+@needs_linux
 def test_without_a_quorum_a_client_stays(
     cluster: LocalCluster, patch_io: pytest.MonkeyPatch
 ) -> None:

@@ -136,5 +136,5 @@ def test_the_steps_and_releases_match_the_makefile_and_the_workflow(tool: Module
     workflow = (REPOSITORY / ".github/workflows/release.yml").read_text()
     assert sorted(" ".join(re.findall(r'STEPS="(.*)"', workflow)).split()) == sorted(tool.STEPS)
     for folder in tool.OWN_STEPS:
-        assert f" tests/{folder}" in commands
+        assert (" tools/wine.py" if folder == "windows" else f" tests/{folder}") in commands
     assert f"\nRELEASES ?= {' '.join(RELEASES)}\n" in makefile

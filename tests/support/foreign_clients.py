@@ -1,10 +1,10 @@
 """Virtual environments for other Python clients of etcd, whose dependencies conflict with ours."""
 
-import fcntl
 import subprocess
 import sys
 from pathlib import Path
 
+from corum.common.files import locked
 from support.servers import REPOSITORY
 
 PACKAGES = {
@@ -21,8 +21,7 @@ def python_with(library: str, base: str | None = None) -> Path:
     """Return a Python that has the library, made from `base` at the first use."""
     folder = REPOSITORY / ".build/clients" / library
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # tests run side by side
+    with locked(folder):  # tests run side by side
         return _installed(folder, library, base)
 
 
