@@ -199,6 +199,9 @@ def test_a_local_member_has_its_own_pid_and_stops_cleanly() -> None:
     with corum.LocalCluster(1) as cluster:
         member = cluster.members["m1"]
         assert "python.exe" not in [one.name() for one in psutil.Process(member.pid).children()]
+        with pytest.raises(OSError, match="only on Linux"):
+            cluster.partition(["m1"])
+        cluster.heal()
         cluster.pause("m1")
         cluster.pause("m1")
         assert not member.is_healthy()

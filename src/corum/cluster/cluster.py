@@ -72,7 +72,8 @@ class LocalCluster:
         self._binary, self._log = binary, log
         self._flags, self._member_flags = list(flags), dict(member_flags or {})
         members_now = self.members  # capturing `self` would prevent garbage collection
-        self._network = Relays(lambda: _processes(members_now)) if relayed else None
+        self._wants_relays = relayed
+        self._network = Relays(lambda: _processes(members_now)) if relayed and can_tell() else None
         self._reaper = Reaper(self.directory if self._is_temporary else None)
         self._finalizer = weakref.finalize(
             self, _clean_up, os.getpid(), self.members, self._network, self._reaper
@@ -318,14 +319,15 @@ class LocalCluster:
 
     def heal(self) -> None:
         """Reconnect all members."""
-        self._relays().cut(())
+        if self._network is not None:
+            self._network.cut(())
 
     def _relays(self) -> Relays:
-        if self._network is None:
+        if not self._wants_relays:
             raise ClusterError(
                 "connections cannot be cut: members are connected directly (relayed=False)"
             )
-        if not can_tell():
+        if self._network is None:
             raise ClusterError(
                 "connections can be cut only on Linux, whose /proc tells which member connects"
             )
