@@ -14,10 +14,11 @@ from corum.common.versions import CORUM_VERSION
 from install.archives import unpack
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(6_000)]
-OLDEST = [11, 0, 0]
+OLDEST = [12, 0, 0]
+"""As the manual says. protobuf is built for it, although its wheel's name says 10.9."""
 LIBSYSTEM = "/usr/lib/libSystem.B.dylib"
 OF_THE_SYSTEM = re.compile(
-    r"/usr/lib/lib(System\.B|iconv\.2|charset\.1|c\+\+\.1)\.dylib"
+    r"/usr/lib/lib(System\.B|iconv\.2|charset\.1|ffi|c\+\+\.1)\.dylib"
     r"|/System/Library/Frameworks/(CoreFoundation|Foundation|Security|SystemConfiguration)\..*"
 )
 MAGIC_NUMBERS = {"cffaedfe", "cafebabe", "7f454c46"}
@@ -61,7 +62,7 @@ def mac(
             parts = lief.MachO.parse(str(file))
             assert parts, f"{file} is not for macOS"
             assert parts.size == 1, f"{file} is for several processors"
-            binaries[file.resolve()] = parts.take(0)
+            binaries[file.resolve()] = parts.take(parts.at(0).header.cpu_type)
     assert {top / "etcd", top / "etcdctl", top / "etcdutl", top / "corum"} < binaries.keys()
     return Unpacked(request.param, top, binaries)
 
@@ -105,6 +106,7 @@ def test_the_wheel_has_the_archives_extension_and_no_other_binary(mac: Unpacked,
         (extension,) = (name for name in wheel.namelist() if name.endswith(".so"))
         assert wheel.read(extension) == mac.file(extension).read_bytes()
     binary = mac.binaries[mac.file(extension)]
+    assert list(binary.build_version.minos) == [11, 0, 0], "as the name says"
     assert "_PyInit__transport" in exports_of(binary)
     assert all(map(OF_THE_SYSTEM.fullmatch, libraries_of(binary)))
     left_open = {symbol for library, symbol in imports_of(binary) if library is None}
