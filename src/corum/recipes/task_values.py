@@ -76,7 +76,9 @@ def is_stop_signal(error: BaseException) -> bool:
     """Whether this is Ctrl-C, or a call of `sys.exit` by a signal handler."""
     if not isinstance(error, SystemExit):
         return isinstance(error, KeyboardInterrupt)
-    handlers = [getattr(signal.getsignal(number), "__code__", None) for number in signal.Signals]
+    handlers = [
+        getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()
+    ]
     for (outer, _), (inner, _) in pairwise(walk_tb(error.__traceback__)):
         # A handler that is wrapped, or has replaced itself, is known by its argument `frame`.
         for local in inner.f_locals.values():
