@@ -90,6 +90,18 @@ def test_another_etcd_stays_and_a_plain_member_can_replace_it(
     assert machines.run(1, "systemctl show --value --property=Id etcd") == "corum.service"
 
 
+@pytest.mark.parametrize("folder", ["/root/tried", "/opt/corum"])
+def test_a_folder_that_was_tried_first_hands_over_its_links_but_not_its_data(
+    machines: Machines, archive: Path, folder: str
+) -> None:
+    boot(machines, archive, 1)
+    shipped = machines.run(1, f"tar -xzf {archive.name}; mv corum-*/ {folder}; ls -A {folder}")
+    machines.run(1, f"ln -s {folder}/corum /usr/local/bin; mkdir -m 700 {folder}/default.etcd")
+    machines.run(1, f"{folder}/install-service")
+    assert machines.run(1, "ls -A /opt/corum/current/") == shipped
+    assert machines.run(1, "readlink /usr/local/bin/corum") == "/opt/corum/current/corum"
+
+
 def test_the_archive_and_the_debian_package_refuse_each_other(
     machines: Machines, archive: Path
 ) -> None:
