@@ -253,8 +253,11 @@ def test_other_users_cannot_read_the_data(server: Server) -> None:
     assert not any(map(others_on, (data.path, data.snap, *data.wal.glob("*.wal"))))
 
 
-def test_a_client_trusts_the_cas_of_the_system(tmp_path: Path, etcd: Program) -> None:
+def test_a_client_trusts_the_cas_of_the_system(
+    tmp_path: Path, etcd: Program, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """This adds a CA to the machine's store for a moment, so it needs an administrator."""
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
     authority, server = Authority(tmp_path, "corum test"), Server(etcd, tmp_path)
     url, (cert, key) = f"https://{server.endpoint}", authority.issue("server", "server")
     server.flags = [f"--listen-client-urls={url}", f"--cert-file={cert}", f"--key-file={key}"]
