@@ -4,16 +4,22 @@
 ARG BASE=debian:bookworm-slim
 FROM ${BASE} AS drop-in
 ARG TARGETARCH
-COPY dist/corum_*_${TARGETARCH}.deb /tmp/corum.deb
 # Fixed ids: volumes outlive images, and Kubernetes checks runAsNonRoot by number.
 RUN groupadd --system --gid 101 etcd && useradd --system --uid 100 --gid etcd --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates /tmp/corum.deb && rm -r /tmp/corum.deb /var/lib/apt/lists/*
+# A mounted package takes no space in the image. Its modules for other versions of Python go, too.
+RUN --mount=type=bind,source=dist,target=/mnt \
+  apt-get update && apt-get install --yes --no-install-recommends ca-certificates /mnt/corum_*_${TARGETARCH}.deb \
+  && own=$(python3 -c 'import sys; print(sys.implementation.cache_tag)') \
+  && find /usr/lib/corum -name '*cpython-3*-linux-gnu*' ! -name "*$own-*" -prune -exec rm -r {} + \
+  && rm -r /var/lib/apt/lists/*
 # etcd's own image has its commands in /usr/local/bin, and Bitnami's in /opt/bitnami/etcd/bin.
 RUN ln --symbolic /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/bin/corum /usr/bin/corum-entrypoint /usr/local/bin/ \
   && mkdir --parents /opt/bitnami/etcd && ln --symbolic /usr/local/bin /opt/bitnami/etcd/bin
 COPY tools/bitnami/ /opt/bitnami/scripts/etcd/
 # OpenShift runs a container with any user id, and the group 0.
 RUN chgrp 0 /var/lib/etcd && chmod 775 /var/lib/etcd
+# A new volume gets the owner of the folder that it covers. Bitnami's user is 1001.
+RUN install --directory --owner 1001 --group 0 --mode 775 /bitnami/etcd
 # With this, a member finds other images' data and follows Bitnami's variables (config/images.py).
 ENV CORUM_IMAGE_ROOT=/
 EXPOSE 2379 2380
