@@ -51,8 +51,10 @@ nav:
           - docs/operating/two-sites.md
           - Ansible: docs/operating/ansible.md
           - docs/operating/moving.md
+          - docs/operating/moving-back.md
           - docs/operating/by-hand.md
           - docs/operating/security.md
+          - docs/operating/containers.md
           - docs/operating/kubernetes.md
       - Keep it running:
           - docs/operating/members.md

@@ -25,7 +25,9 @@ ALL = (1, 2, 3)
 PKI = "/shared/site/pki"
 LOST_SERIAL = 7
 PAGE = (REPOSITORY / "docs/operating/moving.md").read_text().partition("\n## 4. Hand over")[2]
-INIT, *INVITES, _, SAVE, COPY, STOP, RESTORE, START = re.findall(r"^m1\$ (.*)", PAGE, re.MULTILINE)
+BACK = (REPOSITORY / "docs/operating/moving-back.md").read_text().partition("## Back to the old")[2]
+INIT, *INVITES, _ = re.findall(r"^m1\$ (.*)", PAGE, re.MULTILINE)
+SAVE, COPY, STOP, RESTORE, START = re.findall(r"^m1\$ (.*)", BACK, re.MULTILINE)
 
 
 def write_certificates(*folders: Path) -> None:

@@ -43,8 +43,9 @@ from support.waiting import WAIT_S
 pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.compat, pytest.mark.timeout(1_500)]
 
 PAGE = (REPOSITORY / "docs/operating/moving.md").read_text()
-LOOK, ASK, INIT, *INVITES, NEW_CERTIFICATE = re.findall(r"^m1\$ corum (.*)", PAGE, re.MULTILINE)
-[EXPORT] = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+BACK = (REPOSITORY / "docs/operating/moving-back.md").read_text()
+LOOK, ASK, _, INIT, *INVITES, NEW_CERTIFICATE = re.findall(r"^m1\$ corum (.*)", PAGE, re.MULTILINE)
+[EXPORT] = re.findall(r"```sh\n(.*?)```", BACK, re.DOTALL)
 NAMES = ("m1", "m2", "m3")
 
 
