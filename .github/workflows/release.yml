@@ -47,6 +47,24 @@ jobs:
           path: .build/release-check/
           include-hidden-files: true
 
+  # GitHub's runners lack the hybrid control groups, so NODES_RUNNER names one of your own, which
+  # runs as root and has the tools of .ci/run. Without one, run this step before you tag.
+  nodes:
+    if: vars.NODES_RUNNER != ''
+    needs: test
+    runs-on: ${{ vars.NODES_RUNNER }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: dist/
+      - run: tools/install_test_tools.sh --release
+      - run: make release-check STEPS="nodes"
+
   arm:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 60
@@ -248,3 +266,5 @@ jobs:
           for tag in "$name" "$name-drop-in"; do
             docker buildx imagetools create --tag "$tag" "$tag-x86_64" "$tag-aarch64"
           done
+          # kubeadm takes a tag that begins with a version for an old etcd's, and replaces the image.
+          docker buildx imagetools create --tag "$IMAGE:drop-in-${GITHUB_REF_NAME#v}" "$name-drop-in"

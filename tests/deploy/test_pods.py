@@ -78,62 +78,6 @@ def enable_auth(node: Node, *values: str) -> None:
     node.delete("job")
 
 
-def test_read_replicas_start_with_the_cluster_and_survive_a_lost_volume(node: Node) -> None:
-    values = (*SECURE, "readReplicas=2", "maxLearners=3")
-    manifests, names = render("replicas=1", *values), ("corum-read-0", "corum-read-1")
-    replicas = [node.start(manifests, "StatefulSet/corum-read", name) for name in names]
-    scale_up(node, 1, *values)
-    for pod in replicas:
-        node.wait(pod, "readiness")
-    enable_auth(node, *values)
-    etcdctl(replicas[0], "put key kept")
-    node.delete(names[1])
-    shutil.rmtree(node.folder / f"data-{names[1]}")
-    node.wait(node.start(manifests, "StatefulSet/corum-read", names[1]), "readiness")
-    assert list(voters(node)) == ["corum-0"]
-
-
-def test_pods_survive_a_lost_volume_new_addresses_and_scaling(node: Node) -> None:
-    manifests = render(*SECURE)
-    alone = node.start(manifests, MEMBERS, "corum-0")
-    node.wait(alone, "startup")
-    assert not node.probe(alone, "readiness")
-    alone.terminate()
-    node.delete("corum-0")
-
-    scale_up(node, 3, *SECURE)
-    for _ in ("install", "upgrade"):
-        enable_auth(node, *SECURE)
-    assert "Status: true" in etcdctl(node.pods["corum-1"], "auth status")
-    etcdctl(node.pods["corum-1"], "put key kept")
-    founders = voters(node)
-
-    node.delete("corum-0")
-    shutil.rmtree(node.folder / "data-corum-0")
-    scale_up(node, 3, *SECURE)
-    three = voters(node)
-    assert [name for name in three if three[name] != founders[name]] == ["corum-0"]
-
-    for name, pod in list(node.pods.items()):
-        pod.terminate()
-        node.delete(name)
-    scale_up(node, 3, *SECURE)
-    assert voters(node) == three
-
-    scale_up(node, 5, *SECURE)
-    five = voters(node)
-    assert len(five) == 5
-    for name in ("corum-4", "corum-3"):
-        remove = (*ETCDCTL, "member", "remove", five[name])
-        until(lambda words=remove: "unhealthy" not in node.pods["corum-0"].execute(*words).stderr)
-        node.pods[name].process.wait(2 * WAIT_S)
-        node.delete(name)
-    restarted = node.start(render("replicas=5", *SECURE), MEMBERS, "corum-4")
-    assert restarted.process.wait(2 * WAIT_S) == 0, "a removed member does not come back"
-    node.delete("corum-4")
-    assert voters(node) == three
-
-
 def test_a_lone_member_without_tls_is_backed_up(node: Node) -> None:
     scale_up(node, 1)
     manifests = render("backup.enabled=true", "backup.claim=backups")

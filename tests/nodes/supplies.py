@@ -1,0 +1,178 @@
+"""Fetches the nodes' programs and builds their images, once for all runs.
+
+No image is pulled. Every name begins with localhost/, so a node asks no registry either.
+"""
+
+import fcntl
+import hashlib
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from corum.common.versions import CORUM_VERSION
+from support.servers import REPOSITORY
+from support.tools import need
+
+FOLDER = REPOSITORY / ".build/nodes"
+SUPPLIES = FOLDER / "supplies"
+"""The nodes see this as /supplies."""
+IMAGES = SUPPLIES / "images"
+KUBERNETES, EARLIER_KUBERNETES = "1.34.3", "1.33.4"
+CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+CORUM, DROP_IN = f"corum:{CORUM_VERSION}", "corum:drop-in"
+PAUSE, DNS = "pause:3.10.1", "coredns:v1.8.4"
+GO_ETCD, EARLIER_GO_ETCD = "etcd:3.6.5-0", "etcd:3.5.21-0"
+"""The tags that the two versions of kubeadm expect. The programs are our builds of 3.7 and 3.5."""
+NODE_PACKAGES = (
+    "containerd,runc,containernetworking-plugins,iptables,iproute2,tini,procps,curl,openssl,"
+    "python3,docker.io,docker-cli,docker-compose"
+)
+SLEEPER = """
+#include <signal.h>
+#include <unistd.h>
+int main(void) { signal(SIGTERM, _exit); signal(SIGCHLD, SIG_IGN); for (;;) pause(); }
+"""
+
+
+@contextmanager
+def locked() -> Iterator[None]:
+    """Keep other test processes from building at the same time."""
+    IMAGES.mkdir(parents=True, exist_ok=True)
+    with (FOLDER / "lock").open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+def file_of(image: str) -> str:
+    return image.replace(":", "_") + ".tar"
+
+
+def prepare_base() -> None:
+    """Provide everything that does not depend on corum."""
+    _debian("bookworm")
+    _debian("trixie", f"--include={NODE_PACKAGES}")
+    tools = _conda("tools", "kubernetes-helm=4", "coredns=1.8.4")
+    _programs_image(DNS, {"coredns": tools / "coredns"}, '--entrypoint=["coredns"]')
+    for version in (KUBERNETES, EARLIER_KUBERNETES):
+        programs = _conda(version, f"kubernetes-server={version}", f"kubernetes-client={version}")
+        for name in CONTROL_PLANE:
+            _programs_image(f"{name}:v{version}", {name: programs / name})
+    for image, name in ((GO_ETCD, "etcd"), (EARLIER_GO_ETCD, "etcd-3.5")):
+        files = {"etcd": need(name), "etcdctl": need("etcdctl")}
+        _programs_image(image, files, "--cmd=etcd", "--workingdir=/var/lib/etcd")
+    if not (sleeper := FOLDER / "sleeper").exists():
+        words = [need("cc"), "-static", "-o", sleeper, "-x", "c", "-"]
+        subprocess.run(words, input=SLEEPER, text=True, check=True)
+    _programs_image(PAUSE, {"sleeper": sleeper}, '--entrypoint=["sleeper"]')
+
+
+def build_corum(checkout: Path, package: Path, targets: dict[str, str]) -> None:
+    """Build images, each from its target in the Containerfile, unless they are up to date."""
+    recipe = [checkout / "Containerfile", checkout / ".dockerignore"]
+    inputs = [package, *recipe, *sorted((checkout / "tools/bitnami").iterdir())]
+    digest = hashlib.sha256(b"".join(file.read_bytes() for file in inputs)).hexdigest()
+    stamp = IMAGES / f"{package.name}.built"
+    if stamp.exists() and stamp.read_text() == digest:
+        return
+    stamp.unlink(missing_ok=True)
+    with _builder() as builder:
+        context = builder.folder / "context"
+        shutil.copytree(checkout / "tools/bitnami", context / "tools/bitnami")
+        (context / "dist").mkdir()
+        shutil.copy(package, context / "dist")
+        for file in recipe:
+            shutil.copy(file, context)
+        builder.from_folder("base", FOLDER / "bookworm")
+        options = (
+            "--isolation=chroot",
+            "--pull-never",
+            "--layers",
+            "--build-arg=BASE=localhost/base",
+        )
+        for image, target in targets.items():
+            builder.call("build", *options, f"--target={target}", f"--tag={image}", context)
+            builder.save(image)
+    stamp.write_text(digest)
+
+
+def _conda(name: str, *packages: str) -> Path:
+    folder = SUPPLIES / name
+    if not (folder / "ready").exists():
+        shutil.rmtree(folder, ignore_errors=True)
+        words = ["create", "--quiet", "--yes", f"--prefix={folder}", "--channel=conda-forge"]
+        subprocess.run([need("micromamba"), *words, *packages], check=True)
+        (folder / "ready").touch()
+    return folder / "bin"
+
+
+def _debian(release: str, *options: str) -> None:
+    """Make a root that is trimmed like Debian's slim images."""
+    if (FOLDER / release).exists():
+        return
+    root = FOLDER / f"{release}.part"
+    shutil.rmtree(root, ignore_errors=True)
+    words = ["unshare", "--mount", "--pid", "--fork", "--mount-proc", need("debootstrap")]
+    subprocess.run([*words, "--variant=minbase", *options, release, root], check=True)
+    unread = [f"usr/share/{name}" for name in ("doc", "info", "locale", "man")]
+    for folder in (*unread, "var/cache/apt/archives", "var/lib/apt/lists"):
+        shutil.rmtree(root / folder)
+        (root / folder).mkdir()
+    excluded = "".join(f"path-exclude /{folder}/*\n" for folder in unread)
+    (root / "etc/dpkg/dpkg.cfg.d/slim").write_text(excluded)
+    (root / "etc/apt/apt.conf.d/slim").write_text(
+        'APT::Keep-Downloaded-Packages "false"; Dir::Cache { pkgcache ""; srcpkgcache ""; };\n'
+    )
+    (root / "etc/resolv.conf").write_text("")
+    root.rename(FOLDER / release)
+
+
+def _programs_image(image: str, programs: dict[str, Path], *settings: str) -> None:
+    """Make an image with these programs and their libraries. Like the original, it has no shell."""
+    if (IMAGES / file_of(image)).exists():
+        return
+    with _builder() as builder:
+        root = builder.folder / "root"
+        for folder in ("usr/local/bin", "tmp"):
+            (root / folder).mkdir(parents=True)
+        for name, program in programs.items():
+            copy = shutil.copy(program, root / "usr/local/bin" / name)
+            # Kubernetes' programs need the loader, which ldd lists only for other programs.
+            linked = subprocess.run(["ldd", copy, "/bin/sh"], capture_output=True, text=True).stdout
+            for library in re.findall(r"(/\S+) \(0x", linked):
+                subprocess.run(["cp", "--parents", library, root], check=True)
+        builder.from_folder(image, root, *settings)
+        builder.save(image)
+
+
+class _Builder:
+    """buildah, with a storage and mounts of its own."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+
+    def call(self, *words: str | Path) -> None:
+        storage = (f"--root={self.folder}/storage", f"--runroot={self.folder}/run")
+        buildah = ("unshare", "--mount", need("buildah"), "--storage-driver=overlay", *storage)
+        subprocess.run([*buildah, *words], check=True)
+
+    def from_folder(self, image: str, root: Path, *settings: str) -> None:
+        path = "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        self.call("from", "--name=new", "scratch")
+        self.call("add", "new", root, "/")
+        self.call("config", path, *settings, "new")
+        self.call("commit", "--quiet", "--rm", "new", f"localhost/{image}")
+
+    def save(self, image: str) -> None:
+        part, name = self.folder / "image.tar", f"localhost/{image}"
+        self.call("push", "--quiet", name, f"docker-archive:{part}:{name}")
+        part.replace(IMAGES / file_of(image))
+
+
+@contextmanager
+def _builder() -> Iterator[_Builder]:
+    with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
+        yield _Builder(Path(folder))
