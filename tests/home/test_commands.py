@@ -40,6 +40,14 @@ def refused_start(*flags: object) -> str:
     return done.stderr
 
 
+@pytest.mark.parametrize("line", ["join -", "invite --address 127.0.0.2", "backup verify"])
+def test_a_user_who_may_not_read_the_home_is_told_to_be_root(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.setattr(os, "access", lambda *_: False)  # the tests may run as root
+    assert "run the command as root" in run(*line.split(), "--home", tmp_path).output
+
+
 def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None:
     home = tmp_path / "a home"
     home.mkdir(0o755)

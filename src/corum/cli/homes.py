@@ -16,6 +16,7 @@ import click
 
 from corum.apps.backup.flags import duration
 from corum.cli import predictions
+from corum.cli.connection import OWNER_ADVICE, require_readable
 from corum.cli.long_help import LongHelp
 from corum.cli.repeating import prints_json, repeatable
 from corum.client.errors import ClientError
@@ -36,6 +37,7 @@ pem_file = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
 def _home_at(_context: click.Context, _option: click.Parameter, path: Path) -> Home:
+    require_readable(path)
     return Home(path)
 
 
@@ -44,7 +46,7 @@ home_option = click.option(
     envvar=layout.VARIABLE,
     default=str(layout.DEFAULT),
     show_default=True,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=click.Path(file_okay=False, readable=False, path_type=Path),
     callback=_home_at,
     help="directory with all files of this machine's member",
 )
@@ -63,8 +65,7 @@ def plain_errors(*further: type[Exception]) -> Generator[None]:
     try:
         yield
     except PermissionError as error:
-        advice = "run the command as root or as the home's owner, or give --home"
-        raise click.ClickException(f"{error}: {advice}") from None
+        raise click.ClickException(f"{error}: {OWNER_ADVICE}") from None
     except (Refused, ClientError, OSError, *further) as error:
         raise click.ClickException(str(error)) from None
 
