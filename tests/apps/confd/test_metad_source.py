@@ -119,6 +119,22 @@ def test_a_watch_moves_to_the_next_service(
             becomes("shop")
 
 
+def test_a_watch_outlasts_an_outage_without_the_agents_growing_pauses(
+    member: corum.Member, served: Served, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    port = free_port()
+    with ExitStack() as stack:
+        stack.enter_context(serving(member.endpoint, port=port))
+        with watching(tmp_path, ["/self"], port) as becomes:
+            becomes("web")
+            stack.close()
+            until(lambda: "does not answer" in caplog.text)
+            served.manage("PUT", "/v1/data/nodes/1", {"name": "shop"})
+            stack.enter_context(serving(member.endpoint, port=port))
+            becomes("shop")
+    assert "reading everything again" not in caplog.text
+
+
 def test_another_servers_404_is_an_error_and_not_an_empty_tree(member: corum.Member) -> None:
     port = int(member.endpoint.rpartition(":")[2])
     with source_at(port) as source, pytest.raises(SourceError, match="nor Metad; see -node"):

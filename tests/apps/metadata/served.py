@@ -46,8 +46,10 @@ class Served:
 
 
 @contextlib.contextmanager
-def serving(endpoint: str, timeout_s: float = WAIT_S, **settings: Any) -> Iterator[Served]:
-    made = MetadataSettings(f"{HOST}:0", f"{HOST}:0", **settings)
+def serving(
+    endpoint: str, timeout_s: float = WAIT_S, port: int = 0, **settings: Any
+) -> Iterator[Served]:
+    made = MetadataSettings(f"{HOST}:{port}", f"{HOST}:0", **settings)
     with running(endpoint, lambda client: MetadataDaemon(client, made), timeout_s) as daemon:
         served = Served(daemon)
         until(lambda: served.manage("GET", "/health")[0] == 200)

@@ -8,6 +8,7 @@ source finds changes by comparing each answer with the one before.
 from __future__ import annotations
 
 import json
+import logging
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
@@ -22,6 +23,8 @@ from corum.client.http_pool import FAILURES, Connections
 
 if TYPE_CHECKING:
     from corum import Tls
+
+log: Final = logging.getLogger("corum.confd")
 
 READ_S: Final = 5.0
 WAIT_S: Final = 30.0
@@ -62,17 +65,27 @@ class MetadSource:
     def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:
         self._stopped, self._notify = threading.Event(), notify
         if roots:
-            in_thread(self._follow, self._stopped, roots, notify)
+            in_thread(self._follow, self._stopped, roots)
 
-    def _follow(self, stopped: threading.Event, roots: Sequence[str], notify: Notify) -> None:
-        """Read and long-poll in turns. `stop` takes effect when the poll returns."""
+    def _follow(self, stopped: threading.Event, roots: Sequence[str]) -> None:
+        """Read and long-poll in turns. `stop` takes effect when the poll returns.
+
+        An outage does not end the watch, because the agent's pauses would grow to minutes.
+        """
         last: Snapshot | None = None
+        is_failing = False
         while not stopped.is_set():
             try:
                 found = self.read(roots)
             except SourceError as error:
-                notify(Change((), 0, str(error)))
-                return
+                if not (is_failing or stopped.is_set()):
+                    log.error("%s; trying again every %g s", error, PAUSE_S)
+                is_failing = True
+                stopped.wait(PAUSE_S)
+                continue
+            if is_failing:
+                log.info("The metadata service answers again")
+                is_failing = False
             if found == last:
                 stopped.wait(PAUSE_S)
                 last = None
