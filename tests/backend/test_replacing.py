@@ -107,3 +107,14 @@ def test_a_crash_after_any_rename_loses_nothing(
             assert restarted.range(schema.AUTH) == rows(1)
         data.unlock()
         assert sorted(os.listdir(data.snap)) == ["db", "db.lmdb", "db.lmdb-lock"]
+
+
+@pytest.mark.parametrize("name", ["db.replaced", "db.lmdb.replaced"])
+def test_a_start_keeps_a_file_that_an_operator_has_set_aside(tmp_path: Path, name: str) -> None:
+    data = DataDir(tmp_path)
+    data.create()
+    for file in (data.backend, data.bbolt, data.snap / name):
+        file.touch()
+    data.lock()
+    data.unlock()
+    assert (data.snap / name).exists()

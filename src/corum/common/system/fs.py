@@ -38,7 +38,8 @@ DESCRIPTOR_PATHS: Final = ("/dev/std", "/dev/fd/", "/proc/")
 """Paths with these beginnings name an open file of a process, not a place on a disk."""
 IN_USE_S: Final = 10.0
 """How long a rename waits on Windows for another program, such as a virus scanner."""
-_REPLACED: Final = ".replaced"
+_REPLACED: Final = ".corum-replacing"
+"""A start deletes such a file on every system, so no operator may choose this name by chance."""
 _INTERNAL_BYTES: Final = 16 * MIB
 """ext4 reports this much as free that not even root can use."""
 _FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length (0: all), pid
