@@ -1,7 +1,7 @@
 """Test the wheel and the zip for Windows under Wine: `python tools/wine.py [PYTEST ARGUMENTS]`.
 
-Without arguments, it runs the tutorial with the zip's commands, and then tests/windows/tests.txt in
-a virtual environment with the wheel. Wine runs in a network namespace of its own. Its files are in
+Without arguments, it runs tests/windows/tests.txt in a virtual environment with the wheel, and then
+the tutorial with the zip's commands. Wine runs in a network namespace of its own. Its files are in
 .build/wine, and are set up again when a package has changed.
 """
 
@@ -35,7 +35,14 @@ FOR_TESTS: Final = (
     *("pytest", "colorama", "pytest-timeout", "pytest-xdist", "hypothesis"),
     *("gevent", "cffi", "grpcio", "pydantic"),
 )
-ISOLATED: Final = ("unshare", "--map-root-user", "--net", "sh", "-c")
+ISOLATED: Final = ("unshare", "--map-root-user", "--net", "bash", "-c")
+SESSION: Final = """
+set -e -o pipefail
+ip link set lo up
+wineserver --foreground &  # as a daemon, it would be scheduled apart from its clients
+sleep 1
+wine "$@" 2>&1 | cat
+"""
 COMMAND: Final = """#!/bin/bash
 exec 3> >(cat)
 printer=$!
@@ -80,8 +87,7 @@ def _run(words: Sequence[str | Path], **more: str) -> int:
 
 
 def wine(*words: str | Path) -> int:
-    script = 'ip link set lo up && exec bash -o pipefail -c \'wine "$@" 2>&1 | cat\' - "$@"'
-    return _run([*ISOLATED, script, "-", *words])
+    return _run([*ISOLATED, SESSION, "-", *words])
 
 
 def _require(*words: str | Path) -> None:
@@ -143,7 +149,7 @@ def set_up(dist: Path) -> None:
         packages.begin()
         for folder in (BASE, VENV):
             shutil.rmtree(folder, ignore_errors=True)
-        FOLDER.mkdir(parents=True, exist_ok=True)
+        PREFIX.mkdir(parents=True, exist_ok=True)
         _make_prefix()
         _make_environment(wheel)
         tools.finish()
@@ -177,7 +183,7 @@ def main() -> int:
         return 2
     if words:
         return run_tests(words)
-    return run_tutorial() or run_tests(["@tests/windows/tests.txt"])
+    return int(any([run_tests(["@tests/windows/tests.txt"]), run_tutorial()]))
 
 
 if __name__ == "__main__":
