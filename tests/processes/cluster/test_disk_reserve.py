@@ -105,6 +105,36 @@ def test_a_large_store_fills_most_of_its_disk_and_is_deleted_in_parts(
         assert not any("failed to commit" in member.log() for member in members)
 
 
+@LONG
+def test_leases_expire_although_their_keys_fill_the_disks(
+    our_program: Program, tmp_path: Path
+) -> None:
+    with (
+        on_small_disks(tmp_path, [(our_program, 64)] * 3) as (members, disks),
+        Client(members[0].endpoint) as client,
+    ):
+        client.ask(rpc.LeaseGrantRequest(ID=1, TTL=40))
+        client.ask(rpc.LeaseGrantRequest(ID=2, TTL=45))
+        client.ask(put("lock", lease=2))
+        for seed in range(150):
+            request = small_keys(Random(seed))
+            for each in request.success:
+                each.request_put.lease = 1
+            client.ask(request)
+        for member, disk in zip(members, disks, strict=True):
+            assert serves(member, rpc.DefragmentRequest())
+            disk.leave_free(MIB)
+        everything = get("k", "m", count_only=True, serializable=True)
+        assert client.ask(everything).count == 150 * 128 + 1
+        # Full disks may cost the leader its office, and the next one restarts the lock's TTL.
+        until(lambda: client.ask(everything).count <= 1, timeout_s=45, every_s=0.5)
+        until(lambda: client.ask(everything).count == 0, timeout_s=60, every_s=0.5)
+        assert "failed to commit" in members[0].log()
+        for disk in disks:
+            disk.grow(200)
+        until(lambda: serves(members[0], put("again")))
+
+
 def test_old_log_files_give_way_to_writes(our_program: Program, tmp_path: Path) -> None:
     with (
         on_small_disks(tmp_path, [(our_program, 160)], with_log=True) as ((member,), _),
