@@ -21,7 +21,7 @@ from typing import Final
 import archive_windows
 import cross
 import wheels
-from steps import BUILD, ROOT, Stamp, StepFailed
+from steps import BUILD, ROOT, Stamp, StepFailed, locked
 
 FOLDER: Final = BUILD / "wine"
 PREFIX: Final = FOLDER / "prefix"
@@ -36,13 +36,14 @@ FOR_TESTS: Final = (
     *("gevent", "cffi", "grpcio", "pydantic"),
 )
 ISOLATED: Final = ("unshare", "--map-root-user", "--net", "bash", "-c")
-SESSION: Final = """
-set -e -o pipefail
-ip link set lo up
-wineserver --foreground &  # as a daemon, it would be scheduled apart from its clients
+START_SERVER: Final = """
+wineserver --foreground --persistent &
+trap 'wineserver --kill || true' EXIT
 sleep 1
-wine "$@" 2>&1 | cat
+wine cmd /c exit 2> /dev/null
 """
+"""Left alone, Wine boots again after each command, and is scheduled apart from its server."""
+SESSION: Final = f'set -eo pipefail; ip link set lo up; {START_SERVER} wine "$@" 2>&1 | cat'
 COMMAND: Final = """#!/bin/bash
 exec 3> >(cat)
 printer=$!
@@ -164,7 +165,8 @@ def set_up(dist: Path) -> None:
 def run_tutorial() -> int:
     """Its test makes the network namespace."""
     test = [sys.executable, "-m", "pytest", "-q", "--require-tools", "tests/docs/test_tutorial.py"]
-    return _run(test, CORUM_TEST_COMMANDS=str(COMMANDS))
+    prelude = f'PATH={shlex.quote(str(COMMANDS))}:"$PATH"; {START_SERVER}'
+    return _run(test, CORUM_TEST_PRELUDE=prelude)
 
 
 def run_tests(words: Sequence[str]) -> int:
@@ -187,4 +189,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    with locked("wine"):  # each run ends the server of the one prefix
+        sys.exit(main())

@@ -23,9 +23,8 @@ def test_the_tutorial_prints_what_its_comments_say(tmp_path: Path) -> None:
     if subprocess.run([*isolate, "true"], check=False).returncode:
         tools.missing("network namespaces")
     blocks = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
-    script = "set -eu\n" + "echo NEXT BLOCK\n".join(blocks)
-    if commands := os.environ.get("CORUM_TEST_COMMANDS"):  # from tools/wine.py
-        script = f'PATH="{commands}:$PATH"\n{script}'
+    prelude = os.environ.get("CORUM_TEST_PRELUDE", "")  # from tools/wine.py
+    script = f"set -eu\n{prelude}\n" + "echo NEXT BLOCK\n".join(blocks)
     outputs = printed(script, tmp_path, isolate, TIMEOUT_S).split("NEXT BLOCK\n")
     for block, output in zip(blocks, outputs, strict=True):
         lines = iter(output.splitlines())
