@@ -90,7 +90,7 @@ def test_another_etcd_stays_and_a_plain_member_can_replace_it(
     assert machines.run(1, "systemctl show --value --property=Id etcd") == "corum.service"
 
 
-@pytest.mark.parametrize("folder", ["/root/tried", "/opt/corum"])
+@pytest.mark.parametrize("folder", ["/srv/tried", "/opt/corum"])
 def test_a_folder_that_was_tried_first_hands_over_its_links_but_not_its_data(
     machines: Machines, archive: Path, folder: str
 ) -> None:

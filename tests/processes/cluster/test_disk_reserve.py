@@ -112,22 +112,25 @@ def test_leases_expire_although_their_keys_fill_the_disks(
     with (
         on_small_disks(tmp_path, [(our_program, 64)] * 3) as (members, disks),
         Client(members[0].endpoint) as client,
+        client.keep_alive() as renewals,
     ):
-        client.ask(rpc.LeaseGrantRequest(ID=1, TTL=40))
-        client.ask(rpc.LeaseGrantRequest(ID=2, TTL=45))
+        client.ask(rpc.LeaseGrantRequest(ID=1, TTL=20))
+        client.ask(rpc.LeaseGrantRequest(ID=2, TTL=25))
         client.ask(put("lock", lease=2))
         for seed in range(150):
             request = small_keys(Random(seed))
             for each in request.success:
                 each.request_put.lease = 1
             client.ask(request)
+            for lease in (1, 2):
+                renewals.send(rpc.LeaseKeepAliveRequest(ID=lease))
         for member, disk in zip(members, disks, strict=True):
             assert serves(member, rpc.DefragmentRequest())
             disk.leave_free(MIB)
         everything = get("k", "m", count_only=True, serializable=True)
         assert client.ask(everything).count == 150 * 128 + 1
         # Full disks may cost the leader its office, and the next one restarts the lock's TTL.
-        until(lambda: client.ask(everything).count <= 1, timeout_s=45, every_s=0.5)
+        until(lambda: client.ask(everything).count <= 1, timeout_s=30, every_s=0.5)
         until(lambda: client.ask(everything).count == 0, timeout_s=60, every_s=0.5)
         assert "failed to commit" in members[0].log()
         for disk in disks:
