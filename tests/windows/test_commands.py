@@ -84,6 +84,11 @@ def test_a_locks_command_gets_the_users_variables(shell: Shell) -> None:
     assert said.split() == [b"C:\\nowhere"] * 2
 
 
+def test_a_locks_command_may_be_a_script_without_its_ending(shell: Shell) -> None:
+    (shell.server.folder / "job.cmd").write_text("@echo ran %1\n")
+    assert shell.output("etcdctl lock name job once") == b"ran once\r\n"
+
+
 def test_the_console_and_the_metrics_are_served(shell: Shell) -> None:
     assert b"<title>" in shell.server.http("GET", "/console/")[1]
     assert b"process_resident_memory_bytes" in shell.server.http("GET", "/metrics")[1]

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 
+from corum.common import system
 from corum.common.gotext import quote
 
 
@@ -23,9 +24,10 @@ def start(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Po
     """
     sys.stdout.flush()
     name = command[0]
+    argv = [system.program_for(name), *command[1:]]
     try:
         return subprocess.Popen(
-            command, env={**os.environ, **variables}, stdin=subprocess.DEVNULL, close_fds=False
+            argv, env={**os.environ, **variables}, stdin=subprocess.DEVNULL, close_fds=False
         )
     except ValueError:
         raise CannotStart("exec: environment variable contains NUL") from None

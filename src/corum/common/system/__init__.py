@@ -48,6 +48,15 @@ def host_name() -> str:
     return os.uname().nodename
 
 
+def program_for(name: str) -> str:
+    """Return what `Popen` needs to start a command. Windows would not find npm.cmd as `npm`."""
+    if sys.platform == "win32":
+        import shutil
+
+        return shutil.which(name) or name
+    return name
+
+
 def after_fork(call: Callable[[], None]) -> None:
     """Run `call` in each forked child. Windows does not fork."""
     if sys.platform != "win32":
