@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -82,6 +83,17 @@ def pause(child: Child) -> None:
                 process.suspend()
     else:
         child.send_signal(signal.SIGSTOP)
+        _await_stop(child)
+
+
+def _await_stop(child: Child) -> None:
+    """Threads run on until one has taken the signal, and could still answer a call."""
+    if sys.platform == "linux":
+        flags = os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT
+        end_s = time.monotonic() + 5  # a thread may hang on a disk
+        with suppress(ChildProcessError):
+            while not os.waitid(os.P_PID, child.pid, flags) and time.monotonic() < end_s:
+                time.sleep(0.001)
 
 
 def resume(child: Child) -> None:
