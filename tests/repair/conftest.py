@@ -13,7 +13,7 @@ from support.backups import agent_thread, wait_saved
 @pytest.fixture
 def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fs, "sync", lambda _: None)
-    monkeypatch.setattr("corum.wal.segments.reserve", lambda *_: None)
+    monkeypatch.setattr(fs, "reserve", lambda *_: None)
 
 
 @pytest.fixture(scope="package")
