@@ -111,6 +111,27 @@ def test_etcdctls_variables_reach_the_client(environment, arguments):
     assert given.items() >= arguments.items()
 
 
+@pytest.mark.parametrize(
+    ("user_variable", "words", "login"),
+    [
+        ("root", "--user app:word", "app word"),
+        ("root", "--user app", "app variable"),
+        ("root", "--user team:app --password word", "team:app word"),
+        ("team:app", "", "team:app variable"),
+        (None, "--user team:app", "team:app variable"),
+    ],
+)
+def test_only_a_whole_login_replaces_the_password_variable(user_variable, words, login):
+    @click.command()
+    @connection.cluster_options
+    def command(**options):
+        found = connection.connection_of(options)
+        click.echo(f"{found.user} {found.password}")
+
+    environment = {"ETCDCTL_USER": user_variable, "ETCDCTL_PASSWORD": "variable"}
+    assert CliRunner().invoke(command, words, env=environment).output.strip() == login
+
+
 def test_a_variable_can_disable_certificate_verification():
     given = {}
 

@@ -256,6 +256,8 @@ def _typed_options(options: dict[str, object]) -> dict[str, str]:
     }
     if "user" in typed and not options["password"]:
         typed["user"] = typed["user"].partition(":")[0]
+    if "user" in typed and os.environ.get("ETCDCTL_PASSWORD", "") not in ("", options["password"]):
+        typed["password"] = ""  # the variable holds another user's
     return typed
 
 
