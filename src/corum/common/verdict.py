@@ -65,8 +65,11 @@ class Verdict:
     has_quorum: bool = True
 
 
-def verdict_of(members: Sequence[Observed]) -> Verdict:
-    """Judge a cluster by all its members, including those that do not answer."""
+def verdict_of(members: Sequence[Observed], unlisted: Sequence[str] = ()) -> Verdict:
+    """Judge a cluster by all its members, including those that do not answer.
+
+    `unlisted` are silent addresses at which the observer has expected a member.
+    """
     voters = [one for one in members if not one.is_learner]
     spare = sum(one.serves for one in voters) - (len(voters) // 2 + 1)
     if spare < 0:
@@ -91,7 +94,10 @@ def verdict_of(members: Sequence[Observed]) -> Verdict:
         reserve = f"One {more}failure stops writes."
     if not problems:
         step = "" if spare else "Three members would tolerate one."
-        return Verdict("ok", f"All members are running. {reserve}", step)
+        state = "All members are running."
+        if unlisted:
+            state = f"{_stated(members, 'running')} No member is listed at {', '.join(unlisted)}."
+        return Verdict("ok", f"{state} {reserve}", step)
     severity = "critical" if more and not spare else "warning"
     return Verdict(severity, " ".join([*problems, reserve]), " ".join(steps))
 

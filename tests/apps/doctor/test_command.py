@@ -1,6 +1,9 @@
 """`corum doctor` beside real members, ours and Go's."""
 
 import json
+import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +55,36 @@ def test_corum_and_go_members_are_examined_and_a_dead_one_is_reported(
     status, found = run_doctor(one)
     assert status == 4
     assert found["quorum"]["severity"] == "critical"
+
+
+def test_an_endpoint_whose_member_is_off_the_list_is_not_counted_as_running(
+    our_server: servers.Server,
+) -> None:
+    rejoining = f"127.0.0.1:{servers.free_port()}"
+    text = CliRunner().invoke(doctor, f"--endpoints {our_server.endpoint},{rejoining}").output
+    assert f"{rejoining} does not answer" in text
+    assert f"{our_server.name} is running. No member is listed at {rejoining}." in text
+    assert "rejoining, run this command again" in text
+
+
+def test_a_typed_login_replaces_a_pods_login_also_in_the_advice(our_server: servers.Server) -> None:
+    pod = {"ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": "of-root"}
+    with Client(our_server.endpoint) as client:
+        client.add_member([f"http://127.0.0.1:{servers.free_port()}"], learner=True)
+        for user in ("root", "app"):
+            client.auth.add_user(user, f"of-{user}")
+            client.auth.grant_role(user, "root")
+        client.auth.enable()
+    words = f"--endpoints {our_server.endpoint} --user app:of-app"
+    text = CliRunner().invoke(doctor, words, env=pod).output
+    assert "of-app" not in text
+    [step] = [line for line in text.splitlines() if "member remove" in line]
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    variables = servers.plain_environment(pod | {"PATH": path, "ETCDCTL_DIAL_TIMEOUT": "60s"})
+    said = subprocess.check_output(
+        ["sh", "-c", step], env=variables, input="of-app\n", text=True, start_new_session=True
+    )
+    assert "removed from cluster" in said
 
 
 def test_members_behind_a_load_balancer_are_not_mixed_up(

@@ -10,6 +10,7 @@ import pytest
 
 from corum.apps.backup import log
 from corum.apps.backup.proof import Condition
+from corum.apps.doctor import facts
 from corum.apps.doctor.certificates import Expiry, Signature, read_file, signature
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import UNKNOWN_LEADER, Answer, Backup, Cluster
@@ -17,6 +18,7 @@ from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.pages import Page
 from corum.apps.doctor.rules import examine, verdict
 from corum.apps.doctor.samples import Samples
+from corum.client.options import Options
 from corum.client.results import Header, Member, Status
 from corum.common.remedies import Kind
 from corum.common.values import GIB
@@ -190,6 +192,24 @@ def test_a_member_that_answers_only_through_a_balancer_is_not_called_down() -> N
     found = only(answer(1), answer(2), balanced, stale)
     assert found.summary.startswith("m3 at m3:2379 runs, but was reached only through service")
     assert found.severity == "warning"
+
+
+def test_an_address_from_an_outdated_list_is_reported_only_if_it_was_typed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def silent(endpoints: str) -> list[str]:
+        cluster = facts.ask_members(Options(endpoints))
+        return [one.member for one in examine(cluster, Shell({}, ())) if "not answer" in one.fact]
+
+    current = (member(1), member(2, learner=True))
+    answers = {
+        "http://m1:2379": replace(answer(1), members=current),
+        "http://m2:2379": replace(answer(2, learner=True), members=(*current, member(3))),
+        "http://m3:2379": Answer("http://m3:2379", None, (), Page(), "connection refused"),
+    }
+    monkeypatch.setattr(facts, "_ask", lambda _options, _port, endpoint: answers[endpoint])
+    assert silent("http://m2:2379") == []
+    assert silent("http://m2:2379,http://m3:2379") == ["http://m3:2379"]
 
 
 def test_differing_limits_of_learners_are_reported() -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
-from corum.apps.doctor.observations import all_observed, member_at, observed
+from corum.apps.doctor.observations import member_at, observed, unlisted
 from corum.client.results import Member
 from corum.common.remedies import Remedies, Steps
 from corum.common.witnesses import is_witness
@@ -83,7 +83,6 @@ def _are_apart(one: Answer, other: Answer) -> bool:
 
 def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report endpoints that do not answer, or refuse this user."""
-    is_whole = bool(cluster.members) and all(one.answers for one in all_observed(cluster))
     for answer in cluster.answers:
         if answer.is_refused:
             yield Finding(
@@ -94,7 +93,7 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                 "The member runs, but it could not be examined.",
                 ("# Run this command as root, with --user or with --cert and --key.",),
             )
-        elif answer.status is None and is_whole and not member_at(cluster, answer.endpoint):
+        elif answer in unlisted(cluster):
             yield Finding(
                 "warning",
                 "reachability",
@@ -102,7 +101,8 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                 f"does not answer: {answer.error}",
                 "No member advertises this address, so the quorum does not need it.",
                 (
-                    "# If a member had this address, remove it here and in your programs.",
+                    "# If its member is starting or rejoining, run this command again.",
+                    "# If its member has left, remove the address here and in your programs.",
                     "# If a proxy has this address, check that proxy.",
                 ),
             )

@@ -63,3 +63,14 @@ def member_at(cluster: Cluster, endpoint: str) -> Member | None:
         if any(parse(url)[1:] == parse(endpoint)[1:] for url in member.client_urls):
             return member
     return None
+
+
+def unlisted(cluster: Cluster) -> list[Answer]:
+    """Return the silent endpoints that no member advertises, if all listed members answer.
+
+    A member that rejoins is off the list between its removal and its addition.
+    """
+    if not cluster.members or not all(one.answers for one in all_observed(cluster)):
+        return []
+    silent = (answer for answer in cluster.answers if answer.status is None)
+    return [answer for answer in silent if not member_at(cluster, answer.endpoint)]

@@ -13,7 +13,7 @@ from corum.apps.doctor import quorum_rules as quorum
 from corum.apps.doctor import space_rules as space
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding, Shell, Topic
-from corum.apps.doctor.observations import all_observed
+from corum.apps.doctor.observations import all_observed, unlisted
 from corum.common.verdict import Verdict, verdict_of
 
 ALWAYS: Final = (
@@ -64,4 +64,4 @@ def verdict(cluster: Cluster, findings: list[Finding]) -> Verdict | None:
         return None
     if not cluster.serving and any(answer.runs_unexamined for answer in cluster.answers):
         return None  # the verdict would count that member as lost
-    return verdict_of(all_observed(cluster))
+    return verdict_of(all_observed(cluster), [answer.endpoint for answer in unlisted(cluster)])
