@@ -18,8 +18,9 @@ RUN ln --symbolic /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/bin/corum
 COPY tools/bitnami/ /opt/bitnami/scripts/etcd/
 # OpenShift runs a container with any user id, and the group 0.
 RUN chgrp 0 /var/lib/etcd && chmod 775 /var/lib/etcd
-# A new volume gets the owner of the folder that it covers. Bitnami's user is 1001.
-RUN install --directory --owner 1001 --group 0 --mode 775 /bitnami/etcd
+# Docker gives an empty volume the owner and mode of the folder that it covers, even after a chown.
+# So these are open to every user, and not only to Bitnami's 1001.
+RUN install --directory --mode 1777 /bitnami /bitnami/etcd
 # With this, a member finds other images' data and follows Bitnami's variables (config/images.py).
 ENV CORUM_IMAGE_ROOT=/
 EXPOSE 2379 2380
@@ -28,6 +29,7 @@ WORKDIR /var/lib/etcd
 ENTRYPOINT ["/usr/local/bin/corum-entrypoint"]
 
 FROM drop-in
+RUN rm -r /bitnami
 ENV ETCD_DATA_DIR=/var/lib/etcd/default
 VOLUME /var/lib/etcd
 WORKDIR /

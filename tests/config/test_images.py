@@ -1,5 +1,7 @@
 """The settings of a member in the container image, whose root is a temporary folder here."""
 
+import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -55,10 +57,39 @@ def test_the_images_own_data_wins_and_other_data_is_named(tmp_path: Path) -> Non
     assert "one.etcd" in str(found.notes)
 
 
-def test_new_data_goes_to_bitnamis_place_only_if_a_volume_is_there(
+def make_drop_in_folders(root: Path) -> None:
+    for folder in ("usr", "bitnami/etcd"):
+        (root / folder).mkdir(parents=True)
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "mkdir bitnami/etcd/data",
+        "rmdir bitnami/etcd",
+        "mv bitnami volume; ln -s volume bitnami",
+        "mv bitnami/etcd volume; ln -s ../volume bitnami/etcd",
+        "mkdir volume; ln -s ../../volume bitnami/etcd/data",
+        "chown -R 1001 bitnami",
+    ],
+)
+def test_new_data_goes_to_bitnamis_place_if_a_derived_image_prepares_it(
+    tmp_path: Path, step: str
+) -> None:
+    if "chown" in step and os.geteuid():
+        pytest.skip("needs root")
+    make_drop_in_folders(tmp_path)
+    subprocess.run(["sh", "-ec", step], cwd=tmp_path, check=True)
+    assert parse(tmp_path).data_dir == str(tmp_path / "bitnami/etcd/data")
+    write_data(tmp_path, OWN)
+    assert parse(tmp_path).data_dir == str(tmp_path / OWN)
+
+
+def test_the_images_empty_bitnami_folder_gets_data_only_under_a_volume(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "bitnami/etcd").mkdir(parents=True)
+    assert parse(tmp_path, **BITNAMI).data_dir == str(tmp_path / OWN)
+    make_drop_in_folders(tmp_path)
     assert parse(tmp_path, **BITNAMI).data_dir == str(tmp_path / OWN)
     mount = f"36 35 98:0 /volumes/data {tmp_path}/bitnami/etcd rw - ext4 /dev/sda rw\n"
     monkeypatch.setattr(own_process, "read_proc", lambda _: mount)

@@ -218,3 +218,25 @@ def test_a_new_volume_of_bitnamis_gets_the_data_and_a_password(host: Nodes, word
     assert host.wait(1, f"etcdctl --user=root:{WORD} put k v") == "OK"
     assert "user name is empty" in host.run(1, "etcdctl put k v", fails=True)
     host.run(1, "test -d /var/lib/docker/volumes/new/_data/data/member/wal")
+
+
+@pytest.mark.parametrize(
+    ("image", "folder"),
+    [(CORUM, "/bitnami/etcd"), (DROP_IN, "/bitnami"), (DROP_IN, "/bitnami/etcd/data")],
+)
+def test_an_empty_volume_serves_the_user_that_it_was_given_to(
+    host: Nodes, image: str, folder: str
+) -> None:
+    volume = f"--volume new:{folder} {image}"
+    host.run(1, f"docker run --user 0 {volume} chown -R 1234:1234 {folder}")
+    start = f"{RUN} --user 1234:1234 --env ALLOW_NONE_AUTHENTICATION=yes {volume}"
+    host.run(1, start)
+    host.wait(1, "etcdctl put k kept")
+    host.run(1, f"docker rm --force --volumes member; {start}")
+    assert host.wait(1, "etcdctl get k") == "k\nkept"
+
+
+def test_the_drop_ins_bitnami_folder_draws_no_data_from_another_volume(host: Nodes) -> None:
+    host.run(1, f"{RUN} --volume new:/var/lib/etcd --env ALLOW_NONE_AUTHENTICATION=yes {DROP_IN}")
+    host.wait(1, "etcdctl put k v")
+    host.run(1, "test -d /var/lib/docker/volumes/new/_data/default.etcd/member/wal")

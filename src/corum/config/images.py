@@ -156,8 +156,23 @@ def find_data(config: Config, environ: Mapping[str, str], locate: Locate) -> tup
             f"{wanted} is empty, but there is data in {' and '.join(map(str, found))}: choose with "
             "--data-dir or ETCD_DATA_DIR, or for an empty member move that data away"
         )
-    is_mounted = not is_chosen and _has_volume(root / "bitnami")
-    return str(bitnami) if is_mounted else config.data_dir, []
+    is_meant = not is_chosen and _has_prepared_bitnami_folder(root, locate)
+    return str(bitnami) if is_meant else config.data_dir, []
+
+
+def _has_prepared_bitnami_folder(root: Path, locate: Locate) -> bool:
+    """Whether a volume or a derived image provides /bitnami. `drop-in` has only empty folders."""
+    outer, inner = locate(root / "bitnami"), locate(root / "bitnami/etcd")
+    if not os.path.isdir(outer):
+        return False
+    if _has_volume(outer) or os.path.islink(outer) or os.path.islink(inner):
+        return True
+    try:
+        # Some runtimes give all of an image's files to another user than root.
+        has_other_owner = inner.stat().st_uid != locate(root / "usr").stat().st_uid
+        return has_other_owner or bool(os.listdir(inner))
+    except OSError:
+        return True
 
 
 def _has_volume(folder: Path) -> bool:
