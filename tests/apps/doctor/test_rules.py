@@ -212,6 +212,25 @@ def test_an_address_from_an_outdated_list_is_reported_only_if_it_was_typed(
     assert silent("http://m2:2379,http://m3:2379") == ["http://m3:2379"]
 
 
+@pytest.mark.parametrize("leader", [1, 2])
+def test_a_member_that_rejoins_while_doctor_waits_for_it_is_healthy(
+    monkeypatch: pytest.MonkeyPatch, leader: int
+) -> None:
+    """With a new leader, the early and the late answer would look like two clusters."""
+    rejoined = (member(1), member(2), member(4))
+    early = {"1": replace(answer(1), members=(member(1), member(2), member(3)))}
+
+    def ask(_options: Options, _port: None, endpoint: str) -> Answer:
+        number = re.findall(r"m(\d)", endpoint)[0]
+        late = answer(4 if number == "3" else int(number), leader=leader)
+        return early.pop(number, replace(late, members=rejoined))
+
+    monkeypatch.setattr(facts, "_ask", ask)
+    cluster = facts.ask_members(Options("m1:2379"))
+    assert examine(cluster, Shell({}, ())) == []
+    assert verdict(cluster, []).severity == "ok"
+
+
 def test_differing_limits_of_learners_are_reported() -> None:
     go = answer(2, arguments=("etcd", "--max-learners", "2"))
     found = only(answer(1, f"{QUIET}corum_learners_max 3\n"), go, answer(3))

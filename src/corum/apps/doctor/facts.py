@@ -272,6 +272,22 @@ def ask_members(options: Options, metrics_port: int | None = None) -> Cluster:
     `metrics_port` is the plain HTTP port of the members' metrics, if the client URLs do not serve
     them.
     """
+    cluster = _ask_once(options, metrics_port)
+    # A member that rejoins answers seconds after the others, and with an id that their list lacks.
+    return _ask_once(options, metrics_port) if _contradicts_its_list(cluster) else cluster
+
+
+def _contradicts_its_list(cluster: Cluster) -> bool:
+    """Whether an answer does not fit the quorum's member list, as when that has just changed."""
+    if not cluster.serving:
+        return False
+    started = {member.member_id for member in cluster.members if member.client_urls}
+    answering = {answer.member_id for answer in cluster.answers if answer.member_id}
+    lists = {frozenset(answer.members) for answer in cluster.serving}
+    return len(lists) > 1 or not answering <= started
+
+
+def _ask_once(options: Options, metrics_port: int | None) -> Cluster:
     given = options.endpoints
     asked = {parse(endpoint)[1:] for endpoint in given}
     ask = partial(_ask, options, metrics_port)
