@@ -161,6 +161,13 @@ class Remedies:
             command += f" --store {shlex.quote(store)}"
         return (f"# On {survivor or 'one machine'}: {command}",)
 
+    def keep_one_member(self) -> Steps:
+        """Give all members the data of one that the reader chooses."""
+        others = "Stop all others, move their data aside, and start them after this:"
+        if self.kind == "chart":  # a pod cannot be stopped, and one alone would rejoin the rest
+            others = "Erase all others in one command: kubectl delete pvc/data-OTHER pod/OTHER ..."
+        return (f"# Choose the MEMBER whose data to keep. {others}", *self.recover("MEMBER"))
+
     def force_new_cluster(self, survivor: str, endpoint: str) -> Steps:
         """etcd's alternative to `recover`. A home and the chart refuse its flag."""
         if self.kind != "by-hand":

@@ -1,5 +1,6 @@
 """Doctor finds members that differ, blames no others, and does not burden Go's etcd."""
 
+import re
 from dataclasses import replace
 from threading import Event
 from unittest.mock import patch
@@ -53,6 +54,19 @@ def test_only_a_majority_of_voters_tells_which_member_is_wrong(hashes: str, name
         comparison=Comparison((Difference("hashes", values),)),
     )
     assert list(reported(found)) == named
+
+
+@pytest.mark.parametrize("hashes", ["aab", "abc"])
+def test_a_pods_data_is_saved_and_copied_out_before_it_is_erased(hashes: str) -> None:
+    found = facts.Cluster(
+        tuple(map(member, (1, 2, 3))),
+        tuple(map(answer, (1, 2, 3))),
+        comparison=Comparison((Difference("hashes", dict(enumerate(hashes, 1))),)),
+        kind="chart",
+    )
+    [finding] = examine(found, Shell({}, ()))
+    order = "save /tmp/member-3.db .* cp POD:/tmp/member-3.db .* kubectl delete pvc"
+    assert re.search(order, " ".join(finding.next_steps))
 
 
 @pytest.mark.process

@@ -29,9 +29,7 @@ def differences(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
             (
                 "# Start any voter that is down, and run this command again. If none is, save all:",
                 *(step for one in cluster.serving for step in _save(cluster, shell, one.member_id)),
-                "# Choose the MEMBER whose data to keep. Stop all others, move their data aside, "
-                "and start them after this:",
-                *cluster.remedies.recover("MEMBER"),
+                *cluster.remedies.keep_one_member(),
             ),
         )
     for answer, _ in cluster.statuses:
@@ -73,10 +71,11 @@ def described(cluster: Cluster, difference: Difference) -> str:
 
 
 def _save(cluster: Cluster, shell: Shell, member_id: int) -> Steps:
-    """Return the command that saves a member's data."""
-    words = f"snapshot save member-{member_id:x}.db"
+    """Return the steps that save a member's data."""
+    file = f"member-{member_id:x}.db"
+    words = f"snapshot save {cluster.remedies.writable(file)}"
     answers = [answer for answer, _ in cluster.statuses if answer.member_id == member_id]
-    return tuple(shell.etcdctl([answer], words, is_slow=True) for answer in answers)
+    return (shell.etcdctl(answers[:1], words, is_slow=True), *cluster.remedies.keep(file))
 
 
 def not_compared(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
