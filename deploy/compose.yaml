@@ -8,6 +8,7 @@ x-member: &member
   restart: unless-stopped
   read_only: true
   tmpfs: [/tmp]
+  working_dir: /var/lib/etcd  # for snapshots: `docker compose cp` cannot read a tmpfs
   cap_drop: [ALL]
   healthcheck:
     test: [CMD, etcdctl, endpoint, health]

@@ -78,6 +78,9 @@ def test_three_members_outlast_new_containers_a_power_cut_and_lost_volumes(host:
     run(*manual.commands(PAGE, "--force-recreate"))
     settle()
     assert not writes.failures()
+    for command in manual.commands(PAGE, "snapshot save"):
+        run(command)
+    assert b"/written/0" in (host.shared / "deploy/saved.db").read_bytes()
 
     erase("etcd1")
     settle()
