@@ -60,3 +60,17 @@ def python_headers(version: str, machine: str) -> Path:
     prefix = FOLDER / f"python-{version}-{machine}"
     conda(prefix, platform, "--no-deps", f"python={version}")
     return prefix / f"include/python{version}"
+
+
+def unwinder_flags(target: str) -> list[str]:
+    """Return rustc's flags that link glibc's unwinder in place of Zig's. Raises StepFailed.
+
+    While Python up to 3.13 exits, it ends its daemon threads with `pthread_exit`, which unwinds
+    their stacks with libgcc. A frame of the extension that calls another unwinder then crashes.
+    """
+    if not target.endswith("-linux-gnu"):
+        return []
+    machine = target.partition("-")[0]
+    platform = f"--platform={conda_platform(machine)}"
+    prefix = conda(FOLDER / f"libgcc-{machine}", platform, "--no-deps", "libgcc")
+    return [f"-Clink-arg={prefix / 'lib/libgcc_s.so.1'}"]
