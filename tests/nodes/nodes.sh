@@ -62,8 +62,8 @@ bridge() {
 
 boot() {
     [ ! -e "$STATE/n$1/pid" ] || fail "n$1 runs already"
-    [ -e "$STATE/net.pid" ] || bridge
     mkdir -p "$STATE/n$1"/{disk,work,root,var/{log,lib,tmp}} "$STATE/shared"
+    [ -e "$STATE/net.pid" ] || bridge
     (join_groups "n$1"; exec setsid unshare --net "$self" _wire "$1") < /dev/null >> "$STATE/n$1/var/log/boot" 2>&1 &
     await on "$1" test -S /run/containerd/containerd.sock
 }

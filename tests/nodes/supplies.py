@@ -34,7 +34,11 @@ NODE_PACKAGES = (
 SLEEPER = """
 #include <signal.h>
 #include <unistd.h>
-int main(void) { signal(SIGTERM, _exit); signal(SIGCHLD, SIG_IGN); for (;;) pause(); }
+int main(int count, char **words) {
+    signal(SIGTERM, _exit);
+    signal(SIGCHLD, SIG_IGN);
+    while (count == 1) pause(); /* `kubeadm upgrade` waits for a Job that runs this with -v */
+}
 """
 
 

@@ -29,7 +29,9 @@ ETCDCTL = (
     f"etcdctl --cacert={PKI}/etcd/ca.crt --cert={PKI}/etcd/peer.crt --key={PKI}/etcd/peer.key "
     "--command-timeout=30s"
 )
-UNCHECKED = "--ignore-preflight-errors=SystemVerification"
+UNCHECKED = (  # these clusters have no DNS
+    "--ignore-preflight-errors=SystemVerification,CoreDNSUnsupportedPlugins,CoreDNSMigration"
+)
 
 
 class Pods:
