@@ -85,7 +85,7 @@ READ_BY: Final = {
     "deploy/corum/*": ("deploy", "nodes"),
     "deploy/*": ("install",),
     "tests/support/kubernetes.py": ("deploy",),
-    "tests/support/pods.py": ("deploy",),
+    "tests/support/chart.py": ("deploy", "api"),
     "src/corum/api/console/static/*": ("api",),  # only a browser runs them
 }
 """The folders whose long tests read a file. The first pattern that matches counts, and every step
@@ -137,7 +137,7 @@ STEPS: Final = {
         f"{LONG} tests/compat",
         _only("compat"),
     ),
-    "chart": Step("Helm and the chart's pods", f"{LONG} tests/deploy", _only("deploy")),
+    "chart": Step("Helm against a real API server", f"{LONG} tests/deploy", _only("deploy")),
     "manual": Step("the runbooks", f"{LONG} tests/docs", _only("docs")),
     "api": Step("the client port and the console", f"{LONG} tests/api", _only("api")),
     "long": Step(
@@ -155,7 +155,7 @@ STEPS: Final = {
     "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
     "packages": Step("the files in dist/ build", "make dist", built=DIST, ignores=("tests/",)),
     "installs": Step(
-        "dist/ with tar, pip, uv, pipx, apt, systemd, buildah and qemu",
+        "dist/ with tar, pip, uv, pipx, apt, systemd and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
         _only("install"),
         DIST,

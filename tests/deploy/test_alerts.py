@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from support.pods import CHART, helm
+from support.chart import CHART, helm
 from support.servers import REPOSITORY
 from support.tools import need
 

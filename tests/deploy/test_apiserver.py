@@ -5,8 +5,8 @@ import json
 import pytest
 
 import corum
+from support.chart import CHART, SECURE, helm, render
 from support.kubernetes import PODS, ApiServer
-from support.pods import CHART, SECURE, helm, render
 from support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(900)]

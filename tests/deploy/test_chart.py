@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from corum.common.versions import CORUM_VERSION
-from support.pods import CHART, SECURE, Manifest, helm, render
+from support.chart import CHART, SECURE, Manifest, helm, render
 from support.servers import REPOSITORY
 
 ALL_PODS = (*SECURE, "backup.enabled=true,backup.claim=backups", "readReplicas=2,maxLearners=3")

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from support.chart import CHART, helm
 from support.kubernetes import MEMBERS, NAMESPACE, PODS, ApiServer, Kubelet, controlled, tag
-from support.pods import CHART, helm
 from support.releases import released_files
 from support.tools import need
 from support.waiting import WAIT_S, until

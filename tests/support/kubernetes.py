@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support import servers
 from support.certificates import Authority
-from support.pods import Manifest
+from support.chart import Manifest
 from support.tools import need
 from support.waiting import WAIT_S, beside, until
 

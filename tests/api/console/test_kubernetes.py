@@ -12,7 +12,7 @@ import yaml
 
 import corum
 from support import kubernetes, servers
-from support.pods import CHART, Manifest, helm
+from support.chart import CHART, Manifest, helm
 from support.tools import need
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
