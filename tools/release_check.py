@@ -170,7 +170,7 @@ STEPS: Final = {
     ),
     "nodes": Step(
         "the images of dist/ under Kubernetes, kubeadm and Docker",
-        f"make last-release && CORUM_TEST_DIST=$PWD/dist {LONG} -n 2 --dist=loadfile tests/nodes",
+        f"make last-release && CORUM_TEST_DIST=$PWD/dist {LONG} -n 4 --dist=loadfile tests/nodes",
         _only("nodes"),
         DIST,
     ),
