@@ -85,6 +85,16 @@ def test_new_data_goes_to_bitnamis_place_if_a_derived_image_prepares_it(
     assert parse(tmp_path).data_dir == str(tmp_path / OWN)
 
 
+@pytest.mark.parametrize(("link", "data"), [("bitnami", "etcd/data"), ("bitnami/etcd", "data")])
+def test_data_is_found_if_a_link_lands_inside_the_folder_that_it_once_replaced(
+    tmp_path: Path, link: str, data: str
+) -> None:
+    make_drop_in_folders(tmp_path)
+    write_data(volume := tmp_path / "data", data)
+    subprocess.run(["ln", "-s", volume, tmp_path / link], check=True)
+    assert Path(parse(tmp_path).data_dir).resolve() == volume / data
+
+
 def test_the_images_empty_bitnami_folder_gets_data_only_under_a_volume(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

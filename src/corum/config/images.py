@@ -7,7 +7,7 @@ a pod's `command` bypasses that, and so does `corum recover`.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from glob import glob
 from pathlib import Path
 from typing import Final
@@ -124,7 +124,7 @@ def find_data(config: Config, environ: Mapping[str, str], locate: Locate) -> tup
     root, wanted = Path(environ[ROOT]), Path(os.path.abspath(locate(config.data_dir)))
     is_chosen = "data-dir" in config.given and wanted != locate(root / _OWN_DATA)
     named = [root / folder / f"{config.name}.etcd" for folder in _WORKING_DIRECTORIES]
-    known = [*named, *(root / place for place in _PLACES)]
+    known = [*named, *(root / place for place in _PLACES), *_behind_nested_links(root, locate)]
     found = [
         path for path in known if _has_data(locate(path)) and not _is_same(locate(path), wanted)
     ]
@@ -158,6 +158,19 @@ def find_data(config: Config, environ: Mapping[str, str], locate: Locate) -> tup
         )
     is_meant = not is_chosen and _has_prepared_bitnami_folder(root, locate)
     return str(bitnami) if is_meant else config.data_dir, []
+
+
+def _behind_nested_links(root: Path, locate: Locate) -> Iterator[Path]:
+    """Yield the data's place after a derived image's `ln -s VOLUME /bitnami`, or `/bitnami/etcd`.
+
+    0.7.0 has no such folders, so there the link takes their place. In `drop-in` it lands inside.
+    """
+    if _has_volume(root / "bitnami"):
+        return
+    for folder, rest in ((root / "bitnami", "etcd/data"), (root / "bitnami/etcd", "data")):
+        for name in glob("*", root_dir=locate(folder)):
+            if os.path.islink(locate(folder) / name):
+                yield folder / name / rest
 
 
 def _has_prepared_bitnami_folder(root: Path, locate: Locate) -> bool:
