@@ -37,6 +37,20 @@ for module in pkgutil.walk_packages(corum.__path__, "corum."):
 import bcrypt, bz2, ctypes, dns.resolver, jinja2, jwt, lzma, obstore, pyexpat, yaml._yaml
 """
 """The last line has what corum imports only inside functions."""
+EXIT_DURING_A_CALL = """
+import corum, socket, sys, threading, time
+
+class SlowExit:
+    def __del__(self, sleep=time.sleep):
+        sleep(1)
+
+silent = socket.create_server(("127.0.0.1", 0))
+client = corum.Client("{}:{}".format(*silent.getsockname()), timeout_s=60)
+threading.Thread(target=client.get, args=["key"], daemon=True).start()
+connection, _ = silent.accept()
+sys.slow_exit = SlowExit()
+print("exits")
+"""
 
 
 @pytest.fixture(scope="module")
@@ -90,6 +104,10 @@ def test_it_is_small_and_has_a_checksum(archive: Path) -> None:
 def test_it_runs_optimised_and_compiled(top: Path) -> None:
     assert "optimised, compiled" in output(("./corum", "version"), top)
     assert "--enable-optimizations" in output(("runtime/bin/python3", "-m", "sysconfig"), top)
+
+
+def test_python_exits_cleanly_while_a_daemon_thread_waits_in_the_extension(top: Path) -> None:
+    assert output(("runtime/bin/python3", "-c", EXIT_DURING_A_CALL), top) == "exits\n"
 
 
 def test_it_has_the_licences_and_the_api_description(top: Path) -> None:
