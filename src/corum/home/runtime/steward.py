@@ -128,6 +128,7 @@ class Steward:
         """The home's roster as it was last installed. Commands write that file too."""
         self._roster: Roster | None = None
         self._machine: Machine | None = None
+        self._everyone: Options | None = None
         self._seen: list[object] | None = None
         """The cluster as it was in the last round that found nothing left to do."""
         self._changes: Callable[[], Watch] | None = None
@@ -183,10 +184,10 @@ class Steward:
             self._checked_s, self._seen = now_s, None
             self._install(now_s)
         self._join_revocations()
-        roster, machine = self._roster, self._machine
+        roster, machine, everyone = self._roster, self._machine, self._everyone
         assert roster is not None
         assert machine is not None
-        everyone = connection(self._home, roster)
+        assert everyone is not None
         # Only a member that serves proves that this home is not an outdated copy.
         if machine.has_voted and (self._seen or not connect_error(machine.place.client_url)):
             own = everyone.replace(endpoints=[machine.place.client_url])
@@ -206,6 +207,7 @@ class Steward:
         for name in derived.install(self._home, roster, now_s):
             _log.info("renewed a certificate", path=self._home.file(f"tls/{name}.crt"))
         self._join_revocations()
+        self._everyone = connection(self._home, roster)
 
     def _join_revocations(self) -> None:
         try:
