@@ -27,6 +27,7 @@ def test_tls_and_users_keep_others_out_and_roots_password_can_change(release: Re
     assert release.etcdctl(f"{service} --user=app:word put /app/k v") == "OK"
     assert "permission denied" in release.etcdctl("--user=app:word put /k v", fails=True)
     assert "authentication failed" in release.etcdctl("--user=root:word get /k", fails=True)
+    assert "authentication failed" not in str(release.doctor(flags="--user=app:word"))
     without = "kubectl exec corum-0 -- env -u ETCDCTL_CERT -u ETCDCTL_KEY etcdctl get /k"
     eventually(lambda: "certificate" in release.run(without, fails=True))
     release.expect_health()

@@ -3,7 +3,7 @@
 import json
 import secrets
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from nodes.kubernetes import storage_class, volume
 from nodes.machines import BRIDGE, STEP_S, eventually
 from nodes.releases import PAGE, THREE, Release
 from support.minio import account, minio
+from support.tampering import change_newest_value
 from support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(3_000)]
@@ -114,6 +115,37 @@ def test_both_of_two_clusters_are_saved_and_the_stray_pod_rejoins(release: Relea
     release.expect_health()
 
 
+@contextmanager
+def last_member_stopped(release: Release) -> Iterator[Path]:
+    """Stop corum-2 for the block, and yield its data directory."""
+    node = release.get("pod/corum-2")["spec"]["nodeName"]
+    bound = release.get("pvc/data-corum-2")["spec"]["volumeName"]
+    path = release.get(f"pv/{bound}")["spec"]["local"]["path"]
+    release.run("kubectl scale statefulset/corum --replicas=2")
+    release.run(f"kubectl wait --for=delete --timeout={STEP_S}s pod/corum-2")
+    yield release.nodes.folder / f"{node}{path}/default"
+    release.run("kubectl scale statefulset/corum --replicas=3")
+
+
+def test_a_damaged_member_repairs_itself_and_one_that_differs_is_saved_and_replaced(
+    release: Release,
+) -> None:
+    release.install()
+    with last_member_stopped(release) as data, (data / "member/snap/db.lmdb").open("r+b") as file:
+        file.write(b"damaged!" * 2_048)
+    release.settle()
+
+    name = f"member-{release.voters()['corum-2']}.db"
+    with last_member_stopped(release) as data:
+        change_newest_value(data)
+    steps = release.advice("differs from the majority")
+    for words in ("snapshot save", "kubectl cp", "kubectl delete"):
+        release.follow(steps, words, POD="corum-0")
+    assert b"not what was put" in (release.folder / name).read_bytes()
+    release.settle()
+    release.expect_health()
+
+
 def test_a_lost_quorum_is_recovered_from_the_survivor(release: Release) -> None:
     release.install_secure()
     release.etcdctl(f"move-leader {release.voters()['corum-0']} --endpoints={endpoints(release)}")
@@ -173,6 +205,8 @@ def test_all_volumes_are_lost_and_recovered_from_s3(
     assert "s3://bucket/etcd" in release.run(doctor, fails=None)
     steps = release.advice("cannot be used", AGENT, "--store s3://bucket/empty")
     assert "snapshot" in release.follow(steps, "kubectl logs", NAME="corum")
+    for verb in ("snapshot", "verify"):  # doctor advises these for a store that has lost files
+        release.run(f"kubectl exec {AGENT} -- corum backup {verb} s3://bucket/etcd")
 
     lose_all_volumes(release, saved)
     steps = release.advice("does not answer", AGENT)
