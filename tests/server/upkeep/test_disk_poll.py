@@ -17,7 +17,6 @@ from server.nodes import Nodes
 from support.build import put
 
 SHORT, AMPLE, GO, DOWN = (200, b"-1"), (200, b"%d" % GIB), (404, b"404 page not found"), (0, b"")
-VAST = 200, b"%d" % (9 * GIB)
 
 
 def on_disks(size_bytes: int, voters: int, learners: int = 0) -> Nodes:
@@ -85,6 +84,13 @@ def test_a_member_with_space_may_restart_but_not_stay_away() -> None:
     assert not has_alarm(nodes, SHORT, AMPLE)
 
 
+@pytest.mark.parametrize("calm_s", range(8, 12))
+def test_a_silent_member_is_noticed_in_time_however_much_space_all_had(calm_s: int) -> None:
+    nodes, vast = on_disks(9 * GIB, 3), (200, b"%d" % (9 * GIB))
+    assert not has_alarm(nodes, vast, vast, seconds=calm_s)
+    assert has_alarm(nodes, SHORT, DOWN, seconds=6)
+
+
 def test_a_broken_link_between_followers_raises_no_alarm() -> None:
     nodes = on_disks(0, 3)
     nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
@@ -131,24 +137,3 @@ def test_on_a_small_disk_entries_wait_until_the_index_is_committed() -> None:
     assert loop.wait_ms(member.now_ns) > 0
     member.turn()
     assert member.node.stores.kv.keys_total == 2_000
-
-
-@pytest.mark.parametrize(
-    ("own_bytes", "third", "rounds"),
-    [
-        (9 * GIB, VAST, 3),
-        (9 * GIB, GO, 3),
-        (9 * GIB, SHORT, 12),
-        (9 * GIB, DOWN, 12),
-        (0, VAST, 12),
-    ],
-)
-def test_the_others_are_asked_each_second_unless_all_have_much_space(
-    own_bytes: int, third: tuple[int, bytes], rounds: int
-) -> None:
-    nodes, asked = on_disks(own_bytes, 3), 0
-    assert not has_alarm(nodes, VAST, third)
-    for _ in range(12):
-        asked += sum(post.path == SPARE_PATH and post.member == 2 for post in nodes[1].peers.posts)
-        has_alarm(nodes, VAST, third, seconds=1)
-    assert asked == rounds

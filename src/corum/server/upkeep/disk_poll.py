@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from corum.common.values import GIB, KIB, NS_PER_S
+from corum.common.values import KIB, NS_PER_S
 from corum.server.core.context import NodeContext
 from corum.server.core.deletion_budget import DeletionBudget
 from corum.server.core.ports import DiskReading
@@ -26,12 +26,6 @@ SPARE_PATH: Final = "/corum/spare"
 FULL: Final = -UNLIMITED
 """The report of a member whose last write has found no space."""
 INTERVAL_NS: Final = NS_PER_S
-AMPLE_BYTES: Final = GIB
-AMPLE_INTERVAL_NS: Final = 4 * NS_PER_S
-"""While all disks have more spare space than that, the other members are asked only this often.
-
-A member whose own disk has less asks in each round, and raises the alarm if a majority is short.
-"""
 SILENCE_NS: Final = 5 * NS_PER_S
 """A member that does not answer counts this long as it last reported, for it may be restarting."""
 SPARE_PARTS: Final = 32
@@ -53,7 +47,7 @@ class _Report:
         """The writes that `spare_bytes` includes, by the counter of `Space`."""
         self.dead_keys = 0
         """The deletions that it includes."""
-        self.is_awaited = self.has_answered = False
+        self.is_awaited = False
         self.knows_question = True
         self.expires_ns = UNLIMITED
         """Set by the first question that gets no answer."""
@@ -83,7 +77,7 @@ class DiskPoll:
         self._disk = disk
         self._defragmentation = defragmentation
         self._reports: defaultdict[int, _Report] = defaultdict(_Report)
-        self._next_ns = self._ask_all_ns = self._next_bytes = self._round_bytes = 0
+        self._next_ns = self._next_bytes = self._round_bytes = 0
         self.task = Task(self._step, follows_entries=True)
 
     def own_report(self) -> int:
@@ -104,9 +98,6 @@ class DiskPoll:
         written = self._space.written_bytes()
         if now_ns < self._next_ns and written < self._next_bytes:
             return
-        asks_all = now_ns >= self._ask_all_ns or written >= self._next_bytes or not self._is_ample()
-        if asks_all:
-            self._ask_all_ns = now_ns + AMPLE_INTERVAL_NS
         # The writes since the last round may not have reached a backend yet.
         included, self._round_bytes = self._round_bytes, written
         self._next_ns, self._next_bytes = now_ns + INTERVAL_NS, UNLIMITED
@@ -115,19 +106,11 @@ class DiskPoll:
         if self._config.measure_disk is not None or self._disk.is_full or self._alarms.no_space:
             asked += [member for member in voters if member != self._local]
         self._reports = defaultdict(_Report, {member: self._reports[member] for member in asked})
-        for member in asked if asks_all else [self._local]:
+        for member in asked:
             report = self._reports[member]
             if not report.is_awaited:
                 report.is_awaited = True
                 self._ask(member, report, included)
-
-    def _is_ample(self) -> bool:
-        """Whether this member and all voters have answered, with much spare space."""
-        for member in (self._local, *self._state.conf_state.voters):
-            report = self._reports[member]
-            if not report.has_answered or report.spare_bytes <= AMPLE_BYTES:
-                return False
-        return not (self._disk.is_full or self._alarms.no_space)
 
     def _ask(self, member: int, report: _Report, included: int) -> None:
         measure, peers = self._config.measure_disk, self._ports.peers
@@ -158,7 +141,6 @@ class DiskPoll:
     def _record(self, report: _Report, included: int, spare_bytes: int) -> None:
         report.spare_bytes, report.written_bytes, report.is_awaited = spare_bytes, included, False
         report.dead_keys = self._deletions.dead_keys
-        report.has_answered = report.expires_ns == UNLIMITED
         space, voters = self._space, self._state.conf_state.voters
         reports = [self._reports[member] for member in voters] or [_Report()]
         reports.sort(key=lambda each: each.written_bytes + each.spare_bytes, reverse=True)
