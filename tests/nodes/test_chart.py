@@ -79,6 +79,10 @@ def test_certificates_and_authorities_are_renewed_without_a_restart(release: Rel
 
 
 def test_the_cluster_grows_to_five_and_shrinks_to_three(release: Release) -> None:
+    def has_left_twice(pod: str) -> bool:
+        [status] = release.get(f"pod/{pod}")["status"]["containerStatuses"]
+        return status["restartCount"] > 1 and status["lastState"]["terminated"]["exitCode"] == 0
+
     release.install_secure("spread=preferred")
     founders = release.voters()
     release.run(*manual.commands(PAGE, "replicas=5"))
@@ -86,6 +90,8 @@ def test_the_cluster_grows_to_five_and_shrinks_to_three(release: Release) -> Non
     assert not release.writes.failures()
     ids = release.voters()
     for command in manual.commands(PAGE, "replicas=3"):
+        if command.startswith("helm"):  # a removed member exits again after a restart
+            eventually(lambda: has_left_twice("corum-4"))
         release.wait(re.sub(r"ID-OF-(\S+)", lambda blank: ids[blank[1]], command))
     release.settle()
     release.expect_health()
