@@ -36,6 +36,7 @@ from steps import (
     Stamp,
     StepFailed,
     locked,
+    rust_sources,
     step,
     stop_signals,
     succeeds,
@@ -55,7 +56,7 @@ STOP_SIGNALS: Final = stop_signals()
 def build(*, for_tests: bool = False) -> None:
     """Install corum into .venv, with the quick extension unless the optimised one is current."""
     with locked("build"):
-        installed = Stamp("corum", ROOT / "pyproject.toml", *_rust_sources())
+        installed = Stamp("corum", ROOT / "pyproject.toml", *rust_sources())
         if not installed.is_current():
             _check_compiler()
         environment.create()
@@ -91,11 +92,6 @@ def _check_compiler() -> None:
             raise StepFailed(f"Corum needs a working C compiler. Run:\n\n    {system_packages()}")
 
 
-def _rust_sources() -> list[Path]:
-    rust = ROOT / "rust"
-    return sorted([*rust.glob("Cargo.*"), *rust.glob("*.rs"), *rust.glob("src/**/*.rs")])
-
-
 def _maturin(title: str, *words: str | Path) -> None:
     env = os.environ | {"VIRTUAL_ENV": str(VENV)}
     env.pop("CONDA_PREFIX", None)  # maturin refuses to choose between the two
@@ -105,7 +101,7 @@ def _maturin(title: str, *words: str | Path) -> None:
 def optimise() -> None:
     """Build the optimised extension and the compiled modules. A running member is not affected."""
     with locked("optimise"):
-        built = Stamp("optimised", *_rust_sources())
+        built = Stamp("optimised", *rust_sources())
         if not built.is_current():
             built.begin()
             # As a wheel, so that cargo has nothing left to do for `make wheel` and the tests.
@@ -130,14 +126,14 @@ def _has_headers() -> bool:
 
 def _use_optimised_extension() -> None:
     """Replace the file instead of writing to it, which would crash the processes that use it."""
-    is_built = Stamp("optimised", *_rust_sources()).is_current()
+    is_built = Stamp("optimised", *rust_sources()).is_current()
     if is_built and not (EXTENSION.exists() and filecmp.cmp(OPTIMISED, EXTENSION, shallow=False)):
         os.replace(shutil.copy(OPTIMISED, VENV / EXTENSION.name), EXTENSION)
 
 
 def _is_optimised() -> bool:
     """Whether `optimise` has nothing left that it can do."""
-    if not Stamp("optimised", *_rust_sources()).is_current():
+    if not Stamp("optimised", *rust_sources()).is_current():
         return False
     if not _has_headers():
         print(f"Corum runs faster with Python's headers. To get them: {system_packages()}")

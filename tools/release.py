@@ -24,6 +24,7 @@ import archive
 import archive_macos
 import cross
 import debian_package
+import profile_guided
 import wheels
 from corum import native
 from record_commit import record_commit
@@ -124,18 +125,31 @@ def _python_with_mypyc(version: str) -> Path:
 
 def build_wheel(target: str, modules: Sequence[Path], out: Path) -> Path:
     """Build the wheel of one target, for every Python from 3.11 on, and return its path."""
-    options, variables, _ = TARGETS[target]
-    command = ["build", "--quiet", "--release", "--zig", f"--target={target}", *options]
+    flags = profile_guided.flags_for(
+        target, lambda folder, counting: _bare_wheel(target, folder, counting, "--auditwheel=skip")
+    )
     with tempfile.TemporaryDirectory() as folder:
-        _maturin(command, Path(folder), {**cross.rust_for(target), **variables})
-        (built,) = Path(folder).glob("*.whl")
-        return wheels.copy_with_modules(built, modules, out)
+        return wheels.copy_with_modules(_bare_wheel(target, Path(folder), flags), modules, out)
 
 
-def _maturin(command: Sequence[str], out: Path, given: Mapping[str, str]) -> None:
+def _bare_wheel(target: str, folder: Path, flags: Sequence[str], *more: str) -> Path:
+    """`flags` are for rustc on all crates, and `more` for maturin."""
+    options, variables, _ = TARGETS[target]
+    command = ["build", "--quiet", "--release", "--zig", f"--target={target}", f"--out={folder}"]
+    command += [*options, *more, "--", *cross.unwinder_flags(target)]
+    environment = {**cross.rust_for(target), **variables}
+    if flags:  # in this form, a path may have spaces
+        given = environment.get("RUSTFLAGS", "").split()
+        environment["CARGO_ENCODED_RUSTFLAGS"] = "\x1f".join([*given, *flags])
+    _maturin(command, environment)
+    (built,) = folder.glob("*.whl")
+    return built
+
+
+def _maturin(command: Sequence[str], given: Mapping[str, str]) -> None:
     # maturin looks for Zig in the Python that is first on the PATH.
     environment = {**given, "PATH": f"{Path(sys.executable).parent}:{given['PATH']}"}
-    words = [sys.executable, "-m", "maturin", *command, "--out", str(out)]
+    words = [sys.executable, "-m", "maturin", *command]
     subprocess.run(words, cwd=ROOT, env=environment, check=True)
 
 
@@ -149,7 +163,7 @@ def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
             old.unlink()
     record_commit()
     print("sdist", flush=True)
-    _maturin(["sdist", "--manifest-path=rust/Cargo.toml"], out, os.environ)
+    _maturin(["sdist", "--manifest-path=rust/Cargo.toml", f"--out={out}"], os.environ)
     for target in targets:
         _build_packages(target, pythons, out)
     write_checksums(out)

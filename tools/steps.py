@@ -67,6 +67,11 @@ class Stamp:
         return self._path.read_text() if self._path.exists() else None
 
 
+def rust_sources() -> list[Path]:
+    rust = ROOT / "rust"
+    return sorted([*rust.glob("Cargo.*"), *rust.glob("*.rs"), *rust.glob("src/**/*.rs")])
+
+
 @contextlib.contextmanager
 def locked(name: str) -> Iterator[None]:
     """Wait for other processes that hold the lock `name`, such as `make run` in another shell."""
