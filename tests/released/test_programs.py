@@ -19,6 +19,19 @@ PUBLIC = (
 )
 """The folders of tests that use corum as programs and operators do."""
 EXPECTED = Path(__file__).with_name("expected_failures.md")
+EDITS = (
+    # Its containers must also see this checkout, to which the release's `src` is a link.
+    ("moving/test_containers.py", " {REPOSITORY} ", f" {{REPOSITORY}} {REPOSITORY} "),
+    # internal: the wording of a message
+    ("home/test_witness.py", '"S3 server" in refused', '"server is not safe" in refused'),
+    # corrected: a later test's rotation would cut this user off, and therefore pauses
+    (
+        "home/test_cluster.py",
+        '"joe", "--admin", *machines.at("m1"))',
+        '"joe", "--admin", *machines.at("m1")); ok("access", "remove", "joe", *machines.at("m1"))',
+    ),
+)
+"""Each replaces one text in a file, so that the rest of a long test still runs."""
 
 
 def expected_failures(folder: str) -> list[str]:
@@ -36,6 +49,9 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (root / name).symlink_to(REPOSITORY / name)
     for path in (root / "tests").rglob("*.py"):
         path.write_text(follow_moves(path.read_text()))
+    for file, old, new in EDITS:
+        before, after = (root / "tests" / file).read_text().split(old)
+        (root / "tests" / file).write_text(before + new + after)
     return root
 
 
@@ -61,8 +77,8 @@ def test_only_the_listed_tests_fail(release: Path, folder: str) -> None:
     without = [f"--deselect=tests/{start}" for start in listed]
     failed = failures(release, folder, f"tests/{folder}", *without)
     if single := [start.split("::") for start in listed if "::" in start]:
-        files = sorted({f"tests/{file}" for file, _ in single})
-        failed |= failures(release, folder, *files, "-k", " or ".join(name for _, name in single))
+        files = sorted({f"tests/{file}" for file, *_ in single})
+        failed |= failures(release, folder, *files, "-k", " or ".join(name for *_, name in single))
 
     assert not {name for name in failed if not name.startswith(tuple(listed))}
     passing = [start for start in listed if not any(name.startswith(start) for name in failed)]
