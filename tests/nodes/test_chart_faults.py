@@ -243,8 +243,9 @@ def test_members_restore_a_claims_backup_by_themselves_and_only_once(release: Re
     assert release.etcdctl("get mistake") == ""
     release.erase("corum-2")  # the values are still set
     release.settle()
+    before = restarts(release)
     release.run(f"kubectl exec {AGENT} -- sh -c 'kill 1'", fails=None)  # PID 1 needs a handler
-    release.wait(f"kubectl logs {AGENT} --previous --tail=3")
+    eventually(lambda: restarts(release) > before)
 
 
 def test_a_node_returns_after_a_power_cut_and_is_then_lost_for_good(release: Release) -> None:
