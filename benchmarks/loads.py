@@ -353,4 +353,4 @@ IDLE = Scene("resting", (_IDLE,), members=3, is_production=True)
 # A home has its users already, and programs log in by certificate.
 IN_A_HOME = (*(scene for scene in PRODUCTION if "-auth" not in scene.loads[0].words), IDLE)
 SCENES: tuple[Scene, ...] = (*PRODUCTION, IDLE, *ONE_PORT, *MINUTES, *SINGLES, *CLUSTERS)
-DEFAULT = (*(scene.name for scene in (*PRODUCTION, IDLE)), "start", "put-100", "cluster-failover")
+DEFAULT = (*(scene.name for scene in PRODUCTION), "start", "put-100", "cluster-failover")
