@@ -16,6 +16,8 @@ from support.waiting import WAIT_S, until
 
 DIAL = 'connection error: desc = "transport: Error while dialing: '
 NOBODY = "127.0.0.1:1"
+TIMEOUT_S = 2
+"""The refusal must arrive before the deadline, also on a busy machine."""
 
 
 @pytest.mark.parametrize(
@@ -66,7 +68,7 @@ def test_the_client_waits_while_any_endpoint_may_recover() -> None:
 
 def test_each_endpoint_is_named_with_its_cause() -> None:
     """This also holds after the full timeout, which the client allows for a starting member."""
-    with Client([NOBODY, "127.0.0.1:2"], timeout_s=0.5) as client:
+    with Client([NOBODY, "127.0.0.1:2"], timeout_s=TIMEOUT_S) as client:
         with pytest.raises(DeadlineExceeded, match=r"1: connection refused; 127\.0\.0\.1:2: conn"):
             client.put("k", "v")
         with pytest.raises(DeadlineExceeded, match=r"127\.0\.0\.1:1: connection refused"):
@@ -75,7 +77,7 @@ def test_each_endpoint_is_named_with_its_cause() -> None:
 
 def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
     """This holds for every way of starting a watch."""
-    with Client(NOBODY, timeout_s=0.2) as client:
+    with Client(NOBODY, timeout_s=TIMEOUT_S) as client:
         with pytest.raises(DeadlineExceeded, match="connection refused"):
             next(client.watch("k"))
         with pytest.raises(DeadlineExceeded, match="connection refused"), client.watch("k"):
@@ -86,7 +88,7 @@ def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
 
 def test_a_watch_whose_first_login_times_out_can_be_read_later() -> None:
     url = f"http://127.0.0.1:{free_port()}"
-    with Client(url, user="root", password="pw", timeout_s=1) as client:
+    with Client(url, user="root", password="pw", timeout_s=TIMEOUT_S) as client:
         with pytest.raises(DeadlineExceeded, match="connection refused"), client.watch("k"):
             pass
         watch = client.watch("k", revision=1)

@@ -20,7 +20,8 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[corum.LocalCluster]:
-    with corum.LocalCluster(3) as running:
+    """The tests name the leader, which must stay while the browser keeps the machine busy."""
+    with corum.LocalCluster(3, flags=["--election-timeout=5000"]) as running:
         yield running
 
 

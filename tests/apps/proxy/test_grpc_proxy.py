@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ import grpc
 import pytest
 
 from apps.proxy.processes import Proxy, proxying
+from corum.apps.proxy.grpc.range_cache import CONFIRMED_NS
 from corum.pb import rpc
 from support.rpc import CALL_TIMEOUT_S, Client, Refused, Stream
 from support.servers import Program, Server, etcdctl, running
@@ -117,14 +119,18 @@ def test_serializable_ranges_are_served_from_the_cache(
 ) -> None:
     """A write through the proxy invalidates the entry; a write that bypasses it does not."""
     request = rpc.RangeRequest(key=b"cached", serializable=True)
-    client.call("KV/Put", rpc.PutRequest(key=b"cached", value=b"1"))
-    assert client.call("KV/Range", request).kvs[0].value == b"1"
+
+    def reads_after_writes() -> list[bytes] | None:
+        """Return None if an entry may have expired meanwhile."""
+        start_ns, values = time.monotonic_ns(), []
+        for writer, value in ((client, b"1"), (direct, b"2"), (client, b"3")):
+            writer.call("KV/Put", rpc.PutRequest(key=b"cached", value=value))
+            values.append(client.call("KV/Range", request).kvs[0].value)
+        return values if time.monotonic_ns() - start_ns < CONFIRMED_NS else None
+
     with Client(etcd.endpoint) as direct:
-        direct.call("KV/Put", rpc.PutRequest(key=b"cached", value=b"2"))
-    assert client.call("KV/Range", request).kvs[0].value == b"1"
+        assert until(reads_after_writes) == [b"1", b"1", b"3"]
     assert metric(proxy, "etcd_grpc_proxy_cache_hits_total", "/proxy/metrics") >= 1
-    client.call("KV/Put", rpc.PutRequest(key=b"cached", value=b"3"))
-    assert client.call("KV/Range", request).kvs[0].value == b"3"
 
 
 def test_a_member_restart_is_invisible_to_clients(
