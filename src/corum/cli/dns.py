@@ -8,6 +8,7 @@ import select
 import signal
 import socket
 from collections import deque
+from functools import wraps
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -34,6 +35,20 @@ _path = click.option(
 )
 
 
+def _unless_subcommand(command: Callable[..., None]) -> Callable[..., None]:
+    """Refuse options before a subcommand, while a home's login does not count as typed yet."""
+
+    @wraps(command)
+    def checked(**options: object) -> None:
+        context = click.get_current_context()
+        if context.invoked_subcommand is None:
+            command(**options)
+        elif ParameterSource.COMMANDLINE in map(context.get_parameter_source, (*options, "home")):
+            raise click.UsageError(f"put all options after {context.invoked_subcommand!r}")
+
+    return checked
+
+
 @click.group(
     invoke_without_command=True, cls=LongHelpGroup, example="corum dns --zone skydns.local"
 )
@@ -57,19 +72,10 @@ _path = click.option(
     "--discovery", metavar="KEY", help="also answer with instances of corum.recipes below this key"
 )
 @_path
+@_unless_subcommand
 @cluster_options
-@click.pass_context
-def dns(context: click.Context, **options: object) -> None:
+def dns(**options: Any) -> None:
     """Answer DNS queries from services in etcd, in the format of SkyDNS and CoreDNS."""
-    if context.invoked_subcommand is None:
-        _serve(options)
-        return
-    for name in options:
-        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"put all options after {context.invoked_subcommand!r}")
-
-
-def _serve(options: dict[str, Any]) -> None:
     from corum.apps.dns.daemon import DnsDaemon, DnsSettings
 
     if not options["zones"]:

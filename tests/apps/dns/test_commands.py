@@ -4,6 +4,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -47,6 +48,15 @@ def test_services_are_written_shown_and_deleted(client: corum.Client) -> None:
         run(client, "unregister", "skydns.local", status=1)
         == "Error: no service is registered for skydns.local\n"
     )
+
+
+def test_the_commands_take_a_homes_login(client: corum.Client, tmp_path: Path) -> None:
+    (tmp_path / "client.env").write_text(f"ETCDCTL_ENDPOINTS={client.endpoints[0]}\n")
+    at_home = CliRunner(env={"CORUM_HOME": str(tmp_path)})
+    at_home.invoke(command, "register home.local 10.0.0.7 --keep")
+    assert "10.0.0.7" in at_home.invoke(command, "list").output
+    assert at_home.invoke(command, "unregister home.local").exit_code == 0
+    assert "put all options after" in run(client, "--home", str(tmp_path), "list", status=2)
 
 
 @pytest.mark.parametrize(
