@@ -48,6 +48,16 @@ def test_a_user_who_may_not_read_the_home_is_told_to_be_root(
     assert "run the command as root" in run(*line.split(), "--home", tmp_path).output
 
 
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can act as another user")
+def test_root_is_told_who_may_not_write_the_store(tmp_path: Path) -> None:
+    home, store = tmp_path / "home", tmp_path / "store"
+    for folder in (home, store):
+        folder.mkdir(0o755)
+    os.chown(home, 65_534, 65_534)
+    words = ("init", "--address", "127.0.0.1", "--home", home, "--backup", store, "--dry-run")
+    assert f"The owner of {home} saves the backup" in refused(*words)
+
+
 def test_a_new_home_is_private_and_has_ordinary_settings(tmp_path: Path) -> None:
     home = tmp_path / "a home"
     home.mkdir(0o755)

@@ -61,6 +61,11 @@ def checked_backup(
         with home.as_owner() if is_directory and home.path.exists() else nullcontext():
             checks.check(store, must_delete=True)
     except StoreError as error:
+        if is_directory and isinstance(error.__cause__, PermissionError):
+            raise Refused(
+                f"{error}. The owner of {home.path} saves the backup: give the directory to that "
+                "user, who must also be able to enter the folders above it"
+            ) from None
         raise Refused(str(error)) from None
     return backup
 
