@@ -45,7 +45,7 @@ _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
 
 @click.command(
     cls=LongHelp,
-    example="corum doctor --endpoints 10.0.0.1:2379",
+    example="corum doctor --json",
     headings={
         "Backup": "--store --key-file",
         "Stopping a machine": "--can-stop --member",
