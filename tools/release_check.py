@@ -49,6 +49,7 @@ OWN_STEPS: Final = (
 """The folders of tests that have a step of their own."""
 TEST_FILE: Final = re.compile(r"tests/(\w+)/(?:\w+/)*test_\w+\.py")
 READ_BY: Final = {
+    "README.md": ("install",),
     "docs/operating/ansible.md": ("docs", "install"),
     "docs/client.md": ("etcd3",),
     "docs/tutorial.md": ("windows",),

@@ -54,7 +54,7 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
         ("docs/operating/members.md", "manual"),
         ("docs/reference/differences.md", "compat"),
         ("src/corum/api/console/static/style.css", ""),
-        ("README.md", ""),
+        ("README.md", "installs"),
         ("tests/README.md", ""),
         ("benchmarks/run.py", ""),
     ],
