@@ -11,6 +11,7 @@ import pytest
 from corum.client.errors import ClientError
 from corum.common.retry import Blocked
 from corum.home.files import derived, layout
+from corum.home.founding import setting_up
 from corum.home.trust.roster import KEY
 from corum.repair.machine import Machine
 from corum.repair.sources import Backups
@@ -313,3 +314,32 @@ def test_a_replica_that_has_missed_a_new_store_is_told_to_give_it(
     assert f"--store {store}" in refused(*words, "--key-file", first_key)
     ok(*words, "--store", store, "--key-file", backups.key_file)
     check_serves(machines)
+
+
+def test_a_machine_that_has_resumed_the_old_cluster_joins_only_when_its_member_is_stopped(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machines.found("m1")
+    for name in ("m2", "m3"):
+        machines.add(name)
+        machines.settle(name)
+    machines.kill("m1", "m2", "m3")
+    del machines.ports["m1"]
+    ok("recover", "--yes", *machines.place("m1"), *machines.at("m1"))
+    machines.start("m1")
+    machines.settle("m1")
+    for name in ("m2", "m3"):  # they do not know m1's new address
+        machines.start(name)
+    machines.settle("m2", "m3")
+    join, invitation = ("join", "-", *machines.at("m2")), machines.invite("m2")
+    with monkeypatch.context() as patch:
+        patch.setattr(setting_up, "WAIT_S", 10)
+        assert "serves another cluster" in refused(*join, text=invitation)
+
+    machines.kill("m2", "m3")
+    (machines.folder / "m2/data/member").rename(machines.folder / "given-up")
+    ok(*join, text=invitation)
+    machines.start("m2")
+    machines.settle("m2")
+    with machines.client("m1") as first, machines.client("m2") as second:
+        assert first.status().header.cluster_id == second.status().header.cluster_id

@@ -12,7 +12,7 @@ from itertools import combinations
 from typing import Final
 
 from corum import Client, errors
-from corum.client.errors import Unavailable
+from corum.client.errors import ClientError, Unavailable
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error, handshake, reason
 from corum.common.retry import Blocked
@@ -22,6 +22,7 @@ from corum.home.admin.roster_client import (
     ClientMailbox,
     Manager,
     Report,
+    Stored,
     connection,
     retry,
     temporary_login,
@@ -165,6 +166,8 @@ def join(home: Home, invitation: init_and_join.Invitation, report: Report) -> bo
         Client.from_options(Options(invitation.endpoints, tls=tls)) as client,
     ):
         joining = init_and_join.Join(home, ThisMachine(home), invitation, ClientMailbox(client))
+        if earlier_user:
+            retry(partial(_require_no_other_cluster, home, client), report, WAIT_S)
         retry(partial(_attempt, joining, invitation.endpoints, tls), report, WAIT_S)
     if not invitation.place.is_replica:
         try:
@@ -172,6 +175,21 @@ def join(home: Home, invitation: init_and_join.Invitation, report: Report) -> bo
         except OSError as error:
             report(f"This machine cannot write the backup: {error}")
     return was_stopped or _own_user(home) != earlier_user
+
+
+def _require_no_other_cluster(home: Home, inviting: Client) -> None:
+    """A member that has missed a recovery would stay in its cluster, and undo the join."""
+    url = own_place(home).client_url
+    if connect_error(url):
+        return
+    options = connection(home, derived.own_roster(home)).replace(endpoints=[url])
+    with suppress(ClientError), Client.from_options(options) as own:
+        if Stored.read(own).cluster_id != Stored.read(inviting).cluster_id:
+            raise Blocked(
+                "this machine's member serves another cluster, such as the one from before a "
+                "recovery. To give that cluster's data up, stop all its members, and move the "
+                "folder `member` out of each data directory"
+            )
 
 
 def _attempt(joining: init_and_join.Join, endpoints: Sequence[str], tls: Tls) -> None:
