@@ -124,16 +124,32 @@ def test_a_follower_decides_only_for_a_leader_that_cannot(leader: Any, stays: bo
     assert has_alarm(nodes, leader, DOWN) == stays
 
 
-def test_on_a_small_disk_entries_wait_until_the_index_is_committed() -> None:
-    """Each of the 2,000 keys could rewrite a page, which one commit has no space for."""
+def with_stalled_commit(puts: int) -> Any:
+    """Return a lone member on 4 MiB that has taken these puts, while no worker has run."""
     member = on_disks(4 * MIB, 1)[1]
     loop, method = member.node.loop, member.calls.index[KV + "Put"]
-    for call in range(2_000):
+    for call in range(puts):
         member.calls.call(call, method, put(f"k{call}").SerializeToString(), http_meta("", None))
-    for _ in range(50):  # no worker runs
+    for _ in range(50):
         loop.begin(member.now_ns)
         loop.end()
+    return member
+
+
+def test_entries_that_wait_already_count_against_the_spare_space() -> None:
+    few, many = with_stalled_commit(1_000), with_stalled_commit(3_000)
+    assert few.node.stores.kv.keys_total == many.node.stores.kv.keys_total
+    promised = many.node.disk_poll.own_report()
+    assert promised < few.node.disk_poll.own_report() - 2_000 * 100
+    many.turn()
+    assert many.node.stores.kv.keys_total == 3_000
+    assert many.node.state.waiting_bytes == 0
+
+
+def test_on_a_small_disk_entries_wait_until_the_index_is_committed() -> None:
+    """Each of the 2,000 keys could rewrite a page, which one commit has no space for."""
+    member = with_stalled_commit(2_000)
     assert 0 < member.node.stores.kv.keys_total * PAGE_BYTES < 4 * MIB
-    assert loop.wait_ms(member.now_ns) > 0
+    assert member.node.loop.wait_ms(member.now_ns) > 0
     member.turn()
     assert member.node.stores.kv.keys_total == 2_000

@@ -65,6 +65,8 @@ class DiskReserve:
         if reading is None:
             return UNLIMITED
         uncommitted = max(backend.uncommitted_bytes(), self._deletions.uncommitted_bytes())
+        # On a nearly full disk, a follower acknowledges entries faster than it applies them.
+        uncommitted += self._state.waiting_bytes
         spare = self._headroom_bytes(reading) - self._reserve_bytes() - uncommitted
         if reading.log_left_bytes is None:
             return spare
