@@ -19,6 +19,7 @@ from pathlib import Path
 
 import corum
 import measure
+import sections
 from corum.client.requests import put
 from support import servers
 from support.servers import Server
@@ -55,21 +56,21 @@ def number_in(pid: int, file: str, name: str) -> int:
     return int(found[1]) if found else 0
 
 
-def costs(pid: int, is_done: Callable[[], object], data_dir: Path) -> list[str]:
+def costs(pid: int, is_done: Callable[[], object], data_dir: Path) -> list[float]:
     began, heap_kib = time.monotonic(), 0
     while not is_done():
         heap_kib = max(heap_kib, number_in(pid, "status", "RssAnon"))
         time.sleep(0.02)
     return [
-        f"{time.monotonic() - began:.1f}",
-        f"{measure.cpu_s(pid):.1f}",
-        f"{number_in(pid, 'io', 'wchar') / 1e9:.2f}",
-        f"{(data_dir / DATABASE).stat().st_size / 1e9:.2f}",
-        f"{heap_kib >> 10}",
+        time.monotonic() - began,
+        measure.cpu_s(pid),
+        number_in(pid, "io", "wchar") / 1e9,
+        (data_dir / DATABASE).stat().st_size / 1e9,
+        heap_kib / 1_024,
     ]
 
 
-def first_start(commands: Path, source: Path, folder: Path) -> list[str]:
+def first_start(commands: Path, source: Path, folder: Path) -> list[float]:
     member = Server(servers.Program("corum", (str(commands / "etcd"),)), folder, FLAGS)
     shutil.copytree(source, member.data_dir, ignore=shutil.ignore_patterns("db"))
     os.link(source / DATABASE, member.data_dir / DATABASE)  # it is only read and renamed
@@ -82,7 +83,7 @@ def first_start(commands: Path, source: Path, folder: Path) -> list[str]:
         member.kill()
 
 
-def restore(commands: Path, source: Path, folder: Path) -> list[str]:
+def restore(commands: Path, source: Path, folder: Path) -> list[float]:
     words = ["snapshot", "restore", source / DATABASE, "--skip-hash-check", "--data-dir", folder]
     with subprocess.Popen([commands / "etcdutl", *words], stderr=subprocess.DEVNULL) as process:
         unreaped = os.WEXITED | os.WNOHANG | os.WNOWAIT  # keeps its counters readable
@@ -95,6 +96,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gigabytes", type=float, default=1)
     parser.add_argument("--value-bytes", type=int, default=600)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--beside", type=Path, help="the folder with another release's commands")
     options = parser.parse_args()
     releases = {"this": Path(sys.executable).parent}
@@ -104,10 +106,13 @@ def main() -> None:
         source = fill(Path(name, "old"), options.gigabytes * 1e9, options.value_bytes)
         print(f"| {' | '.join(COLUMNS)} |\n|{'---|' * len(COLUMNS)}")
         for job, run in (("first start", first_start), ("restore", restore)):
-            for release, commands in releases.items():
-                figures = run(commands, source, Path(name, "new"))
-                print(f"| {job} | {release} | {' | '.join(figures)} |", flush=True)
+            runs: dict[str, list[list[float]]] = {release: [] for release in releases}
+            for release, commands in [*releases.items()] * options.rounds:
+                runs[release].append(run(commands, source, Path(name, "new")))
                 shutil.rmtree(Path(name, "new"))
+            for release, rows in runs.items():
+                cells = (sections.spread(column, 1) for column in zip(*rows, strict=True))
+                print(f"| {job} | {release} | {' | '.join(cells)} |", flush=True)
 
 
 if __name__ == "__main__":

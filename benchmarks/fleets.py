@@ -23,7 +23,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
+from statistics import median
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 
@@ -57,7 +59,8 @@ SHAPES = {
 TROUBLES = ("lost", "missing", "left", "repeated", "elections")
 FAILED = "failed"
 CEILING_ROUNDS = 3  # single runs differ by a third
-Results = dict[str, dict[str, dict[str, dict[str, Figures]]]]  # shape -> size -> phase -> program
+Phases = dict[str, dict[str, Figures]]  # phase -> program
+Results = dict[str, dict[str, Phases]]  # shape -> size, or the round of the ceiling
 
 
 class Meter:
@@ -133,10 +136,9 @@ def phases(cluster: Production, shape: str, size: int) -> Iterator[tuple[str, Fi
         raise LoadFailed(f"fleet exited with status {load.returncode}")
 
 
-def play(shape: str, size: int, side: str, program: servers.Program, results: Results) -> bool:
-    """Add the figures of one run to `results`, and return whether it came to its end."""
+def play(shape: str, size: int, side: str, program: servers.Program, found: Phases) -> bool:
+    """Add the figures of one run to `found`, and return whether it came to its end."""
     scene = Scene("fleet", (), ("--quota-backend-bytes=8000000000",), members=3)
-    found = results[shape].setdefault(str(size), {})
     try:
         with production_loads.fresh(program, scene, BUILD / "bench-data") as cluster:
             for phase, figures in phases(cluster, shape, size):
@@ -186,13 +188,18 @@ def fleet_table(results: Results) -> Iterator[str]:
 def ceiling_table(results: Results, side: str = OURS) -> Iterator[str]:
     yield "| request | busiest loop, µs | ceiling per second | CPU of all members, µs | etcd's |"
     yield "|---|---|---|---|---|"
-    for by_phase in results.get("ceiling", {}).values():
-        for phase, found in by_phase.items():
-            if found.get(side) and found.get(NEWEST):
-                loop_us = per_operation_us(found[side], "loop_s")
-                totals = (per_operation_us(found[name], "cpu_s") for name in (side, NEWEST))
-                figures = (loop_us, round(1e6 / loop_us, -2), *totals)
-                yield f"| {phase} | {' | '.join(map(number, figures))} |"
+    rounds = results.get("ceiling", {}).values()
+    for phase in dict.fromkeys(chain.from_iterable(rounds)):
+        runs = [one[phase] for one in rounds if all(map(one.get(phase, {}).get, (side, NEWEST)))]
+        if not runs:
+            continue
+        loop_us, ours_us, theirs_us = (
+            [per_operation_us(run[name], figure) for run in runs]
+            for name, figure in ((side, "loop_s"), (side, "cpu_s"), (NEWEST, "cpu_s"))
+        )
+        cells = [sections.spread(loop_us, 1), number(round(1e6 / median(loop_us), -2))]
+        cells += map(sections.spread, (ours_us, theirs_us))
+        yield f"| {phase} | {' | '.join(cells)} |"
 
 
 def run(options: argparse.Namespace, results: Results) -> int:
@@ -202,28 +209,14 @@ def run(options: argparse.Namespace, results: Results) -> int:
         programs = {OURS: servers.ours(), NEWEST: servers.go_newest()}
         if options.earlier and shape == "ceiling":
             programs[EARLIER] = servers.Program(OURS, (str(options.earlier.resolve() / "etcd"),))
-        rounds: list[Results] = []
-        for _ in range(CEILING_ROUNDS if shape == "ceiling" and not options.quick else 1):
-            results[shape] = {}
-            for size in list(SHAPES[shape][1])[: 1 if options.quick else None]:
-                for side, program in programs.items():
-                    failures += not play(shape, size, side, program, results) and side == OURS
-                    save(options.data, results)
-            rounds.append(dict(results))
-        if shape == "ceiling":
-            keep_medians(results, rounds)
-            save(options.data, results)
+        results[shape] = {}
+        sizes = list(SHAPES[shape][1]) * (CEILING_ROUNDS if shape == "ceiling" else 1)
+        for at, size in enumerate(sizes[: 1 if options.quick else None]):
+            found = results[shape].setdefault(str(at if shape == "ceiling" else size), {})
+            for side, program in programs.items():
+                failures += not play(shape, size, side, program, found) and side == OURS
+                save(options.data, results)
     return failures
-
-
-def keep_medians(results: Results, rounds: list[Results]) -> None:
-    """Replace the last round's ceilings by those of the round with the median loop time."""
-    for size, by_phase in results["ceiling"].items():
-        for phase in by_phase.keys() - {FAILED}:
-            for side in by_phase[phase]:
-                runs = [one["ceiling"][size].get(phase, {}).get(side) for one in rounds]
-                ranked = sorted(filter(None, runs), key=lambda run: per_operation_us(run, "loop_s"))
-                by_phase[phase][side] = ranked[len(ranked) // 2]
 
 
 def save(path: Path, results: Results) -> None:

@@ -120,7 +120,6 @@ CLUSTERS: tuple[Scene, ...] = (
                 kind="failover", main="leader_ms",
             ),
         ),
-        rounds_max=1,
         members=3,
     ),
     Scene(

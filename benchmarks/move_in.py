@@ -13,11 +13,13 @@ import time
 from pathlib import Path
 
 import measure
+import sections
 from corum.client.errors import ClientError
 from support import servers
 from support.homes import CORUM, Machines
 from support.waiting import until
 
+ROUNDS = 3
 KEY_BYTES = 5_000
 """The space in Go's file for a key of loadgen's `fill-pods`."""
 
@@ -34,14 +36,18 @@ def fill(folder: Path, keys: int) -> Path:
     return member.data_dir
 
 
-def move(machines: Machines, source: Path, keys: int) -> None:
+def move(machines: Machines, source: Path, keys: int) -> dict[str, float]:
+    """Return the seconds until each stage."""
+    stages: dict[str, float] = {}
+
     def corum(name: str, *words: object, given: bytes = b"") -> bytes:
         return subprocess.check_output(
             [CORUM, *map(str, (*words, *machines.at(name)))], input=given
         )
 
     def reached(what: str) -> None:
-        print(f"{time.monotonic() - began:6.1f} s  {what}", flush=True)
+        stages[what] = time.monotonic() - began
+        print(f"{stages[what]:6.1f} s  {what}", flush=True)
 
     began = time.monotonic()
     corum("m1", "init", *machines.place("m1"), "--from", source)
@@ -59,6 +65,7 @@ def move(machines: Machines, source: Path, keys: int) -> None:
     with machines.program(machines.folder / "app", through="m3") as client:
         assert client.range("", prefix=True, limit=1).count > keys
         print(f"corum's database: {client.status().db_size / 1e9:.2f} GB")
+    return stages
 
 
 def main() -> None:
@@ -69,8 +76,12 @@ def main() -> None:
         source = fill(Path(name, "old"), keys)
         size = (source / "member/snap/db").stat().st_size
         print(f"Go's database: {size / 1e9:.2f} GB, {keys} keys", flush=True)
-        with Machines(Path(name)) as machines:
-            move(machines, source, keys)
+        runs = []
+        for _ in range(ROUNDS):
+            with tempfile.TemporaryDirectory(dir=name) as homes, Machines(Path(homes)) as machines:
+                runs.append(move(machines, source, keys))
+    for stage in runs[0]:
+        print(f"| {stage} | {sections.spread((run[stage] for run in runs), 1)} |")
 
 
 if __name__ == "__main__":

@@ -68,7 +68,7 @@ def shown(value: float | None, figure: str) -> str:
 
 def ratio(by_program: Rounds, figure: str, of: str = OURS) -> str:
     paired = ratios(by_program, figure, NEWEST, of) or ratios(by_program, figure, OLD, of)
-    return sections.spread(paired, 2) if paired else ""
+    return sections.spread(paired, 3 if min(paired) < 0.01 else 2) if paired else ""
 
 
 def ratio_and_cpu(by_program: Rounds, figure: str, of: str = OURS) -> str:

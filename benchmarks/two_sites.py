@@ -11,7 +11,6 @@ import itertools
 import os
 import random
 import shutil
-import statistics
 import tempfile
 import time
 from collections import Counter
@@ -23,6 +22,7 @@ from pathlib import Path
 
 import measure
 import production_loads
+import sections
 from corum import Client
 from corum.client.errors import ClientError
 from home_loads import SETTLE_S
@@ -49,8 +49,7 @@ LOADS = (
 
 
 def report(what: str, runs: Sequence[float], digits: int = 2) -> None:
-    each = ", ".join(f"{run:,.{digits}f}" for run in runs)
-    print(f"  {what}: {statistics.median(runs):,.{digits}f} ({each})", flush=True)
+    print(f"  {what}: {sections.spread(runs, digits)}", flush=True)
 
 
 def await_write(client: Client) -> None:
@@ -162,7 +161,7 @@ class Parts:
                     calls_s.append(duration_s(call))
                 report_requests(what, sites.bucket.requests() - before, sum(calls_s))
                 if what != "idle":
-                    print(f"  median ms, {what}: {statistics.median(calls_s) * 1e3:.0f}")
+                    report(f"ms, {what}", [1e3 * call_s for call_s in calls_s], 0)
 
     def _pids(self, names: Sequence[str]) -> dict[str, int]:
         return {self._sites.url(name): self._sites.member_pid(name) for name in names}
