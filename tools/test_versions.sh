@@ -16,7 +16,7 @@ check() { # Python, name, constraints, more options for the quick tests
     xargs -d '\n' "${install[@]}" -c "$3" ruff
   "${install[@]}" --no-deps --force-reinstall "$wheel"
   "$bin/python" -m pytest -q -n 2 --dist=loadfile -m "$quick" --ignore tests/recipes "${@:4}" \
-    --ignore tests/test_import_cycles.py # needs import-linter
+    --ignore tests/test_import_cycles.py --ignore tests/docs/test_site_files.py # need the linters
   "$bin/python" -m pytest -q -n 3 --dist=loadfile tests/recipes tests/install/test_commands.py
 }
 
