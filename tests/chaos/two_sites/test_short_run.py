@@ -14,7 +14,7 @@ from chaos.two_sites.steps import STEPS, draw_steps
 @pytest.mark.timeout(900)  # the run has its own limits, which grow with the machine's load
 def test_a_short_run_finds_no_violation(tmp_path: Path) -> None:
     setup = replace(draw_setup(1), replicas=1)
-    outcome = run_seed(1, setup, ["isolation", "hand_backs", "storm"], tmp_path)
+    outcome = run_seed(1, setup, ["isolation", "hand_backs", "bad_day", "storm"], tmp_path)
     assert not outcome.findings, f"the logs are in {tmp_path}"
     assert all(outcome.checked.values())
 

@@ -117,7 +117,7 @@ def test_a_new_machine_takes_a_running_survivors_data_and_a_lost_home_joins(tmp_
         until(lambda: list(tmp_path.glob("m1/data/member.replaced-*")))
         machines.settle("m3", "m1")
         assert "late" in ok("access", "list", *machines.at("m3"))
-        assert "if it knows this address" in said
+        assert "If a machine does not know this address" in said
         machines.add("m2", by="m3")
         machines.settle("m2")
         assert len({cluster_id(machines, name) for name in ("m1", "m2", "m3")}) == 1
