@@ -280,6 +280,7 @@ def test_doctor_the_promise_the_console_and_list_agree(tmp_path: Path, store: Pa
             Log(Directory(store), read_key(tmp_path / "m1/backup.key")),
             Home(tmp_path / "m2"),
         )
+        until((home.path / "backup.env").exists)  # a new machine gets it after its promotion
         log.store.delete([lost := log.head().snapshot.name])
         homes.ok("backup", "snapshot", *machines.at("m2"))
         flaw = f"has lost history within its retention: {lost} is missing"
