@@ -117,7 +117,11 @@ class AgedCluster:
 
     def spawn(self, member: Server, state: str = "existing") -> None:
         member.flags = []
-        member.environment = {**member.environment, "ETCD_EMULATE_VERSION": self.release.version}
+        member.environment = {
+            **member.environment,
+            "ETCD_EMULATE_VERSION": self.release.version,
+            "ETCD_SPACE_RECOVERY": "off",  # the alarm has no cause, so corum would end it
+        }
         self.cluster.spawn(member.name, state)
 
     def start(self, member: Server, program: Program | None = None) -> None:
