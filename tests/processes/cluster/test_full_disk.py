@@ -36,7 +36,8 @@ def test_a_leader_without_disk_space_is_replaced(
     again within two election timeouts. With free space, the member catches up by itself."""
     for name in ("a", "b"):
         cluster.add(our_program, name)
-    small = cluster.add(our_program, "c", f"--data-dir={small_disk.folder}/data")
+    # It keeps its old log files, because a purge would give it space again.
+    small = cluster.add(our_program, "c", f"--data-dir={small_disk.folder}/data", "--max-wals=0")
     small.wrapper = small_disk.wrapper()
     cluster.start(["a", "b", "c"])
     other = cluster.members["a"]
