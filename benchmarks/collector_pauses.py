@@ -18,6 +18,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 from corum.pb import rpc
+from sections import spread
 from support import servers
 from support.rpc import Client, Stream
 
@@ -53,10 +54,28 @@ def populate(client: Client, watches: Stream, count: int) -> None:
         client.ask(rpc.TxnRequest(success=puts))
 
 
-def report(phase: str, log: str) -> None:
+def pauses_in(log: str) -> list[float]:
+    """Return their number, their sum in ms, and the longest."""
     pauses = [1_000 * float(took) for took in re.findall(r"collected in (\S+) s", log)]
-    longest = max(pauses, default=0)
-    print(f"{phase}: {len(pauses)} pauses, {sum(pauses):.0f} ms in all, longest {longest:.0f} ms")
+    return [len(pauses), sum(pauses), max(pauses, default=0)]
+
+
+def phases(python: str, count: int, seconds: int) -> dict[str, list[float]]:
+    program = servers.Program("corum", (python, "-c", TIMED_MEMBER))
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        servers.running(program, Path(folder), "--unsafe-no-fsync") as member,
+        Client(member.endpoint) as client,
+        client.watch() as watches,
+    ):
+        populate(client, watches, count)
+        created = member.log()
+        end_s, number = time.monotonic() + seconds, 0
+        while time.monotonic() < end_s:
+            number = (number + 1) % count
+            client.ask(rpc.PutRequest(key=b"k%d" % number))
+            time.sleep(PUT_PAUSE_S)
+        return {"creation": pauses_in(created), "writes": pauses_in(member.log()[len(created) :])}
 
 
 def main() -> None:
@@ -64,22 +83,13 @@ def main() -> None:
     parser.add_argument("--python", default=sys.executable, help="runs the member")
     parser.add_argument("--count", type=int, default=100_000, help="watchers, and leases")
     parser.add_argument("--seconds", type=int, default=300, help="the length of the second phase")
+    parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
-    program = servers.Program("corum", (options.python, "-c", TIMED_MEMBER))
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        servers.running(program, Path(folder), "--unsafe-no-fsync") as member,
-        Client(member.endpoint) as client,
-        client.watch() as watches,
-    ):
-        populate(client, watches, options.count)
-        report("creation", created := member.log())
-        end_s, number = time.monotonic() + options.seconds, 0
-        while time.monotonic() < end_s:
-            number = (number + 1) % options.count
-            client.ask(rpc.PutRequest(key=b"k%d" % number))
-            time.sleep(PUT_PAUSE_S)
-        report("writes", member.log()[len(created) :])
+    runs = [phases(options.python, options.count, options.seconds) for _ in range(options.rounds)]
+    print("| phase | pauses | CPU ms of all | of the longest |\n|---|---|---|---|")
+    for phase in runs[0]:
+        columns = zip(*(run[phase] for run in runs), strict=True)
+        print(f"| {phase} | {' | '.join(map(spread, columns))} |")
 
 
 if __name__ == "__main__":
