@@ -335,8 +335,10 @@ def test_a_machine_that_has_resumed_the_old_cluster_joins_only_when_its_member_i
     with monkeypatch.context() as patch:
         patch.setattr(setting_up, "WAIT_S", 10)
         assert "serves another cluster" in refused(*join, text=invitation)
+        machines.kill("m3")  # the old cluster has no quorum now
+        assert "serves another cluster" in refused(*join, text=invitation)
 
-    machines.kill("m2", "m3")
+    machines.kill("m2")
     (machines.folder / "m2/data/member").rename(machines.folder / "given-up")
     ok(*join, text=invitation)
     machines.start("m2")

@@ -184,7 +184,8 @@ def _require_no_other_cluster(home: Home, inviting: Client) -> None:
         return
     options = connection(home, derived.own_roster(home)).replace(endpoints=[url])
     with suppress(ClientError), Client.from_options(options) as own:
-        if Stored.read(own).cluster_id != Stored.read(inviting).cluster_id:
+        # The old cluster may have no quorum, which a read would need.
+        if own.status().header.cluster_id != Stored.read(inviting).cluster_id:
             raise Blocked(
                 "this machine's member serves another cluster, such as the one from before a "
                 "recovery. To give that cluster's data up, stop all its members, and move the "
