@@ -59,6 +59,7 @@ def has_alarm(member: Server) -> bool:
         pytest.param((24, 24, 500), large_value, marks=LONG),
         pytest.param((12,), long_names, marks=LONG),
         pytest.param((8, 500), overwrites, marks=LONG),
+        pytest.param((48, 500), overwrites, marks=LONG),
     ],
 )
 def test_writes_stop_while_a_small_store_can_still_be_deleted(
@@ -256,3 +257,22 @@ def test_a_member_that_is_down_lends_no_space(our_program: Program, tmp_path: Pa
         assert set(fill(running, small_keys)) == {NO_SPACE}
         assert not free_space(running)
         until(lambda: serves(running[0], put("again")))
+
+
+@LONG
+@pytest.mark.timeout(600)
+def test_a_backlog_that_fits_raises_no_alarm(our_program: Program, tmp_path: Path) -> None:
+    """The majority needs a member whose missed puts exceed its disk only by etcd's estimate."""
+    with on_small_disks(tmp_path, [(our_program, 64)] * 3) as ((staying, lost, late), _):
+        late.stop()
+        until(lambda: serves(staying, put("first")))
+        with Client(staying.endpoint) as client:
+            request = overwrites(Random())
+            for _ in range(25):
+                answers = [client.ask(request) for _ in range(100)]
+                client.ask(rpc.CompactionRequest(revision=answers[-1].header.revision))
+        lost.kill()
+        time.sleep((INTERVAL_NS + SILENCE_NS) / NS_PER_S)
+        late.spawn()
+        until(lambda: serves(staying, put("again")) and late.healthy(), timeout_s=200)
+        assert "alarm raised" not in staying.log()

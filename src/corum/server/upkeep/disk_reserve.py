@@ -66,7 +66,8 @@ class DiskReserve:
             return UNLIMITED
         uncommitted = max(backend.uncommitted_bytes(), self._deletions.uncommitted_bytes())
         # On a nearly full disk, a follower acknowledges entries faster than it applies them.
-        uncommitted += self._state.waiting_bytes
+        # A longer backlog is history, whose estimate is too high and ignores its compactions.
+        uncommitted += min(self._state.waiting_bytes, UNDER_WAY_BYTES_MAX)
         spare = self._headroom_bytes(reading) - self._reserve_bytes() - uncommitted
         if reading.log_left_bytes is None:
             return spare
