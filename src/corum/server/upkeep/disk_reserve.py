@@ -26,7 +26,10 @@ LOG_RESERVE_BYTES: Final = 4 * MIB
 """For the entries of deletions, if the log has no space for another segment."""
 UNDER_WAY_PARTS: Final = 8
 UNDER_WAY_BYTES_MAX: Final = 16 * MIB
-"""That fraction of the database, up to this, is kept for writes that other members admit."""
+"""That fraction of the database, up to this, is kept for writes that other members admit.
+
+Entries that wait to be applied also count up to this.
+"""
 COMMIT_ROWS_MIN: Final = 128
 RELAXED_PERCENT: Final = 70
 
@@ -66,7 +69,7 @@ class DiskReserve:
             return UNLIMITED
         uncommitted = max(backend.uncommitted_bytes(), self._deletions.uncommitted_bytes())
         # On a nearly full disk, a follower acknowledges entries faster than it applies them.
-        # A longer backlog is history, whose estimate is too high and ignores its compactions.
+        # Their estimate is high and ignores compactions. In full, it would refuse writes that fit.
         uncommitted += min(self._state.waiting_bytes, UNDER_WAY_BYTES_MAX)
         spare = self._headroom_bytes(reading) - self._reserve_bytes() - uncommitted
         if reading.log_left_bytes is None:
