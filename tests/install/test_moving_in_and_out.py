@@ -96,7 +96,9 @@ def move_in(machines: Machines) -> None:
     for machine in reversed(ALL):
         machines.run(machine, "systemctl disable --now etcd; mv /var/lib/etcd /var/lib/etcd.old")
     assert "may lack acknowledged writes" in machines.run(3, f"{init} --dry-run")
-    assert "may lack" not in machines.run(1, init)
+    said = machines.run(1, init)
+    assert "may lack acknowledged writes" not in said
+    assert "Unless you saw it lead" in said
     for command in INVITES:
         machines.run(1, command)
 
