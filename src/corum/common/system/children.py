@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from corum.common import system
+
 if sys.platform == "win32":
     import psutil
 
@@ -88,7 +90,7 @@ def pause(child: Child) -> None:
 
 def _await_stop(child: Child) -> None:
     """Threads run on until one has taken the signal, and could still answer a call."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and system.is_linux:
         flags = os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT
         end_s = time.monotonic() + 5  # a thread may hang on a disk
         with suppress(ChildProcessError):
