@@ -186,7 +186,7 @@ def test_a_received_snapshot_is_safe_beside_readers(etcd: Program) -> None:
             with stalled_snapshot(late.endpoint) as finish:
                 cluster.pause(late.name)
                 until(lambda: "peer became inactive" in leader.log())
-                for number in range(100):
+                for number in range(700):  # up to 512 appends can wait in its socket
                     writer.put(f"k{number}", "later")
                 cluster.resume(late.name)
                 until(lambda: "applied snapshot" in late.log())
