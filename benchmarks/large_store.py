@@ -4,6 +4,7 @@
     python benchmarks/large_store.py --sizes 1 --members 3
     python benchmarks/large_store.py --sizes 0.2 --deleted-keys 50000 --steps compaction,hash
 
+The programs take turns for `--rounds`, each time on a new store.
 Each step's figures are saved at once, and the same command resumes an interrupted run or repeats
 its failed steps. `--afresh` forgets the chosen steps' figures. `--publish` writes the tables of all
 saved figures into docs/benchmarks.md. One store exists at a time. With one member it needs twice
@@ -19,6 +20,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -196,6 +198,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     add("--sizes", type=listed(float), default=[1.0, 10.0, 30.0], help="GB, separated by commas")
     add("--members", type=int, default=1)
+    add("--rounds", type=int, default=3)
     add("--steps", type=listed(str), default=list(STEPS), help=f"default: {','.join(STEPS)}")
     add("--programs", type=listed(str), default=[OURS, NEWEST])
     add("--compare-up-to", type=float, default=10, help="larger stores: corum alone, and no pairs")
@@ -214,7 +217,7 @@ def parse() -> argparse.Namespace:
 def main() -> None:
     options = parse()
     options.folder.mkdir(parents=True, exist_ok=True)
-    path = options.folder / "figures.json"
+    path = options.folder / "rounds.json"
     saved = json.loads(path.read_text()) if path.exists() else {}
 
     def save() -> None:
@@ -225,10 +228,11 @@ def main() -> None:
     for size in options.sizes:
         is_compared = size <= options.compare_up_to
         steps = [step for step in options.steps if is_compared or " + " not in step]
-        store = {"gigabytes": size, "members": options.members, "results": {}}
+        store = {"gigabytes": size, "members": options.members, "rounds": {}}
         store = saved.setdefault(f"{size:g}x{options.members}", store)
-        for program in programs([one for one in options.programs if is_compared or one == OURS]):
-            results = store["results"].setdefault(program.name, {})
+        chosen = programs([one for one in options.programs if is_compared or one == OURS])
+        for number, program in product(range(options.rounds), chosen):
+            results = store["rounds"].setdefault(program.name, {}).setdefault(str(number), {})
             for step in steps if options.afresh else ():
                 results.pop(step, None)
             runs.append((Run(options, program, size), steps, results))
@@ -237,7 +241,7 @@ def main() -> None:
         for step in (step for step in STEPS if step in results):  # the order of the table
             results[step] = results.pop(step)
         save()
-    lines = ["One run of each, measured on {date}: {cpu}, {memory} memory.".format(**machine())]
+    lines = ["Measured on {date}: {cpu}, {memory} memory, Python {python}.".format(**machine())]
     lines += size_tables.tables([size_tables.Store(**store) for store in saved.values()])
     print("\n".join(lines))
     if options.publish:

@@ -1,11 +1,12 @@
-"""The tables of `large_store.py`: one for each store, with Go's figures in brackets."""
+"""The tables of `large_store.py`: one for each store, with a row for each step and program."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import Any
 
 from loads import NEWEST, OURS
-from report import number
+from sections import spread
 
 COLUMNS = {
     "put p99, ms": "put_p99_ms",
@@ -14,6 +15,7 @@ COLUMNS = {
     "failed calls": "errors",
     "heap, MiB": "heap_mib",
 }
+SERVERS = {OURS: "corum", NEWEST: "Go etcd"}
 UNTIMED = "scrub"
 """It has no end, and Go's etcd has none: Go's figures beside it are those without a scrub."""
 
@@ -26,30 +28,44 @@ class Store:
 
     gigabytes: float
     members: int
-    results: Mapping[str, Mapping[str, Figures]]
-    """By program and by step, such as "hash + scrub"."""
+    rounds: Mapping[str, Mapping[str, Mapping[str, Figures]]]
+    """By program, by round and by step, such as "hash + scrub"."""
+
+    def steps(self) -> list[str]:
+        ours = self.rounds.get(OURS, {}).values()
+        return list(dict.fromkeys(step for results in ours for step in results))
+
+    def runs(self, program: str, step: str) -> list[Figures]:
+        rounds = self.rounds.get(program, {}).values()
+        return [results[step] for results in rounds if step in results]
 
 
-def _cells(step: str, figures: Figures) -> list[str]:
-    if "seconds" not in figures:
-        return ["failed" if figures else "", *[""] * len(COLUMNS)]
-    times = (number(figures["seconds"][job]) for job in step.split(" + ") if job != UNTIMED)
-    return [" + ".join(times), *(f"{figures[name]:,.0f}" for name in COLUMNS.values())]
+def _cells(step: str, runs: Sequence[Figures]) -> list[str]:
+    ended = [run for run in runs if "seconds" in run]
+    failures = f"failed in {len(runs) - len(ended)} of {len(runs)}"
+    if not ended:
+        return [failures, *[""] * len(COLUMNS)]
+    jobs = [job for job in step.split(" + ") if job != UNTIMED]
+    seconds = " + ".join(spread((run["seconds"][job] for run in ended), 1) for job in jobs)
+    if len(ended) < len(runs):
+        seconds += f"; {failures}"
+    return [seconds, *(spread(run[name] for run in ended) for name in COLUMNS.values())]
 
 
 def _table(store: Store) -> Iterator[str]:
-    is_cold = any(ours.get("is_warm") is False for ours in store.results[OURS].values())
+    ours = [run for step in store.steps() for run in store.runs(OURS, step)]
     members = "one member" if store.members == 1 else f"{store.members} members"
-    title = f"{store.gigabytes:g} GB, {members}" + ", cold cache" * is_cold
-    yield f"| {title} | seconds | {' | '.join(COLUMNS)} |"
-    yield "|---" * (len(COLUMNS) + 2) + "|"
-    for step in store.results[OURS]:
-        sides = (_cells(step, store.results.get(name, {}).get(step, {})) for name in (OURS, NEWEST))
-        cells = (f"{ours} ({go})" if go else ours for ours, go in zip(*sides, strict=True))
-        yield f"| {step} | {' | '.join(cells)} |"
+    title = f"{store.gigabytes:g} GB, {members}"
+    if any(run.get("is_warm") is False for run in ours):
+        title += ", cold cache"
+    yield f"| {title} | server | seconds | {' | '.join(COLUMNS)} |"
+    yield "|---" * (len(COLUMNS) + 3) + "|"
+    for step, program in product(store.steps(), SERVERS):
+        if runs := store.runs(program, step):
+            yield f"| {step} | {SERVERS[program]} | {' | '.join(_cells(step, runs))} |"
 
 
 def tables(stores: Sequence[Store]) -> Iterator[str]:
     for store in sorted(stores, key=lambda store: (store.gigabytes, store.members)):
-        if store.results.get(OURS):
+        if store.steps():
             yield from ("", *_table(store))

@@ -3,7 +3,7 @@
     python benchmarks/two_sites.py [PART ...]
 
 The machines are namespaces on this one, beside MinIO, so they share its cores and disk. Needs root.
-All parts take about six minutes. A median is followed by its runs.
+All parts take about ten minutes. A median is followed by its range.
 """
 
 import argparse
@@ -167,18 +167,22 @@ class Parts:
         return {self._sites.url(name): self._sites.member_pid(name) for name in names}
 
     def rest(self) -> None:
-        """Both clusters are idle side by side, for one period of their chores."""
-        sites, seconds = self._sites, production_loads.IDLE_S
+        """Both clusters are idle side by side. A round is one period of their chores."""
+        sites, seconds = self._sites, production_loads.IDLE_S * len(self._rounds)
         self._run_only(THREE, PAIR)
         time.sleep(SETTLE_S)
         before, idle = sites.bucket.requests(), Load("idle", "idle", kind="idle")
-        running = {
-            title: beside(production_loads.measure_members, self._pids(names), Path(), idle, False)
-            for title, names in COMPARED.items()
-        }
-        for title, future in running.items():
-            cpu_us, mib = future.result()["cpu_us"], future.result()["rss_mib"]
-            print(f"  {title}: {cpu_us / 1e3:.1f} ms of CPU a second, {mib:.0f} MiB on a machine")
+        runs: dict[str, list[measure.Figures]] = {title: [] for title in COMPARED}
+        for _ in self._rounds:
+            running = [
+                beside(production_loads.measure_members, self._pids(names), Path(), idle, False)
+                for names in COMPARED.values()
+            ]
+            for title, future in zip(COMPARED, running, strict=True):
+                runs[title].append(future.result())
+        for title, figures in runs.items():
+            report(f"{title}, ms of CPU a second", [run["cpu_us"] / 1e3 for run in figures], 1)
+            report(f"{title}, MiB on a machine", [run["rss_mib"] for run in figures], 0)
         report_requests("at rest", sites.bucket.requests() - before, seconds)
 
     def cpu(self) -> None:
