@@ -224,8 +224,10 @@ def main() -> int:
         measure(name, mib, load)
     lines = ["| load | volume, MiB | Go etcd | corum 0.6.0 | corum |", "|---|---|---|---|---|"]
     for load, mib in product(LOADS, VOLUMES_MIB):
-        cells = [str(kept(name, mib, load) or "not run") for name in names]
-        lines.append(f"| {LOADS[load].title} | {mib} | {' | '.join(cells)} |")
+        results = [kept(name, mib, load) for name in names]
+        if any(results):
+            cells = [str(result or "not run") for result in results]
+            lines.append(f"| {LOADS[load].title} | {mib} | {' | '.join(cells)} |")
     print("\n".join(lines))
     if given.page:
         sections.write(PAGE, "volumes", [f"Measured on {machine()['date']}.", "", *lines])
