@@ -21,7 +21,7 @@ RUST_TARGETS: Final = ("aarch64-apple-darwin", "x86_64-pc-windows-msvc")
 PACKAGE: Final = ROOT / "src/corum"
 REFUSED_ON_WINDOWS: Final = (
     *("home/", "moving/", "apps/confd/"),
-    *("cli/homes.py", "cli/confd.py", "cli/entrypoint.py"),
+    *("cli/corum/homes.py", "cli/corum/confd.py", "cli/entrypoint.py"),
 )
 SYSTEM: Final = PACKAGE / "common/system"
 DIFFERING: Final = ("os", "signal", "socket", "select", "mmap", "errno", "time", "asyncio")

@@ -8,14 +8,15 @@ from pathlib import Path
 
 import click
 
-from corum.cli import corum, proxies
+from corum.cli import proxies
 from corum.cli.command import Command
-from corum.cli.connection import cluster_options
+from corum.cli.corum.connection import cluster_options
+from corum.cli.corum.long_help import MAIN, LongHelp
+from corum.cli.corum.program import program as corum_program
 from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdctl_v2 import commands as v2
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
 from corum.cli.flags import Flag
-from corum.cli.long_help import MAIN, LongHelp
 
 _INTRODUCTION = """\
 Each command prints the same with `--help`. The daemon `etcd` has [its own page](flags.md).
@@ -35,7 +36,7 @@ On a machine with a home, the commands of `corum` need none of these. `CORUM_HOM
 def page(note: str) -> str:
     """Return the whole page, with `note` below its title."""
     blocks = ["# Commands", note + _INTRODUCTION, _SHARED, _table(_options(_LOGIN.params))]
-    blocks += _click_command(corum.program, ["corum"])
+    blocks += _click_command(corum_program, ["corum"])
     for program in (ETCDCTL, ETCDUTL):
         blocks += _command(program, [program.name])
     blocks.append("## The proxies")

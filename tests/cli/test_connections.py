@@ -18,7 +18,7 @@ from cryptography import x509
 import corum
 from corum.cli import command
 from corum.cli.command import Command
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from corum.cli.etcdctl.commands import PROGRAM
 from corum.client.errors import ClientError
 from corum.client.http import Http

@@ -10,9 +10,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from corum.cli import connection
-from corum.cli.corum import program
-from corum.cli.long_help import LongHelp
+from corum.cli.corum import connection
+from corum.cli.corum.long_help import LongHelp
+from corum.cli.corum.program import program
 from corum.cluster.commands import execute
 from corum.cluster.process import ClusterError
 from corum.common.versions import BUILD_VERSION

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 import pytest
 
-from corum.cli.connection import cluster_options, current_home, member_options
+from corum.cli.corum.connection import cluster_options, current_home, member_options
 from corum.home.files import layout
 from support.homes import Machines, ok
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from corum.cli.first_steps import first_steps
+from corum.cli.corum.first_steps import first_steps
 
 
 def test_the_suggested_command_can_be_pasted_from_a_folder_with_spaces(

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import click
 
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from support.homes import run
 
 

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 import corum
 from corum.apps.reports.members import ReportError
 from corum.apps.reports.top import Traffic
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from corum.client.options import Options
 from support import servers
 from support.waiting import WAIT_S, until

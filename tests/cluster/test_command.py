@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 
-from corum.cli.cluster import PROMPT, Screen, cluster
+from corum.cli.corum.cluster import PROMPT, Screen, cluster
 from corum.cluster.control import ask
 from support.servers import free_port, plain_environment
 from support.waiting import until

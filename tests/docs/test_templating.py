@@ -11,7 +11,7 @@ import corum
 from corum.apps.confd import functions, host_functions
 from corum.apps.confd.gotemplate.builtins import BUILTINS
 from corum.apps.confd.keys import Keys
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 
 pytestmark = pytest.mark.slow
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "templating.md").read_text()

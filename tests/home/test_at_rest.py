@@ -11,14 +11,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from corum.apps.doctor.pages import read_page
-from corum.apps.doctor.samples import Samples
 from corum.client.errors import ClientError
+from corum.client.member_pages import read_page
 from corum.common.retry import Blocked
 from corum.home.files import layout
 from corum.home.health import comparing
 from corum.home.runtime.steward import Steward
 from corum.home.trust.roster import KEY, METRICS
+from corum.telemetry.samples import Samples
 from support import servers
 from support.homes import Machines, ok
 from support.waiting import WAIT_S, beside, until

@@ -20,8 +20,8 @@ from corum.client.options import Tls
 from corum.client.sockets import connect_error
 from corum.daemon.blocking_http import ask_all
 from corum.home.files import derived
-from corum.home.founding.init_and_join import REFUSAL
 from corum.home.trust import keys
+from corum.home.trust.invitation import REFUSAL
 from corum.home.trust.roster import KEY, applied_key, request_key, signed
 from corum.pb import rpc
 from support import buckets

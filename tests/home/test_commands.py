@@ -16,11 +16,11 @@ from corum import config
 from corum.backend.saved import open_saved, value_in
 from corum.common.retry import Blocked
 from corum.home.admin.roster_client import Manager, remember
-from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files import derived, layout, service
+from corum.home.files.layout import Home
 from corum.home.founding import init_and_join, machine
 from corum.home.recovery.recovered_roster import Change, Given
-from corum.home.runtime import service
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place
 from corum.wal import DataDir
 from home.model.world import Rows

@@ -13,13 +13,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from corum.home.admin import store_check
 from corum.home.admin.roster_client import remember
-from corum.home.files import derived, env_files, layout
+from corum.home.files import derived, env_files, layout, service
 from corum.home.files.layout import Home
-from corum.home.founding import init_and_join, store_check
+from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.health import confirming, promises
-from corum.home.runtime import service
 from corum.home.trust.certificates import Authority
 from corum.home.trust.roster import Place
 from support import buckets

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from corum.apps.doctor.pages import read_page
 from corum.client.errors import ClientError
+from corum.client.member_pages import read_page
 from corum.home.files import layout
 from corum.home.health import comparing
 from support.homes import Machines, ok, run

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from corum.apps.doctor.pages import read_page
-from corum.home.files.layout import HARDWARE, Refused
+from corum.client.member_pages import read_page
+from corum.home.files.layout import HARDWARE
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place
 from corum.home.witnessing import placement
 from support.routed_machines import DROPPED, SERVICES, ip

@@ -14,16 +14,18 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from corum.apps.doctor.findings import Finding
 from corum.client.results import Member
+from corum.common.findings import Finding
 from corum.common.retry import Blocked
+from corum.home.admin import admissions
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
-from corum.home.founding import admissions, init_and_join
+from corum.home.files.layout import Home
+from corum.home.founding import init_and_join
 from corum.home.health import checkup, promises
 from corum.home.recovery.recovered_roster import may_undo_rotation
 from corum.home.trust import certificates, keys
 from corum.home.trust.reconciling import authentic, reconcile
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, Issued, Place, Program, Roster, Trust, request_key, signed
 
 NOW_S = 1_800_000_000.0

@@ -15,11 +15,11 @@ from corum import Client
 from corum.client.errors import ClientError
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived
-from corum.home.files.layout import Refused
-from corum.home.runtime.alone import is_alone
+from corum.home.trust.refusal import Refused
 from corum.home.witnessing import credentials
+from corum.home.witnessing.alone import is_alone
 from corum.home.witnessing.bucket import require_fit
-from corum.repair.sources import Backups
+from corum.repair.recover.sources import Backups
 from corum.stores.errors import StoreError
 from support import buckets
 from support.homes import Machines, free_ports, ok, refused, run
@@ -144,7 +144,7 @@ def test_a_bucket_that_is_too_slow_for_the_election_timeout_is_refused(
 
 def test_a_cluster_without_one_imports_nothing_of_it() -> None:
     modules = (
-        "corum.cli.corum, corum.home.runtime.supervisor, corum.home.runtime.backup_agent, "
+        "corum.cli.corum.program, corum.home.runtime.supervisor, corum.home.runtime.backup_agent, "
         "corum.home.recovery.recovering"
     )
     code = f"import sys, {modules}; assert 'corum.witness' not in sys.modules"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from corum.home.founding.init_and_join import INVITATION
+from corum.home.trust.invitation import INVITATION
 from install.machines import COMMAND_S, Machines
 from support import buckets
 from support.releases import RELEASES

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 import corum
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from support import installations, servers
 from support.production import Production
 

@@ -147,7 +147,7 @@ def test_two_machines_with_a_witness_survive_the_loss_of_either(
             machines.wait(lost, "corum doctor --can-stop")
             machines.control("cut", lost)
             machines.wait(left, f"{AS_APP.format(left)} put /app/alone m{left}")
-            machines.run(left, "pgrep -u etcd -f corum.home.witnessing.agent")
+            machines.run(left, "pgrep -u etcd -f 'corum[.]home witness'")
             machines.control("up", lost)
             machines.wait(lost, f"{AS_APP.format(lost)} get /app/alone | grep -x m{left}")
         machines.run(1, "systemctl stop corum; ! pgrep -u etcd")

@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 
 from corum.home.files import derived
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.founding.init_and_join import first_roster
 from corum.home.recovery.recovered_roster import has_skipped_rotation, may_undo_rotation
 from corum.home.trust.reconciling import reconcile
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place, Roster
 
 

@@ -5,7 +5,7 @@ import pytest
 import corum
 from corum.apps.backup.log import Log
 from corum.common.system import fs
-from corum.repair.flags import Request
+from corum.repair.member_run.flags import Request
 from corum.stores.store import open_store
 from support.backups import agent_thread, wait_saved
 

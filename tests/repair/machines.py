@@ -23,9 +23,9 @@ from corum.membership.copies import Copy
 from corum.membership.members import Member
 from corum.mvcc.revision import main_of
 from corum.repair.beacon import Waiting
-from corum.repair.flags import Flags, Request
 from corum.repair.local_data import LocalData
-from corum.repair.start import Start
+from corum.repair.member_run.flags import Flags, Request
+from corum.repair.member_run.start import Start
 from corum.wal import DataDir
 from support.waiting import until
 

@@ -18,8 +18,8 @@ from corum.apps.backup import points
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.times import parse_time
 from corum.membership.bootstrap import BootstrapError
-from corum.repair.flags import Request
-from corum.repair.machine import Machine
+from corum.repair.member_run.flags import Request
+from corum.repair.recover.machine import Machine
 from corum.stores.store import Directory, open_store
 from support import servers, tools
 from support.backups import add_snapshot, agent_thread, cluster_keys, command, restore, wait_saved

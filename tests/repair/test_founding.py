@@ -17,8 +17,8 @@ from corum.common.system import fs
 from corum.datadir import markers
 from corum.datadir.restore import write_member
 from corum.membership.bootstrap import BootstrapError, static
-from corum.repair.flags import Request
-from corum.repair.sources import Backups
+from corum.repair.member_run.flags import Request
+from corum.repair.recover.sources import Backups
 from corum.stores.store import open_store
 from corum.wal import DataDir
 from support.backups import agent_thread, wait_saved

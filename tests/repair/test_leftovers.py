@@ -23,7 +23,7 @@ from corum.daemon.settings import settings_of
 from corum.membership.bootstrap import BootstrapError
 from corum.membership.members import Member
 from corum.repair.admin import Admin
-from corum.repair.flags import Request
+from corum.repair.member_run.flags import Request
 from corum.stores.store import open_store
 from support.certificates import Authority
 

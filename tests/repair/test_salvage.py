@@ -24,7 +24,7 @@ from corum.client import requests
 from corum.datadir import markers
 from corum.mvcc.revision import is_tombstone
 from corum.pb.codec.key_values import decode_kv
-from corum.repair.salvage import MayBeStale, Salvaged, salvage
+from corum.repair.recover.salvage import MayBeStale, Salvaged, salvage
 from corum.wal import DataDir
 from support.lmdb_pages import PAGE
 
@@ -249,7 +249,7 @@ def test_a_disk_that_fills_while_the_snapshot_is_written_gives_a_plain_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(
-        "corum.repair.salvage.write_file", lambda *_: Path("/dev/full").write_bytes(b"x")
+        "corum.repair.recover.salvage.write_file", lambda *_: Path("/dev/full").write_bytes(b"x")
     )
     assert command.run(PROGRAM, ["salvage", str(tmp_path / "saved"), f"--data-dir={data.path}"])
     assert capfd.readouterr().err == "Error: no space left on device\n"

@@ -10,8 +10,8 @@ import pytest
 import corum
 from corum.common.retry import Blocked
 from corum.membership.bootstrap import static
-from corum.repair import sources
-from corum.repair.rebuild import rebuild
+from corum.repair.recover import sources
+from corum.repair.recover.rebuild import rebuild
 from corum.wal import DataDir
 from support import servers
 

@@ -11,9 +11,9 @@ from corum.datadir.stopped import Stopped
 from corum.membership.bootstrap import static
 from corum.pb import raft_internal
 from corum.pb.codec.raft_values import Entry
-from corum.repair.rebuild import rebuild
-from corum.repair.survey import Survey
-from corum.repair.witnessed import Journal
+from corum.repair.recover.rebuild import rebuild
+from corum.repair.recover.survey import Survey
+from corum.repair.recover.witnessed import Journal
 from corum.server.core.ports import NodeConfig
 from corum.wal import DataDir
 from corum.witness import admin, journal, rules

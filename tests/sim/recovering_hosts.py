@@ -44,12 +44,12 @@ from corum.pb.codec.log import WalSnapshot, encode_metadata, encode_wal_snapshot
 from corum.raft import ConfState, HardState, LogLost, Snapshot
 from corum.repair.admin import View
 from corum.repair.beacon import Waiting
-from corum.repair.choice import Plan
-from corum.repair.flags import Flags
-from corum.repair.machine import Outside
-from corum.repair.rebuild import Built
-from corum.repair.start import Start
-from corum.repair.survey import Survey
+from corum.repair.member_run.flags import Flags
+from corum.repair.member_run.start import Start
+from corum.repair.recover.choice import Plan
+from corum.repair.recover.machine import Outside
+from corum.repair.recover.rebuild import Built
+from corum.repair.recover.survey import Survey
 from corum.server.core.ports import NodeConfig
 from corum.sim.checkers.raft import Invariants
 from corum.sim.environment import log

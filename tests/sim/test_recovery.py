@@ -19,15 +19,16 @@ import pytest
 
 from corum.backend import schema
 from corum.common.retry import Blocked
+from corum.home.admin import admissions
 from corum.home.files import derived, layout
-from corum.home.founding import admissions, init_and_join
+from corum.home.founding import init_and_join
 from corum.home.trust.roster import KEY, Place, request_key
 from corum.membership import bootstrap
 from corum.membership.lineage import Successor
 from corum.pb import rpc
-from corum.repair.choice import Plan
-from corum.repair.recovery import recover
-from corum.repair.survey import Survey
+from corum.repair.recover.choice import Plan
+from corum.repair.recover.recovery import recover
+from corum.repair.recover.survey import Survey
 from corum.sim.environment.machines import url_of
 from corum.sim.environment.world import World
 

@@ -12,7 +12,7 @@ import pytest
 
 from corum.client.errors import ClientError
 from corum.common.values import MIB
-from corum.repair.sources import Backups
+from corum.repair.recover.sources import Backups
 from corum.stores import checks, kinds
 from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 from corum.stores.store import open_store

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 import corum
-from corum.cli.connection import Daemon
+from corum.cli.corum.connection import Daemon
 
 D = TypeVar("D", bound=Daemon)
 WAIT_S = 60.0

@@ -24,7 +24,7 @@ from corum.apps.backup.restore import restored
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import downloaded, open_database, save_snapshot
 from corum.apps.backup.verify import verify
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from corum.client.options import RECV_MAX_BYTES, Options
 from corum.client.results import KeyValue, key_value
 from corum.pb import kv, leasepb

@@ -14,7 +14,7 @@ from pathlib import Path
 from click.testing import CliRunner, Result
 
 import corum
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.home.files import derived

@@ -1,6 +1,10 @@
 """The name by which a running steward of 0.6.0 or 0.7.0 probes its store after an upgrade."""
 
-import runpy
+import sys
+from pathlib import Path
+
+from corum.home.admin.store_check import probe
+from corum.home.files.layout import Home
 
 if __name__ == "__main__":
-    runpy.run_module("corum.home.founding.store_check", run_name="__main__")
+    sys.exit(probe(Home(Path(sys.argv[1]))))

@@ -9,10 +9,10 @@ from corum import Client
 from corum.apps.doctor.comparison import Hashing, compare
 from corum.apps.doctor.difference_rules import described
 from corum.apps.doctor.facts import Cluster
-from corum.apps.doctor.findings import Finding, Severity
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
+from corum.common.findings import Finding, Severity
 from corum.common.plain_text import printable
 from corum.config import Config, images
 from corum.datadir.stopped import UNREADABLE, no_stored_members, read_log

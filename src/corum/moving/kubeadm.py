@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from corum.apps.doctor.findings import Finding
+from corum.common.findings import Finding
 from corum.common.versions import CORUM_VERSION
 from corum.moving.trial_start import finding
 

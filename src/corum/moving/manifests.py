@@ -17,7 +17,7 @@ import yaml
 
 from corum.common import textfiles
 from corum.common.files import is_same_file
-from corum.home.files.layout import Refused
+from corum.home.trust.refusal import Refused
 from corum.moving import processes
 from corum.moving.processes import Process, User
 from corum.moving.setups import IMAGE, IMAGE_DIRECTORY, Setup

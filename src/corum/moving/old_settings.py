@@ -11,7 +11,7 @@ from corum import config as configuration
 from corum.common.plain_text import printable
 from corum.config import FLAGS, Config
 from corum.home.files import layout
-from corum.home.files.layout import Refused
+from corum.home.trust.refusal import Refused
 from corum.membership.copies import Copy
 from corum.moving import origins
 from corum.moving.trial_start import parse_settings, without_secrets

@@ -15,8 +15,8 @@ from corum.common import textfiles
 from corum.common.values import MIB
 from corum.config import images
 from corum.home.files import env_files
-from corum.home.files.layout import Refused
-from corum.home.runtime.service import PLAIN_UNIT
+from corum.home.files.service import PLAIN_UNIT
+from corum.home.trust.refusal import Refused
 from corum.moving import manifests, processes, units
 from corum.moving.processes import Process
 from corum.moving.setups import IMAGE, IMAGE_DIRECTORY, Setup

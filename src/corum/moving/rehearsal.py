@@ -14,7 +14,6 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from corum import Client
-from corum.apps.doctor.findings import Finding
 from corum.backend import schema
 from corum.backend.incoming import convert
 from corum.backend.lmdb_backend import LmdbBackend
@@ -22,10 +21,11 @@ from corum.backend.saved import open_saved, value_in
 from corum.client import methods
 from corum.client.options import Options
 from corum.common import progress
+from corum.common.findings import Finding
 from corum.common.gotext import human_bytes
 from corum.common.system import own_process
 from corum.common.values import value
-from corum.home.files.layout import Refused
+from corum.home.trust.refusal import Refused
 from corum.moving.machine_checks import LOG_BYTES, Sizes
 from corum.moving.trial_start import finding
 from corum.mvcc.rebuild import indexing

@@ -13,15 +13,16 @@ from corum.apps.doctor import facts, rules
 from corum.apps.doctor.comparison import Hashing
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import Answer, Cluster
-from corum.apps.doctor.findings import Finding, Shell, Topic
+from corum.apps.doctor.findings import Shell
 from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
+from corum.common.findings import Finding, Topic
 from corum.common.values import value
 from corum.config import Config, images
 from corum.daemon.settings import data_dir_of
 from corum.datadir.stopped import UNREADABLE
-from corum.home.files.layout import Refused
+from corum.home.trust.refusal import Refused
 from corum.moving import (
     cluster_checks,
     installing,

@@ -31,9 +31,10 @@ from corum.common.values import NS_PER_S
 from corum.datadir.packed import scratch_folder
 from corum.datadir.restore import TERM
 from corum.home.files import derived, layout, revocations
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.founding.first_logins import FirstLogins, permissions_in, revoke
 from corum.home.founding.machine import ThisMachine, quiet, users_of
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import INVITED_USER, KEY, MACHINE_USER, PREFIX, Roster
 from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
@@ -41,9 +42,9 @@ from corum.moving.log_ends import describe_end
 from corum.moving.old_settings import OldSettings
 from corum.mvcc.store import Store
 from corum.pb import kv
-from corum.repair import sources
-from corum.repair.rebuild import Built, rebuild
-from corum.repair.sources import Content, Source
+from corum.repair.recover import sources
+from corum.repair.recover.rebuild import Built, rebuild
+from corum.repair.recover.sources import Content, Source
 from corum.stores.errors import Damaged
 from corum.v2store import KEYS_PREFIX
 from corum.v2store.store import Store as V2Store

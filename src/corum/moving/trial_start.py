@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from corum import config as configuration
-from corum.apps.doctor.findings import Finding, Severity, Topic
+from corum.common.findings import Finding, Severity, Topic
 from corum.config import FLAGS, Config, ConfigError, commandline, images
 from corum.config.aliases import ALIASES, IGNORED
 from corum.config.kinds import BOOL

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from corum.home.files import env_files, layout
 from corum.home.files.layout import Home
-from corum.home.runtime.service import Service
+from corum.home.files.service import Service
 from corum.moving.setups import Setup
 
 

@@ -10,9 +10,9 @@ from typing import Final
 
 from corum import Client
 from corum.apps.doctor import certificates
-from corum.apps.doctor.pages import read_page
 from corum.client import with_token
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
+from corum.client.member_pages import read_page
 from corum.client.options import Options
 from corum.client.results import Member, Status
 from corum.client.sockets import connect_error

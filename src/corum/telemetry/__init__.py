@@ -1,4 +1,5 @@
 """Logs as JSON lines (`logs`, `sinks`) and metrics under etcd's names (`metrics`).
 
-`prometheus` implements the text format of `/metrics`; `process_metrics` measures the process.
+`prometheus` writes the text format of `/metrics`, and `samples` reads it. `process_metrics`
+measures the process.
 """

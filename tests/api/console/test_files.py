@@ -10,7 +10,7 @@ import pytest
 
 import corum
 from corum.api.console import app, judging
-from corum.cli.console import console
+from corum.cli.corum.console import console
 from corum.config.model import FLAGS
 
 TYPES = {"html": "text/html", "css": "text/css", "mjs": "text/javascript", "svg": "image/svg+xml"}

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 import corum
-from corum.cli.doctor import doctor
+from corum.cli.corum.doctor import doctor
 from corum.client.requests import put
 from corum.common.versions import BUILD_VERSION
 from corum.recipes import Election, Mutex, ReadWriteLock, Registration, Session, Tasks

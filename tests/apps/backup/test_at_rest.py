@@ -11,8 +11,8 @@ from corum import Client
 from corum.apps.backup.flags import agent_options, settings_of
 from corum.apps.backup.member import Member
 from corum.apps.backup.settings import Settings
-from corum.apps.doctor.samples import Samples
 from corum.client.options import RECV_MAX_BYTES, Options
+from corum.telemetry.samples import Samples
 from support.servers import Server
 
 

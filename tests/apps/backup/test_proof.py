@@ -22,7 +22,7 @@ from corum.apps.backup.times import format_time
 from corum.apps.doctor.data_rules import backup, backup_files
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Shell
-from corum.cli.doctor import _read_backup
+from corum.cli.corum.doctor import _read_backup
 from corum.home.files import derived
 from corum.home.files.layout import Home
 from corum.home.health import promises

@@ -10,8 +10,8 @@ from corum import Client
 from corum.apps.backup.log import Log
 from corum.apps.backup.member import Member
 from corum.apps.backup.snapshots import downloaded
-from corum.apps.doctor.samples import Samples
 from corum.client.options import RECV_MAX_BYTES
+from corum.telemetry.samples import Samples
 from support import production
 from support.backups import agent_thread, wait_saved
 from support.servers import Program, Server

@@ -18,7 +18,7 @@ from click.testing import CliRunner, Result
 
 import corum
 from corum.apps.confd import settings
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from support import servers, waiting
 from support.certificates import Authority
 from support.servers import free_port, plain_environment

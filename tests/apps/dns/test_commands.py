@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import corum
-from corum.cli.dns import dns as command
+from corum.cli.corum.dns import dns as command
 from support.servers import plain_environment
 from support.waiting import until
 

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 import corum
-from corum.cli.dns import _hold
+from corum.cli.corum.dns import _hold
 from corum.client.errors import ClientError
 from support.servers import free_port
 from support.waiting import beside, until

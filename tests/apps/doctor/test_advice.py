@@ -22,7 +22,7 @@ import pytest
 from click.testing import CliRunner
 
 import corum
-from corum.cli.doctor import doctor
+from corum.cli.corum.doctor import doctor
 from corum.client import methods
 from corum.client.errors import ClientError
 from corum.common.values import MIB

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 import corum
 from corum import Client
 from corum.apps.backup.log import Log
-from corum.cli.doctor import doctor
+from corum.cli.corum.doctor import doctor
 from corum.client.errors import ClientError
 from corum.stores.store import Directory
 from support import servers

@@ -13,11 +13,11 @@ from corum.apps.doctor import facts
 from corum.apps.doctor.comparison import GO_BYTES_MAX, Hashing, compare
 from corum.apps.doctor.facts import Comparison, Difference
 from corum.apps.doctor.findings import Shell
-from corum.apps.doctor.pages import read_page
 from corum.apps.doctor.rules import examine
 from corum.backend import schema
 from corum.client import methods
 from corum.client._sync.session import Session
+from corum.client.member_pages import read_page
 from corum.client.options import Options
 from corum.client.results import Header
 from corum.common.values import GIB

@@ -14,15 +14,16 @@ from corum.apps.doctor import facts
 from corum.apps.doctor.certificates import Expiry, Signature, read_file, signature
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import UNKNOWN_LEADER, Answer, Backup, Cluster
-from corum.apps.doctor.findings import Finding, Shell
-from corum.apps.doctor.pages import Page
+from corum.apps.doctor.findings import Shell
 from corum.apps.doctor.rules import examine, verdict
-from corum.apps.doctor.samples import Samples
+from corum.client.member_pages import Page
 from corum.client.options import Options
 from corum.client.results import Header, Member, Status
+from corum.common.findings import Finding
 from corum.common.remedies import Kind
 from corum.common.values import GIB
 from corum.moving.cluster_checks import check_versions
+from corum.telemetry.samples import Samples
 from support.certificates import Authority
 
 SMALL_DISK = f"etcd_server_quota_backend_bytes {2 * GIB}\ncorum_disk_data_capacity_bytes {GIB}\n"

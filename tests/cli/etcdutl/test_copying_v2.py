@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from corum.cli import command
-from corum.cli.corum import program
+from corum.cli.corum.program import program
 from corum.cli.etcdutl.commands import PROGRAM
 from corum.v2store import KEYS_PREFIX, Store
 from corum.v2store.copying import Copied, end_s, leases, of_json, of_tree

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from corum import Client
-from corum.cli.member import replace
+from corum.cli.corum.member import replace
 from support.clusters import Cluster, call
 from support.moving import same_hash
 from support.production import Login, running

@@ -18,9 +18,9 @@ from corum.home.recovery.recovered_roster import Change, Given
 from corum.home.runtime.backup_agent import agent_settings
 from corum.home.trust import certificates
 from corum.home.trust.roster import MACHINE_USER, Past, Trust
-from corum.repair.machine import Machine
-from corum.repair.sources import Backups
-from corum.repair.users import users_in
+from corum.repair.recover.machine import Machine
+from corum.repair.recover.sources import Backups
+from corum.repair.recover.users import users_in
 from corum.wal import DataDir
 from support.backups import wait_saved
 from support.homes import Machines, ok, refused, run
@@ -158,7 +158,7 @@ def test_going_back_in_time_does_not_warn_of_a_removed_machines_user(
         users = users_in(database)
         return users if "billing" in users else users | {f"{MACHINE_USER}old-0": {"admin"}}
 
-    monkeypatch.setattr("corum.repair.machine.users_in", with_removed_machine)
+    monkeypatch.setattr("corum.repair.recover.machine.users_in", with_removed_machine)
     done = run("recover", *machines.at("m1"), "--time", (lost / "time").read_text(), text="n\n")
     assert "the user billing will be gone" in done.output
     assert MACHINE_USER not in done.output

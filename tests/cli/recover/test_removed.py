@@ -13,9 +13,9 @@ from corum.common.retry import Blocked
 from corum.home.files import derived, layout
 from corum.home.founding import setting_up
 from corum.home.trust.roster import KEY
-from corum.repair.machine import Machine
-from corum.repair.sources import Backups
-from corum.repair.users import users_in
+from corum.repair.recover.machine import Machine
+from corum.repair.recover.sources import Backups
+from corum.repair.recover.users import users_in
 from support.backups import wait_saved
 from support.homes import Machines, ok, refused
 from support.waiting import WAIT_S, until

@@ -30,11 +30,11 @@ from corum.home.admin import access
 from corum.home.admin.roster_client import Manager
 from corum.home.admin.rotation import Rotation
 from corum.home.files import derived, layout
-from corum.home.files.layout import Refused
 from corum.home.founding import init_and_join
 from corum.home.recovery.recovered_roster import Change, Given, backup_secrets
 from corum.home.runtime.steward import Steward
 from corum.home.trust import certificates
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, SIDES, Issued, Place, Program, Roster, Secrets, Trust
 from home.model.world import Client, Data, Host, World, decoded, installed
 

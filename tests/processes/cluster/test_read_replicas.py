@@ -11,8 +11,8 @@ import pytest
 from corum import Client, LocalCluster, errors
 from corum.apps.doctor.facts import collect
 from corum.apps.doctor.findings import Shell
-from corum.apps.doctor.pages import read_page
 from corum.apps.doctor.rules import examine
+from corum.client.member_pages import read_page
 from corum.client.options import Options
 from corum.cluster.commands import execute
 from corum.cluster.process import ClusterError

@@ -11,13 +11,14 @@ from corum.apps.backup import completeness
 from corum.apps.backup.log import Header
 from corum.apps.backup.points import BUMP, IF_CLONED
 from corum.apps.doctor.facts import STARTED, Cluster
-from corum.apps.doctor.findings import Finding, Shell
-from corum.apps.doctor.samples import Samples
+from corum.apps.doctor.findings import Shell
 from corum.client.results import Status
+from corum.common.findings import Finding
 from corum.common.gotext import format_duration
 from corum.common.remedies import Steps
 from corum.common.values import NS_PER_S
 from corum.common.versions import QUICK_MARK
+from corum.telemetry.samples import Samples
 
 SCRUBBED: Final = "corum_scrub_last_success_timestamp_seconds"
 SCRUB_INTERVAL: Final = "corum_scrub_interval_seconds"

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from corum.apps.doctor.facts import Cluster, Difference
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.findings import Shell
+from corum.common.findings import Finding
 from corum.common.remedies import Steps
 
 

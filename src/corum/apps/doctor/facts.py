@@ -17,11 +17,10 @@ from typing import TYPE_CHECKING, Final, Literal
 from corum import Client
 from corum.apps.doctor import certificates, live_data
 from corum.apps.doctor.certificates import Expiry, Signature, Use
-from corum.apps.doctor.pages import Page, read_page
-from corum.apps.doctor.samples import Samples
 from corum.client import methods, results, with_token
 from corum.client.causes import NO_ANSWER
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
+from corum.client.member_pages import Page, read_page
 from corum.client.options import Options, Tls, target
 from corum.client.results import Header, Member, Status
 from corum.client.sockets import connect_error
@@ -32,6 +31,7 @@ from corum.common.values import value
 from corum.common.witnesses import READY_STATES, STATE_METRIC, is_witness
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 from corum.pb import rpc
+from corum.telemetry.samples import Samples
 
 if TYPE_CHECKING:
     from corum.apps.backup import log

@@ -9,15 +9,11 @@ from typing import Final
 
 from corum.apps.doctor.certificates import Use
 from corum.apps.doctor.facts import DISK_FULL, STARTED, Answer, Cluster
-from corum.apps.doctor.findings import (
-    CERTIFICATE_CRITICAL_DAYS,
-    CERTIFICATE_WARNING_DAYS,
-    Finding,
-    Shell,
-)
-from corum.apps.doctor.samples import Samples
+from corum.apps.doctor.findings import CERTIFICATE_CRITICAL_DAYS, CERTIFICATE_WARNING_DAYS, Shell
+from corum.common.findings import Finding
 from corum.common.remedies import Steps
 from corum.config import FLAGS
+from corum.telemetry.samples import Samples
 
 SYNC_S: Final = 0.010
 """Limit for the 99th percentile of log syncs, as etcd recommends."""

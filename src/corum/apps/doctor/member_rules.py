@@ -8,9 +8,10 @@ from itertools import combinations
 from typing import Final
 
 from corum.apps.doctor.facts import STARTED, Answer, Cluster
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.findings import Shell
 from corum.apps.doctor.observations import member_at, observed, unlisted
 from corum.client.results import Member
+from corum.common.findings import Finding
 from corum.common.remedies import Remedies, Steps
 from corum.common.witnesses import is_witness
 

@@ -10,10 +10,11 @@ from collections.abc import Iterator
 
 from corum.apps.doctor.data_rules import compared_with_backup
 from corum.apps.doctor.facts import Answer, Cluster
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.findings import Shell
 from corum.apps.doctor.member_rules import CHECK_PEERS, return_of
 from corum.apps.doctor.observations import all_observed, member_at, observed
 from corum.client.results import Status
+from corum.common.findings import Finding
 from corum.common.remedies import Steps
 
 

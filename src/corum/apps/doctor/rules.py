@@ -12,8 +12,9 @@ from corum.apps.doctor import member_rules as members
 from corum.apps.doctor import quorum_rules as quorum
 from corum.apps.doctor import space_rules as space
 from corum.apps.doctor.facts import Cluster
-from corum.apps.doctor.findings import Finding, Shell, Topic
+from corum.apps.doctor.findings import Shell
 from corum.apps.doctor.observations import all_observed, unlisted
+from corum.common.findings import Finding, Topic
 from corum.common.verdict import Verdict, verdict_of
 
 ALWAYS: Final = (

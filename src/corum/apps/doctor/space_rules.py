@@ -19,9 +19,10 @@ from corum.apps.doctor.facts import (
     Answer,
     Cluster,
 )
-from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.findings import Shell
 from corum.apps.doctor.live_data import LIVE_PART_MAX, recent_revision
 from corum.client.results import Status
+from corum.common.findings import Finding
 from corum.common.gotext import human_bytes
 from corum.common.values import MIB
 

@@ -9,7 +9,7 @@ from corum.apps.doctor.data_rules import DAMAGED
 from corum.apps.doctor.facts import DISK_FULL, Answer, Cluster
 from corum.apps.doctor.member_rules import is_split
 from corum.apps.doctor.observations import observed
-from corum.apps.doctor.samples import Samples
+from corum.telemetry.samples import Samples
 
 
 def obstacle(cluster: Cluster, member_id: int) -> str:

@@ -12,7 +12,7 @@ from corum.cli.etcdutl.output import data_dir, exit_on_errors, require, timeout_
 from corum.cli.progress import progress_bar
 from corum.common.gotext import quote
 from corum.datadir.rewriting import member_locked
-from corum.repair.salvage import MayBeStale, Salvaged, salvage
+from corum.repair.recover.salvage import MayBeStale, Salvaged, salvage
 
 
 def run(invocation: Invocation) -> int:

@@ -1,6 +1,7 @@
-"""The commands that change a running cluster.
+"""Changes a running cluster.
 
 `roster_client` reads and writes the roster in the cluster. `reconfiguring` changes machines, names
 and the store, `access` the programs, and `rotation` the authorities. `logins` lists whom those two
-concern. `replacing` is the home's part in `corum member replace`.
+concern. `admissions` is the cluster's side of a join, and `replacing` the home's part in
+`corum member replace`. `store_check` tries a store, and `saving` reports on the backup.
 """

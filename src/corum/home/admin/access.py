@@ -18,8 +18,9 @@ from corum.common.values import MIB, value
 from corum.home.admin import logins
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived, env_files
-from corum.home.files.layout import Refused, lines_of
+from corum.home.files.layout import lines_of
 from corum.home.trust import certificates, keys
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import ADOPTED_ROLE, Issued, Program, Roster, Secrets
 
 FILES: Final = ("client.crt", "client.key", "ca.crt", "env")

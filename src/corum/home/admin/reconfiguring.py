@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from corum import errors
 from corum.apps.doctor.facts import STARTED, Cluster, ask_members
-from corum.apps.doctor.pages import read_page
-from corum.apps.doctor.samples import Samples
-from corum.apps.doctor.stopping import obstacle
+from corum.client.member_pages import read_page
 from corum.client.sockets import handshake
 from corum.common import witnesses
 from corum.common.retry import Blocked
 from corum.common.versions import major_minor
-from corum.home.admin.roster_client import Manager, Report, connection
+from corum.home.admin import admissions, saving, store_check
+from corum.home.admin.roster_client import Manager, connection
 from corum.home.admin.rotation import require_usable
 from corum.home.files import derived
-from corum.home.files.layout import Home, Refused
-from corum.home.founding import admissions, store_check
-from corum.home.founding.init_and_join import Backup, Invitation
-from corum.home.health import saving
+from corum.home.trust.backup import Backup
 from corum.home.trust.certificates import DAY_S
+from corum.home.trust.invitation import Invitation
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
     FORMAT,
     Invited,
@@ -36,6 +34,7 @@ from corum.home.trust.roster import (
     saving_key,
 )
 from corum.stores import kinds
+from corum.telemetry.samples import Samples
 
 INVITATION_LIFE_MAX_S: Final = 7 * DAY_S
 STEWARD_RELEASE_MIN: Final = (0, 6)
@@ -130,8 +129,13 @@ def is_gone(manager: Manager, name: str) -> bool:
     return not users and all(member.name != name for member in members)
 
 
-def remove_machine(manager: Manager, name: str) -> None:
-    """Remove a machine's member, and end its login and its invitations."""
+def remove_machine(
+    manager: Manager, name: str, require_spare: Callable[[Manager, Place], None]
+) -> None:
+    """Remove a machine's member, and end its login and its invitations.
+
+    Beside a witness, `require_spare` refuses a machine that the cluster needs.
+    """
     roster = manager.repeat(manager.roster)
     if not (logins := _called(roster, name)):
         if roster.witness and name == witnesses.NAME:
@@ -141,7 +145,7 @@ def remove_machine(manager: Manager, name: str) -> None:
     if derived.own_machine(manager.home, roster).place.name == name:
         raise Refused(f"this machine is {name}: run the command on another voter")
     if roster.witness:
-        manager.repeat(partial(_require_spare, manager, logins[0].place))
+        manager.repeat(partial(require_spare, manager, logins[0].place))
     dismiss_machine(manager, logins[0].place)
 
 
@@ -150,19 +154,6 @@ def examined(manager: Manager) -> Cluster:
     roster = derived.own_roster(manager.home)
     own = derived.own_machine(manager.home, roster).place
     return ask_members(connection(manager.home, roster), own.metrics_port)
-
-
-def _require_spare(manager: Manager, place: Place) -> None:
-    """A member's own check takes a witness for healthy even if its bucket is not."""
-    from corum.home.witnessing.bucket import with_trial_of_bucket
-
-    members = manager.client.members()
-    member = admissions.member_at(members, place)
-    has_witness = any(witnesses.is_witness(one) and not one.is_learner for one in members)
-    if has_witness and member and not member.is_learner:
-        cluster = with_trial_of_bucket(examined(manager), manager.home)
-        if reason := obstacle(cluster, member.member_id):
-            raise Refused(f"the cluster needs {place.name}: {reason}. See `corum doctor`")
 
 
 def dismiss_machine(manager: Manager, place: Place) -> None:
@@ -206,14 +197,6 @@ def is_saving(manager: Manager) -> bool:
     own = derived.own_machine(manager.home, roster)
     report = manager.repeat(partial(saving.reports, manager, roster)).get(own.place.name)
     return report is not None and not report.problem
-
-
-def give_to_witness(home: Home, location: str, report: Report) -> None:
-    """Hand new credentials to the local agent first, because the quorum may need them."""
-    if derived.own_roster(home).witness:
-        from corum.home.witnessing.bucket import give_credentials
-
-        give_credentials(home, location, report)
 
 
 def use_store(manager: Manager, location: str, *, keeps_key: bool = False) -> None:

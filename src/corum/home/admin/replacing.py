@@ -15,11 +15,12 @@ from corum.common.retry import Blocked
 from corum.home.admin import reconfiguring
 from corum.home.admin.roster_client import Manager, as_root
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.trust.certificates import DAY_S
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import NAME, PEERS, PORT, Machine, Place, Roster
 from corum.repair.admin import View, label
-from corum.repair.replacement import Machines
+from corum.repair.member_replace import Machines
 
 ROOT_LOGIN_S: Final = 7 * DAY_S
 

@@ -17,10 +17,11 @@ from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.common.values import value
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
-from corum.home.runtime.service import Service
+from corum.home.files.layout import Home
+from corum.home.files.service import Service
 from corum.home.trust import certificates, keys
 from corum.home.trust.reconciling import authentic, ended_programs, reconcile
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
     ADOPTED_ROLE,
     INVITED_USER,

@@ -16,13 +16,13 @@ from corum.client.sockets import handshake, reason
 from corum.common.addresses import parse
 from corum.common.retry import Blocked
 from corum.daemon.blocking_http import ask_all
+from corum.home.admin.admissions import member_at
 from corum.home.admin.logins import ROOT, Login, without_new_files
 from corum.home.admin.roster_client import Manager, retry, temporary_login
 from corum.home.files import revocations
-from corum.home.files.layout import Refused
-from corum.home.founding.admissions import member_at
 from corum.home.trust import certificates, keys
 from corum.home.trust.certificates import Authority
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import SIDES, Roster, Secrets, Side, Trust
 
 PROBE_LIFE_S: Final = 3_600

@@ -14,9 +14,10 @@ from typing import Final
 
 from corum.common.values import GIB
 from corum.home.files import env_files, layout
-from corum.home.files.layout import Home, Refused, lines_of
+from corum.home.files.layout import Home, lines_of
 from corum.home.trust import certificates, keys
 from corum.home.trust.certificates import AUTHORITY_LIFE_S, DAY_S
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
     BACKUP_METRICS,
     CLIENTS,

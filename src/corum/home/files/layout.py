@@ -18,6 +18,7 @@ from corum.client.options import FLAGS, Options
 from corum.common.files import locked, make_directories, remove_file, write_file
 from corum.common.system.fs import as_owner_of
 from corum.home.files import env_files
+from corum.home.trust.refusal import Refused
 
 DEFAULT: Final = Path("/var/lib/etcd")
 VARIABLE: Final = "CORUM_HOME"
@@ -41,10 +42,6 @@ _ANCHORS: Final = {
     "CORUM_BACKUP_KEY_FILE": f"/{BACKUP_KEY}",
 }
 """Variables that name a file of the home, and so tell where it was when they were written."""
-
-
-class Refused(Exception):
-    """The command cannot be done as asked. The text says what to do instead."""
 
 
 class Home:

@@ -16,8 +16,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from corum.common.values import MIB
 from corum.home.files import layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.trust import certificates
+from corum.home.trust.refusal import Refused
 
 VARIABLE: Final = "ETCD_CLIENT_CRL_FILE"
 OPERATORS: Final = "tls/operators.crl"

@@ -17,8 +17,9 @@ from corum.common.values import value
 from corum.home.admin.access import require_common_name
 from corum.home.admin.logins import program_name
 from corum.home.files import derived, layout, revocations
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.trust import certificates
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import ADOPTED_ROLE, Issued, Program, Roster
 from corum.pb.codec.records import Permission
 

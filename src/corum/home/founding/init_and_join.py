@@ -7,25 +7,23 @@ the settings exist, and they are written last.
 
 from __future__ import annotations
 
-import json
-import zlib
-from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from dataclasses import asdict, dataclass, field
 from secrets import token_hex
 from typing import Final, Protocol
 
-import msgspec
-
 from corum.common.retry import Blocked
-from corum.common.values import MIB
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused, lines_of
+from corum.home.files.layout import Home, lines_of
+from corum.home.trust.backup import Backup
 from corum.home.trust.certificates import Authority
+from corum.home.trust.invitation import (
+    REFUSAL,
+    Invitation,
+    new_machine,
+)
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
     KEY,
-    MACHINE_USER,
     SIDES,
     Machine,
     Place,
@@ -38,11 +36,6 @@ from corum.home.trust.roster import (
 )
 from corum.membership import bootstrap
 
-INVITATION: Final = "corum-invitation-1:"
-INVITATION_BYTES_MAX: Final = MIB
-REFUSAL: Final = b"refused: "
-"""Begins the answer with which a steward replaces a request."""
-TAKEN: Final = b"taken"
 SPENT: Final = "this invitation was used, has expired or was replaced: run `corum invite` again"
 
 
@@ -79,24 +72,6 @@ class Mailbox(Protocol):
     def swap(self, key: str, old: bytes | None, new: bytes) -> bool:
         """Store `new` if the key still holds `old`, and return whether it did."""
         ...
-
-
-@dataclass
-class Backup:
-    store: str
-    variables: dict[str, str] = field(repr=False)
-    """The settings and credentials of S3."""
-
-    def record(self, roster: Roster, secrets: Secrets) -> None:
-        """Make this the cluster's backup. Each store gets a key of its own."""
-        if roster.store != self.store:
-            roster.store, secrets.backup_key = self.store, token_hex(32)
-        secrets.backup_variables = self.variables
-
-
-def new_machine(place: Place, public_keys: dict[str, str], *, has_voted: bool = False) -> Machine:
-    name = place.name.replace(".", "-")  # OpenSSL takes a common name with dots for a host name
-    return Machine(place, f"{MACHINE_USER}{name}-{token_hex(4)}", public_keys, has_voted)
 
 
 def init(
@@ -182,38 +157,6 @@ def require_same_cluster(home: Home, cluster: str) -> None:
         is_foreign = any(map(home.has, (layout.SETTINGS, layout.DATA, layout.FOUNDING)))
     if is_foreign:
         raise Refused(f"{home.path} belongs to another cluster: move it aside, or give --home")
-
-
-@dataclass
-class Invitation:
-    """The output of `corum invite`, and the input of `corum join`."""
-
-    cluster: str
-    place: Place
-    user: str
-    expires_s: float
-    endpoints: list[str]
-    signers: list[str]
-    ca: str
-    certificate: str
-    key: str = field(repr=False)
-
-    def encode(self) -> str:
-        packed = zlib.compress(json.dumps(asdict(self)).encode())
-        return INVITATION + urlsafe_b64encode(packed).decode()
-
-    @staticmethod
-    def decode(text: str) -> Invitation:
-        """Raises Refused."""
-        if not text.strip().startswith(INVITATION):
-            raise Refused("this is not an invitation: give the output of `corum invite`")
-        with suppress(ValueError, RecursionError, msgspec.DecodeError, zlib.error):
-            packed = urlsafe_b64decode(text.strip().removeprefix(INVITATION))
-            stream = zlib.decompressobj()
-            content = stream.decompress(packed, INVITATION_BYTES_MAX)
-            if stream.eof:
-                return msgspec.json.decode(content, type=Invitation)
-        raise Refused("the invitation is incomplete or damaged: copy all of it")
 
 
 class Join:

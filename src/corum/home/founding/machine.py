@@ -20,9 +20,10 @@ from corum.common.system.fs import sync_directory
 from corum.datadir.restore import write_member
 from corum.datadir.stopped import Stopped
 from corum.home.files import layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
+from corum.home.files.service import Service
 from corum.home.founding.first_logins import NONE, FirstLogins
-from corum.home.runtime.service import Service
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import PORTS, Place, Roster
 from corum.membership.bootstrap import FirstList
 from corum.telemetry import logs

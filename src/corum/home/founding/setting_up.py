@@ -16,6 +16,7 @@ from corum.client.errors import ClientError, Unavailable
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error, handshake, reason
 from corum.common.retry import Blocked
+from corum.home.admin import store_check
 from corum.home.admin.roster_client import (
     TEMPORARY,
     WAIT_S,
@@ -29,12 +30,13 @@ from corum.home.admin.roster_client import (
 )
 from corum.home.admin.rotation import require_apart, require_usable
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
-from corum.home.founding import init_and_join, store_check
+from corum.home.files.layout import Home
+from corum.home.files.service import Service
+from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.health import confirming
-from corum.home.runtime.service import Service
 from corum.home.trust.certificates import Authority, fingerprint
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, Place, Side, checked_host, saving_key
 from corum.repair.admin import REVOKED
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from corum import Client
 from corum.apps.doctor.facts import HOME_BREACHES, Cluster
-from corum.apps.doctor.findings import Finding
 from corum.apps.doctor.rules import worst_first
+from corum.common.findings import Finding
 from corum.common.plain_text import printable
 from corum.home.admin.roster_client import connection
 from corum.home.files import derived, layout

@@ -16,7 +16,8 @@ from corum.client.errors import ClientError
 from corum.common.values import GIB
 from corum.home.admin.roster_client import connection
 from corum.home.files import derived
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
+from corum.home.trust.refusal import Refused
 
 FIRST_LOOK_S: Final = 15.0
 LOOK_S: Final = 60.0

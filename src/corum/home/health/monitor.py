@@ -15,12 +15,13 @@ from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.common.witnesses import STATE_METRIC
 from corum.home.admin.roster_client import Manager, connection
+from corum.home.admin.saving import Reporter
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.health import promises
 from corum.home.health.comparing import Comparer
 from corum.home.health.promises import Outcome, Site
-from corum.home.health.saving import Reporter
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import FORMAT
 from corum.telemetry import logs
 from corum.telemetry.prometheus import Registry

@@ -6,15 +6,17 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from corum.apps.doctor.samples import Samples
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.options import DIAL_TIMEOUT_S, Options
 from corum.common.values import JsonObject
+from corum.home.admin import saving
 from corum.home.files import derived
-from corum.home.files.layout import Home, Refused
-from corum.home.health import promises, saving
+from corum.home.files.layout import Home
+from corum.home.health import promises
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import BACKUP_METRICS, Roster
+from corum.telemetry.samples import Samples
 
 _OWNERS: Final = {
     "authority": "the {}' CA",

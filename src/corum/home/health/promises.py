@@ -15,28 +15,24 @@ from typing import Final, Literal
 from corum import Client
 from corum.apps.doctor.difference_rules import differences
 from corum.apps.doctor.facts import Cluster
-from corum.apps.doctor.findings import (
-    CERTIFICATE_CRITICAL_DAYS,
-    CERTIFICATE_WARNING_DAYS,
-    Finding,
-    Shell,
-)
-from corum.apps.doctor.pages import read_page
+from corum.apps.doctor.findings import CERTIFICATE_CRITICAL_DAYS, CERTIFICATE_WARNING_DAYS, Shell
 from corum.client.errors import ClientError
+from corum.client.member_pages import read_page
 from corum.client.sockets import connect_error
+from corum.common.findings import Finding
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S, value
-from corum.home.admin import access, logins
+from corum.home.admin import access, logins, saving
+from corum.home.admin.admissions import member_at
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived, env_files, layout
 from corum.home.files.ignored_settings import idle_lines
-from corum.home.files.layout import Home, Refused
-from corum.home.founding.admissions import member_at
-from corum.home.health import saving
-from corum.home.runtime.service import Service
+from corum.home.files.layout import Home
+from corum.home.files.service import Service
 from corum.home.trust import certificates
 from corum.home.trust.certificates import DAY_S
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Machine, Place, Program, Roster
 from corum.stores.kinds import token_in
 

@@ -21,18 +21,19 @@ from corum.common.system.fs import as_owner_of
 from corum.common.textfiles import pasted
 from corum.common.values import value
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused, lines_of
+from corum.home.files.layout import Home, lines_of
 from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.trust import certificates, keys
 from corum.home.trust.reconciling import authentic, descends, has_missed_rotation, reconcile
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets, marked_by
 from corum.membership.copies import Copy
 from corum.mvcc.store import Store
 from corum.pb import kv
-from corum.repair.machine import Outside
-from corum.repair.sources import Backups
-from corum.repair.users import roles_in
+from corum.repair.recover.machine import Outside
+from corum.repair.recover.sources import Backups
+from corum.repair.recover.users import roles_in
 from corum.stores.errors import StoreError
 from corum.stores.frames import key_file_content
 from corum.stores.kinds import endpoint_in, variables_for
@@ -146,7 +147,7 @@ class Change:
         witness, backups = self._roster.witness, self._given.backups
         if witness is None:
             return None
-        from corum.repair.witnessed import Journal
+        from corum.repair.recover.witnessed import Journal
         from corum.witness.settings import Location
 
         store = backups.store if backups else witness.store

@@ -16,10 +16,11 @@ from corum.apps.backup.settings import Settings
 from corum.client.options import FLAGS, Options
 from corum.common.values import value
 from corum.home.files import layout
-from corum.home.files.layout import Home, Refused
-from corum.home.runtime.alone import is_alone
+from corum.home.files.layout import Home
 from corum.home.runtime.clones import require_original
 from corum.home.runtime.companions import RESTART_S
+from corum.home.trust.refusal import Refused
+from corum.home.witnessing.alone import is_alone
 from corum.stores.errors import StoreError
 from corum.stores.frames import read_key
 from corum.stores.kinds import endpoint_in

@@ -21,7 +21,8 @@ from corum.common.hardware import hardware_id, is_same_hardware
 from corum.common.values import value
 from corum.home.admin.roster_client import connection
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import PREFIX, Roster
 from corum.stores.frames import read_key
 from corum.stores.store import open_store

@@ -31,7 +31,7 @@ def start(home: Home) -> None:
     foreign = ("ETCD", "NOTIFY_SOCKET", layout.VARIABLE, "CORUM_BACKUP")
     variables = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
     variables.setdefault("MALLOC_ARENA_MAX", "1")  # glibc would keep free memory for each thread
-    python = (sys.executable, "-P", "-m", "corum.home.runtime.supervisor", str(home.path))
+    python = (sys.executable, "-P", "-m", "corum.home", "steward", str(home.path))
     argv = ["sh", "-c", _RESTARTING, "sh", *python]
     os.posix_spawn("/bin/sh", argv, variables, file_actions=actions)
     os.close(reader)

@@ -14,12 +14,13 @@ from corum.client.results import Member
 from corum.common.remedies import KIND_VARIABLE
 from corum.common.retry import Blocked, retry
 from corum.config import Config
+from corum.home.admin.admissions import member_at
 from corum.home.admin.roster_client import ClientMailbox, connection
 from corum.home.files import derived, layout, revocations
-from corum.home.files.layout import Home, Refused
-from corum.home.founding.admissions import member_at
-from corum.home.founding.init_and_join import REFUSAL
+from corum.home.files.layout import Home
 from corum.home.runtime import companions
+from corum.home.trust.invitation import REFUSAL
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Machine, request_key, signed
 from corum.repair.admin import View
 from corum.repair.network import Network

@@ -17,13 +17,13 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
-from corum.home.admin import access
+from corum.home.admin import access, admissions
 from corum.home.admin.roster_client import ClientMailbox, Manager, as_root, connection
 from corum.home.files import derived, layout, revocations
-from corum.home.files.layout import Home, Refused
-from corum.home.founding import admissions
-from corum.home.founding.init_and_join import REFUSAL, TAKEN
+from corum.home.files.layout import Home
 from corum.home.runtime.catching_up import catch_up, take_handed_over
+from corum.home.trust.invitation import REFUSAL, TAKEN
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
     KEY,
     PREFIX,

@@ -18,11 +18,12 @@ from threading import Thread
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
 from corum.home.health import monitor
 from corum.home.health.comparing import Comparer
 from corum.home.runtime import steward
 from corum.home.runtime.companions import AGAIN, RESTART_S
+from corum.home.trust.refusal import Refused
 from corum.telemetry import logs
 
 if TYPE_CHECKING:
@@ -134,8 +135,8 @@ def _duties(
 
         found["tiebreaker's hand-back"] = LeadershipReturn(home).run
     if roster.witness:
+        from corum.home.runtime.witness_supervisor import Supervisor
         from corum.home.witnessing.agent import duty_of
-        from corum.home.witnessing.supervisor import Supervisor
 
         if duty_of(home, roster):
             found["witness's supervisor"] = Supervisor(home, environment, checks.note_witness).run
@@ -169,10 +170,10 @@ def _exit(*_: object) -> NoReturn:
     sys.exit(1)
 
 
-def main() -> NoReturn:
+def main(home: Home) -> int:
     _on_signals(_exit)
-    sys.exit(_Supervisor(Home(Path(sys.argv[1]))).run())
+    return _Supervisor(home).run()
 
 
-if __name__ == "__main__":
-    main()
+if __name__ == "__main__":  # as a running member of 0.8.0 starts it after an upgrade
+    sys.exit(main(Home(Path(sys.argv[1]))))

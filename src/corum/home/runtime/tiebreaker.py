@@ -16,14 +16,15 @@ from typing import Final
 
 from corum import Client
 from corum.apps.doctor.facts import STARTED
-from corum.apps.doctor.pages import read_page
 from corum.apps.doctor.stopping import disk_problem
 from corum.client.errors import ClientError
+from corum.client.member_pages import read_page
 from corum.client.options import Options
 from corum.common.values import value
 from corum.home.admin.roster_client import connection
 from corum.home.files import derived, layout
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place
 from corum.telemetry import logs
 

@@ -1,3 +1,4 @@
 """`keys` and `certificates` are the cryptography. The `roster` is the cluster's signed record, and
-`reconciling` decides between two rosters.
+`reconciling` decides between two rosters. An `invitation` adds a machine to it, and `backup` a
+store. Commands report what they cannot do with a `refusal`.
 """

@@ -19,8 +19,8 @@ from collections import Counter
 from contextlib import suppress
 
 from corum.common.values import NS_PER_S, value
-from corum.home.files.layout import Refused
 from corum.home.trust import certificates
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import EXPIRED_MAX, REMOVED_MAX, SIDES, Program, Roster, Side
 
 

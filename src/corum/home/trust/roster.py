@@ -17,9 +17,9 @@ from typing import Any, Final, Literal
 import msgspec
 
 from corum.common.values import value
-from corum.home.files.layout import Refused
 from corum.home.trust import certificates, keys
 from corum.home.trust.certificates import Authority
+from corum.home.trust.refusal import Refused
 from corum.stores.kinds import endpoint_in
 
 FORMAT: Final = 3

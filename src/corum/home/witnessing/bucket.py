@@ -6,9 +6,15 @@ from dataclasses import replace
 from typing import Final
 
 from corum.apps.doctor.facts import Cluster
-from corum.home.admin.roster_client import Report
+from corum.apps.doctor.stopping import obstacle
+from corum.common import witnesses
+from corum.home.admin import admissions
+from corum.home.admin.reconfiguring import examined
+from corum.home.admin.roster_client import Manager, Report
 from corum.home.files import derived
-from corum.home.files.layout import Home, Refused
+from corum.home.files.layout import Home
+from corum.home.trust.refusal import Refused
+from corum.home.trust.roster import Place
 from corum.home.witnessing import credentials
 from corum.home.witnessing.agent import Duty, duty_of
 from corum.stores import kinds
@@ -55,12 +61,26 @@ def with_trial_of_bucket(cluster: Cluster, home: Home) -> Cluster:
     return replace(cluster, journal_problem=closed and f"its journal is closed: {closed}")
 
 
+def require_spare(manager: Manager, place: Place) -> None:
+    """A member's own check takes a witness for healthy even if its bucket is not."""
+    members = manager.client.members()
+    member = admissions.member_at(members, place)
+    has_witness = any(witnesses.is_witness(one) and not one.is_learner for one in members)
+    if has_witness and member and not member.is_learner:
+        cluster = with_trial_of_bucket(examined(manager), manager.home)
+        if reason := obstacle(cluster, member.member_id):
+            raise Refused(f"the cluster needs {place.name}: {reason}. See `corum doctor`")
+
+
 def give_credentials(home: Home, store: str, report: Report) -> None:
     """Give this process's variables to the local agent if they work. Needs no quorum.
 
     Does nothing for another store than the witness's. Raises Refused, OSError.
     """
-    roster, variables = derived.own_roster(home), kinds.variables_for(store)
+    roster = derived.own_roster(home)
+    if not roster.witness:
+        return
+    variables = kinds.variables_for(store)
     duty, secrets = duty_of(home, roster), derived.own_secrets(home, roster)
     if (
         not (duty and secrets and duty.witness.is_in(store, variables))

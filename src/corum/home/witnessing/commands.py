@@ -21,11 +21,11 @@ from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
 from corum.common.witnesses import NAME, is_witness
 from corum.home.admin import reconfiguring
+from corum.home.admin.admissions import member_at
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived
-from corum.home.files.layout import Refused
-from corum.home.founding.admissions import member_at
 from corum.home.trust import certificates
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import LOOPBACK_IPS, Place, Roster, Secrets, Witness
 from corum.home.witnessing import placement, promise
 from corum.home.witnessing.agent import location_of, member_flags

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final
 from urllib.parse import urlsplit
 
-from corum.home.files.layout import Refused
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import PORTS, Place
 
 TRIAL_PORTS: Final = range(20_000, 32_000)

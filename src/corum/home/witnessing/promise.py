@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from corum import Client
-from corum.apps.doctor.findings import Finding
 from corum.client.sockets import connect_error
+from corum.common.findings import Finding
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
 from corum.home.files import derived

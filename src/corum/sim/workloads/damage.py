@@ -22,8 +22,8 @@ from corum.membership.bootstrap import FirstList
 from corum.membership.copies import Copy
 from corum.pb import rpc
 from corum.repair.admin import View
-from corum.repair.flags import Flags
-from corum.repair.start import Start
+from corum.repair.member_run.flags import Flags
+from corum.repair.member_run.start import Start
 from corum.sim.environment import log
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine, url_of

@@ -1,0 +1,17 @@
+"""The command `corum`, for everything that etcd's own commands do not offer.
+
+`program` lists the commands, and each has the module of its name. `homes` has `init`, `invite` and
+`join`, and `edits` the commands that change keys. Commands share the options in `connection` and
+`options`, and the helpers in `home_commands` and `backup_store`. `long_help` lays out long lists of
+options.
+"""
+
+
+def main() -> int:
+    """Run the command line of this process and return the exit status."""
+    from corum.cli import stdio
+    from corum.cli.corum.program import program
+
+    stdio.prepare()
+    program(prog_name="corum", windows_expand_args=False)  # keys are no file patterns
+    return 0

@@ -1,0 +1,5 @@
+"""python -m corum.cli.corum"""
+
+from corum.cli.corum import main
+
+main()

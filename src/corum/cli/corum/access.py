@@ -1,0 +1,332 @@
+"""`corum access` and `corum authority`: programs' certificates, and who signs them."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import time
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+from click.core import ParameterSource
+
+from corum.cli.corum import predictions
+from corum.cli.corum.home_commands import managing, note, supplied_authority
+from corum.cli.corum.options import home_option, pem_file
+from corum.cli.corum.repeating import repeatable
+from corum.common import installation
+from corum.common.plain_text import printable, table
+from corum.common.values import JsonObject
+
+if TYPE_CHECKING:
+    from corum.home.admin.access import Entry
+    from corum.home.admin.logins import Login
+    from corum.home.admin.roster_client import Manager
+    from corum.home.files.layout import Home
+    from corum.home.trust.roster import Side
+
+DAY_S: Final = 86_400
+EXIT_PAUSED: Final = 3
+USAGE_PAGE: Final = "docs/operating/production.md#programs"
+
+_within_option = partial(
+    click.option, "--within", metavar="DAYS", type=click.IntRange(0), default=30, show_default=True
+)
+
+
+@click.group()
+def access() -> None:
+    """Give programs access to a cluster of `corum init`, and end it."""
+
+
+@access.command()
+@click.argument("name")
+@click.option("--prefix", multiple=True, help="it may read and write keys with this prefix")
+@click.option("--read-prefix", multiple=True, help="it may read keys with this prefix")
+@click.option("--admin", is_flag=True, help="it may do everything: the role root")
+@click.option(
+    "--days",
+    type=click.IntRange(1, 36_500),
+    default=365,
+    show_default=True,
+    help="life of the certificate",
+)
+@click.option(
+    "--output",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="directory for its files  [default: NAME]",
+)
+@click.option(
+    "--common-name",
+    metavar="CN",
+    help="its user: one that exists, or the name in certificates that it has from the clients' CA. "
+    "Files are then written only with --output",
+)
+@_within_option(help="with --if-needed: renew a certificate that ends within this time")
+@repeatable(
+    "keep the certificate in --output, unless it is invalid or expires soon", predictions.add_access
+)
+@home_option
+def add(
+    name: str,
+    prefix: tuple[str, ...],
+    read_prefix: tuple[str, ...],
+    admin: bool,
+    days: int,
+    output: Path | None,
+    common_name: str | None,
+    within: int,
+    if_needed: bool,
+    home: Home,
+) -> JsonObject:
+    """Make a user, a role and a certificate for the program NAME.
+
+    The files are ca.crt, client.crt, client.key, and env with the ETCDCTL_* variables. For a
+    program that exists, the command makes another certificate, and replaces the permissions if you
+    give any. Earlier certificates last until they expire, or until `corum access remove`.
+    """
+    from corum.home.admin import access as programs
+
+    has_files = common_name is None or output is not None
+    permissions = programs.Permissions.of(prefix, read_prefix, admin)
+    folder, until_s = Path(os.path.abspath(output or name)), time.time() + days * DAY_S
+    with managing(home, limits_access=True) as manager:
+        read_state = partial(programs.state_of, manager, name, folder if has_files else None)
+        before = manager.repeat(read_state)
+        if has_files:
+            add = partial(programs.add, manager, name, permissions, until_s, folder, common_name)
+            add = partial(add, if_needed=if_needed, within_s=within * DAY_S)
+            means = f"the settings in {folder / 'env'}"
+        else:
+            add = partial(programs.enrol, manager, name, permissions, common_name)
+            means = "the certificates that it has"
+        user = manager.repeat(add)
+        click.echo(f"{name} logs in as the user {user} with {means}.")
+        after = manager.repeat(read_state)
+        click.echo(f"Its permissions: {', '.join(after.permissions) or 'none'}.")
+        if has_files:
+            page = installation.page(USAGE_PAGE)
+            click.echo(f"For Python, Patroni and kube-apiserver, see {page}")
+        if "" in (*prefix, *read_prefix):
+            note("Warning: an empty prefix opens all keys. If a variable was unset, add it again.")
+    return {
+        "changed": after != before,
+        "name": name,
+        "user": user,
+        "permissions": after.permissions,
+        "output": str(folder) if has_files else None,
+    }
+
+
+@access.command("list")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON array")
+@click.option(
+    "--all",
+    "shows_all",
+    is_flag=True,
+    help="with --json: also the users that neither `access add` nor `init --admit` has named",
+)
+@home_option
+def list_programs(as_json: bool, shows_all: bool, home: Home) -> None:
+    """Show everybody who can log in, their permissions, and when their certificates expire."""
+    from corum.home.admin.access import entries
+
+    with managing(home) as manager:
+        found = manager.repeat(partial(entries, manager))
+        if as_json and not shows_all:  # scripts renew or remove whatever this array holds
+            found = [entry for entry in found if entry.is_in_roster]
+        _print_entries(found, as_json, time.time())
+
+
+def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
+    if as_json:
+        listed = [
+            {"name": entry.name, "user": entry.user, "permissions": entry.permissions}
+            | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in entry.expires_s]}
+            | {"password": entry.has_password}
+            for entry in found
+        ]
+        click.echo(json.dumps(listed, indent=2))
+        return
+    rows = [("NAME", "USER", "EXPIRES", "PERMISSIONS")]
+    for entry in found:
+        valid_s = [end_s for end_s in entry.expires_s if end_s > now_s] or entry.expires_s[-1:]
+        remark = " (expired)" if valid_s and valid_s[0] <= now_s else ""
+        ends = [f"{_moment(end_s):%F}{remark}" for end_s in valid_s]
+        other = "unknown" if entry.has_own_certificates else "no valid certificate"
+        expires = ", ".join(dict.fromkeys(ends)) or other
+        permissions = printable(", ".join(entry.permissions)) or "none"
+        rows.append((entry.name, printable(entry.user), expires, permissions))
+    click.echo(table(rows))
+    if names := [entry.name for entry in found if entry.has_password]:
+        click.echo(f"With a password, which works beside any valid certificate: {', '.join(names)}")
+
+
+def _moment(time_s: float) -> datetime:
+    return datetime.fromtimestamp(time_s, UTC)
+
+
+def _needs_expiring(context: click.Context, option: click.Parameter, given: object) -> object:
+    is_given = context.get_parameter_source(option.name or "") == ParameterSource.COMMANDLINE
+    if is_given and context.params.get("expiring") is not True:
+        raise click.UsageError("--within and --keep need --expiring")
+    return given
+
+
+@access.command()
+@click.argument("name")
+@click.option(
+    "--expiring",
+    is_flag=True,
+    is_eager=True,
+    help="only revoke its certificates that end soon and have a successor",
+)
+@_within_option(callback=_needs_expiring, help="with --expiring: how soon")
+@click.option(
+    "--keep",
+    type=click.Path(file_okay=False, path_type=Path),
+    callback=_needs_expiring,
+    help="with --expiring: the files that it uses; only their certificate counts as a successor",
+)
+@repeatable("succeed if there is no such program", predictions.remove_access)
+@home_option
+def remove(
+    name: str, expiring: bool, within: int, keep: Path | None, if_needed: bool, home: Home
+) -> JsonObject:
+    """End a program's access at once, also on its open connections.
+
+    Its certificates stay invalid even if the name is added again.
+    """
+    from corum.home.admin import access as programs
+    from corum.home.admin import logins
+
+    with managing(home, limits_access=True) as manager:
+        changed = manager.repeat(partial(programs.has_access, manager, name))
+        if if_needed and not changed:
+            click.echo(_other_login(manager, name) or f"{name} has no access.")
+        elif expiring:
+            ending = manager.repeat(partial(programs.expiring, manager, name, within * DAY_S, keep))
+            if changed := bool(ending):
+                manager.repeat(partial(manager.change, partial(programs.revoke, name, ending)))
+            click.echo(f"Revoked {len(ending)} of the certificates of {name}.")
+        elif user := manager.repeat(partial(logins.unrecorded_user, manager, name)):
+            manager.repeat(partial(programs.remove_unrecorded, manager, name, user))
+            click.echo(f"Deleted the user {printable(user)}. Its roles remain.")
+        else:
+            manager.repeat(partial(programs.remove, manager, name))
+            click.echo(_other_login(manager, name) or f"{name} has no access any more.")
+    return {"changed": changed, "name": name}
+
+
+def _other_login(manager: Manager, name: str) -> str | None:
+    """Describe a user who is called like an absent program, and so keeps its access."""
+    from corum.home.admin import logins
+
+    if name == logins.ROOT:
+        return "The cluster needs root, so root keeps its access."
+    if listed := manager.repeat(partial(logins.name_of, manager, name)):
+        return (
+            f"There is no program {name} now, but a user of that name can still log in. To delete "
+            f"that user, run `corum access remove {listed}`."
+        )
+    return None
+
+
+@click.group()
+def authority() -> None:
+    """Rotate a certificate authority (CA), or change the names that it signs."""
+
+
+@authority.command()
+@click.argument("side", type=click.Choice(("members", "clients")))
+@click.option("--ca", type=pem_file, help="your own authority, and its issuers; default: a new one")
+@click.option("--ca-key", type=pem_file, help="key file for --ca")
+@click.option(
+    "--without", metavar="NAME", multiple=True, help="do not wait for this program or user"
+)
+@click.option("--force", is_flag=True, help="do not wait for programs: they lose their access")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0),
+    default=60.0,
+    show_default=True,
+    help="seconds to wait for all machines in each step",
+)
+@home_option
+def rotate(
+    side: Side,
+    ca: Path | None,
+    ca_key: Path | None,
+    without: tuple[str, ...],
+    force: bool,
+    timeout_s: float,
+    home: Home,
+) -> None:
+    """Rotate the certificate authority (CA) of `members` or `clients`, without a restart.
+
+    All machines trust both authorities, then present new certificates, then refuse the old
+    authority. The command checks each step on every machine before the next. After an interruption,
+    run it again.
+
+    For `clients`, it pauses after step 1 with exit status 3, until everybody in `corum access list`
+    has new files.
+    """
+    from corum.home.admin.rotation import Rotation
+
+    supplied = supplied_authority(ca, ca_key, "--ca")
+    with managing(home) as manager:
+        rotation = Rotation(manager, side, click.echo, timeout_s)
+        if waiting := rotation.run(supplied, force=force, without=without):
+            _explain_pause(waiting, without)
+            raise click.exceptions.Exit(EXIT_PAUSED)
+        click.echo(f"The {side}' authority is replaced.")
+
+
+def _explain_pause(waiting: list[Login], without: tuple[str, ...]) -> None:
+    names = [login.name for login in waiting]
+    click.echo(f"Paused. These have no new files, and would be cut off: {', '.join(names)}.")
+    if programs := [name for name in names if name != "root"]:
+        click.echo(
+            "Give these programs new files, also those that log in with a password. Restart those "
+            "that read ca.crt only once, such as kube-apiserver. Then run this command again:"
+        )
+        for name in programs:
+            click.echo(f"  corum access add {name}")
+    if "root" in names:
+        click.echo(
+            "Root itself gets no files. Give each program that logs in as root a name and files of "
+            "its own, with --admin. Then, or if there is none, add --without root."
+        )
+    click.echo("To go on without them, which invalidates the certificates that they have:")
+    flags = shlex.join(f"--without={name}" for name in (*without, *names))
+    click.echo(f"  corum authority rotate clients {flags}")
+
+
+@authority.command()
+@click.option("--add", "added", metavar="HOST", multiple=True, help="add this name or IP address")
+@click.option("--remove", "removed", metavar="HOST", multiple=True, help="remove this one")
+@repeatable("wait for all machines only if the names change", predictions.names)
+@home_option
+def names(
+    added: tuple[str, ...], removed: tuple[str, ...], if_needed: bool, home: Home
+) -> JsonObject:
+    """Show or change the further names in the members' certificates, such as a balancer's.
+
+    A change needs no restart. Members also listen on 127.0.0.1 or ::1, if named, from their next
+    start.
+    """
+    from corum.home.admin.reconfiguring import change_names
+
+    with managing(home) as manager:
+        before = after = manager.repeat(manager.roster).names
+        if added or removed:
+            after = change_names(manager, added, removed)
+            if after != before or not if_needed:
+                manager.repeat(lambda: manager.require_applied(manager.roster()))
+        click.echo("\n".join(after) or "No further names.")
+    return {"changed": after != before, "names": after}

@@ -1,0 +1,301 @@
+"""`corum backup`: run the agent; list, verify, copy and restore a store."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import signal
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from corum.apps.backup.errors import BackupError
+from corum.apps.backup.flags import agent_options, duration, settings_of
+from corum.apps.backup.times import format_time
+from corum.cli.corum.backup_store import fail_if_damaged, opened_log
+from corum.cli.corum.connection import cluster_options, connection_of, reads_home
+from corum.cli.corum.long_help import LongHelp
+from corum.cli.corum.options import (
+    REVISION,
+    STORE_VARIABLE,
+    _store_or_own,
+    check_output,
+    key_file_option,
+    store_argument,
+    time_option,
+    timeline_option,
+)
+from corum.cli.progress import progress_bar
+from corum.common.files import write_file
+from corum.common.values import NS_PER_S
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from corum.apps.backup.log import Header
+
+
+@click.group()
+def backup() -> None:
+    """Save every change of a cluster, and restore any revision or time.
+
+    STORE is a directory, s3://bucket/prefix, az://container/prefix or gs://bucket/prefix. On a
+    member's machine it defaults to its own.
+    """
+
+
+@backup.command(
+    context_settings={"show_default": True},
+    cls=LongHelp,
+    example="corum backup run /mnt/backup --key-file backup.key",
+)
+@click.argument("store")
+@agent_options
+@key_file_option
+@cluster_options
+def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: Any) -> None:
+    """Keep a snapshot and every later change in STORE, until stopped."""
+    from corum.apps.backup.agent import Agent
+    from corum.apps.backup.serving import serve
+
+    settings = settings_of(options)
+    connection = connection_of(options)
+    with opened_log(store, key_file, create=True) as log:
+        try:
+            serve(Agent(log, connection, settings), metrics_addr, (signal.SIGINT, signal.SIGTERM))
+        except ValueError as error:
+            raise click.ClickException(str(error)) from None
+
+
+@backup.command("list")
+@store_argument
+@click.option("--json", "as_json", is_flag=True, help="print a JSON array of the timelines")
+@key_file_option
+@reads_home
+def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
+    """Show the revisions and times that can be restored."""
+    from corum.apps.backup import completeness, losses, points, proof
+
+    form = (
+        "timeline {timeline}, cluster {cluster_id} ({reason})\n"
+        "  revisions  {first_revision} to {last_revision}\n"
+        "  times      {first_time} to {last_time}\n"
+        "  snapshots  {snapshots}"
+    )
+    with opened_log(store, key_file) as log:
+        spans = points.spans(log)
+        with progress_bar():
+            found = proof.examine(log, spans, proof.read_proof(log), losses.EVERYTHING)
+        newest = spans[-1].last
+        kept = [end.timeline for end in newest.kept]
+        rows = [
+            {
+                "timeline": span.last.timeline.number,
+                "cluster_id": span.last.timeline.cluster_id,
+                "reason": span.last.timeline.reason,
+                "first_revision": span.first.revision,
+                "last_revision": span.last.revision,
+                "first_time": format_time(span.first.time_ns),
+                "last_time": format_time(span.complete_ns),
+                "snapshots": len(list(points.snapshots(log, span))),
+                "omissions": completeness.omissions(span.last),
+                "kept": span.last.timeline.number in kept,
+                "proven_time": format_time(found.proven_ns) if found.proven_ns else None,
+                "intact_since": format_time(found.since_ns) if found.since_ns else None,
+            }
+            for span in spans
+        ]
+        click.echo(json.dumps(rows, indent=2) if as_json else "\n".join(map(form.format_map, rows)))
+        if not as_json:
+            for number in kept:
+                click.echo(
+                    f"The end of timeline {number} does not expire, because its data was replaced. "
+                    f"To release it, start the agent with --forget-timeline {number}."
+                )
+            click.echo(f"The backup {found.end}.\nIt {found.extent}.")
+            _print_omissions(newest)
+            print_warnings(f"the store {flaw}" for flaw in found.flaws)
+            print_warnings(filter(None, [points.replacement(spans)]))
+        fail_if_damaged(log, found.losses, is_end_intact=bool(found.proven_ns) and not found.damage)
+
+
+def _print_omissions(newest: Header) -> None:
+    from corum.apps.backup import completeness
+
+    if newest.snapshot.v2_name:
+        click.echo(f"Its v2 keys are those of {format_time(newest.snapshot.time_ns)}.")
+    print_warnings(completeness.omissions(newest))
+
+
+def print_warnings(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        click.echo(f"Warning: {warning}.", err=True)
+
+
+@backup.command("verify")
+@store_argument
+@click.option("--max-age", type=duration, help="fail if the newest point is older, as in 1h")
+@key_file_option
+@reads_home
+def verify_store(store: str, max_age: float | None, key_file: Path | None) -> None:
+    """Check every file, and restore every timeline from its beginning to its end."""
+    from corum.apps.backup import completeness, points
+    from corum.apps.backup.verify import verify
+
+    with opened_log(store, key_file) as log, progress_bar():
+        spans = points.spans(log)
+        age_s = completeness.age_s(spans[-1].last)  # the check itself may take long
+        fail_if_damaged(log, verify(log, spans))
+    click.echo(f"The backup is {completeness.summary(spans[-1].last)}.")
+    _print_omissions(spans[-1].last)
+    for span in spans:
+        revisions = f"revisions {span.first.revision} to {span.last.revision}"
+        click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
+    if completeness.is_incomplete(spans[-1].last):
+        raise click.ClickException("users or v2 keys are missing: the agent's log names the cause")
+    if max_age is not None and age_s > max_age:
+        raise click.ClickException(
+            "the newest point is older than --max-age: check the agent, and the job that copies"
+        )
+    if max_age is not None and -age_s > max_age:
+        raise click.ClickException(
+            "the newest point is dated in the future, so its age is unknown: check the clocks of "
+            "the agent's machine and of this one"
+        )
+
+
+@backup.command("snapshot")
+@store_argument
+@click.option("--timeout", type=duration, default="15m", show_default=True, help="how long to wait")
+@key_file_option
+@reads_home
+def snapshot_now(store: str, timeout: float, key_file: Path | None) -> None:
+    """Have the running agent save a snapshot now, and read it back."""
+    from corum.apps.backup.snapshot_request import take_snapshot
+
+    with opened_log(store, key_file) as log, progress_bar():
+        saved = take_snapshot(log, timeout)
+    click.echo(f"Saved and read back the snapshot of revision {saved.revision}: {saved.name}")
+    if saved.v2_error:
+        print_warnings([f"the v2 keys are not saved ({saved.v2_error})"])
+
+
+@backup.command("copy")
+@click.argument("target")
+@click.option(
+    "--store",
+    envvar=STORE_VARIABLE,
+    metavar="STORE",
+    callback=_store_or_own,
+    help="the source  [default: this machine's]",
+)
+@click.option(
+    "--target-env",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="file of NAME=VALUE lines with TARGET's endpoint and keys  [default: the source's]",
+)
+@click.option(
+    "--retention",
+    type=duration,
+    help="how far back TARGET reaches  [default: as before, at least the source's]",
+)
+@click.option("--repair", is_flag=True, help="read all of TARGET, and replace its lost files")
+@key_file_option
+@reads_home
+def copy_store(
+    target: str,
+    *,
+    store: str,
+    target_env: Path | None,
+    retention: float | None,
+    repair: bool,
+    key_file: Path | None,
+) -> None:
+    """Copy what is new and intact to the store TARGET. Run it every few minutes."""
+    from corum.apps.backup import completeness
+    from corum.apps.backup.copying import copy
+    from corum.stores.store import open_store
+
+    variables = _variables_in(target_env) if target_env else None
+    is_elsewhere = "://" in target and target_env
+    if os.path.realpath(target) == os.path.realpath(store) and not is_elsewhere:
+        raise click.UsageError(f"{target} is the source: give the store that gets the copy")
+    retention_ns = None if retention is None else round(retention * NS_PER_S)
+    with opened_log(store, key_file) as log, progress_bar():
+        second = open_store(target, create=True, variables=variables)
+        copied = copy(log, second, retention_ns, repairs=repair)
+    click.echo(f"Files copied: {copied.files}.")
+    if copied.problems:
+        end = f"The copy ends with revision {copied.newest.revision}: run `corum backup verify`"
+        raise click.ClickException(".\n".join([*copied.problems, end]))
+    click.echo(f"The copy is {completeness.summary(copied.newest)}.")
+
+
+def _variables_in(path: Path) -> dict[str, str]:
+    from corum.home.files import env_files
+
+    try:
+        return env_files.parse(path.read_text())
+    except (OSError, ValueError) as error:
+        raise click.ClickException(f"{path}:{error}") from None
+
+
+@backup.command()
+@store_argument
+@click.option(
+    "--output",
+    "-o",
+    required=True,
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="snapshot file to write",
+)
+@click.option("--revision", type=REVISION, metavar="N", help="default: the newest")
+@time_option
+@click.option("--force", is_flag=True, help="overwrite the output")
+@timeline_option
+@key_file_option
+@reads_home
+def restore(
+    store: str, output: Path, force: bool, key_file: Path | None, **target: int | None
+) -> None:
+    """Write the state at a revision or time as a file for `etcdutl snapshot restore`."""
+    from corum.apps.backup import completeness, points
+    from corum.apps.backup.restore import restored
+
+    if target["revision"] is not None and target["time_ns"] is not None:
+        raise click.UsageError("give either --revision or --time")
+    v2_output = output.with_name(f"{output.name}.v2.json")
+    for path in (output, v2_output):
+        check_output(path, force=force)
+    with opened_log(store, key_file) as log:
+        is_default = all(choice is None for choice in target.values())
+        point, spans = points.find(log, **target, is_strict=False), points.spans(log)
+        # Every cluster that has started empty is behind at first. Any other gets a warning below.
+        lost = points.replaced(spans) if is_default else ()
+        if any(span.last.revision > point.span.last.revision for span in lost):
+            raise BackupError(f"{points.replacement(spans)}. Choose one with --timeline")
+        with progress_bar(), restored(log, point) as state:
+            write_file(output, state.etcd_snapshot())
+            keys = state.table.count()
+        print_warnings([*state.warnings, *(points.replaced_history(log) if is_default else ())])
+        written = f"revision {state.revision} of timeline {point.span.last.timeline.number}"
+        if target["revision"] is None:
+            written += f" as of {format_time(state.time_ns)}"
+        click.echo(f"Wrote {output}: {written}, {keys} keys")
+        if is_default:
+            click.echo(f"The backup is {completeness.summary(point.span.last)}.")
+        v2_output.unlink(missing_ok=True)
+        if state.snapshot.v2_name:
+            write_file(v2_output, log.read(state.snapshot.v2_name))
+            saved_at = format_time(state.snapshot.time_ns)
+            click.echo(f"Wrote {v2_output}: the v2 keys of {saved_at}, for `corum import --v2`")
+        ends = [(span.last.revision, span.last.time_ns) for span in spans]
+        bump = points.unused_revision(ends, time.time_ns()) - state.revision
+        click.echo(
+            "So that no revision is used twice, give every member the same number:\n"
+            f"  etcdutl snapshot restore {shlex.quote(str(output))} "
+            f"--bump-revision={bump} --mark-compacted ITS-FLAGS"
+        )

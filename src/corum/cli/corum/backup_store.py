@@ -1,0 +1,55 @@
+"""Opens a backup store for a command."""
+
+from __future__ import annotations
+
+import os
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from corum.cli.corum.connection import home_backup
+from corum.cli.corum.options import STORE_VARIABLE
+from corum.stores import kinds
+from corum.stores.errors import Damaged, StoreError
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable
+
+    from corum.apps.backup.log import Log
+    from corum.apps.backup.losses import Loss
+
+
+@contextmanager
+def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
+    """Open a backup store, and convert errors raised in the block to ClickException."""
+    from corum.apps.backup.log import Log
+    from corum.stores.frames import read_key
+    from corum.stores.store import open_store
+
+    own = home_backup()
+    if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):
+        key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
+        kinds.fill_in(own)
+    try:
+        key = read_key(key_file) if key_file else None
+        log = Log(open_store(store, create=create), key)
+        try:
+            yield log
+        except Damaged as error:
+            fail_if_damaged(log, [error])
+    except BrokenPipeError:
+        raise  # click ends quietly
+    except (StoreError, OSError) as error:
+        raise click.ClickException(str(error)) from None
+
+
+def fail_if_damaged(
+    log: Log, damage: Iterable[Damaged | Loss], *, is_end_intact: bool = False
+) -> None:
+    from corum.apps.backup.intact import offer
+
+    if lines := dict.fromkeys(f"{error}." for error in damage):
+        rest = "The newest point does not need these files." if is_end_intact else offer(log)
+        raise click.ClickException("\n".join([*lines, rest]))

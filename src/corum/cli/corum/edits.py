@@ -1,0 +1,448 @@
+"""`corum history`, `undo`, `rollback`, `export` and `import`."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, Final
+
+import click
+
+from corum.apps.backup.times import format_time
+from corum.cli.corum.backup import print_warnings
+from corum.cli.corum.backup_store import opened_log
+from corum.cli.corum.connection import F, cluster_options, connection_of, current_home, home_backup
+from corum.cli.corum.long_help import LongHelp
+from corum.cli.corum.options import (
+    REVISION,
+    STORE_VARIABLE,
+    check_output,
+    key_file_option,
+    moment,
+    time_option,
+    timeline_option,
+)
+from corum.cli.progress import progress_bar
+from corum.common import progress
+from corum.common.files import write_file
+from corum.common.gotext import quote
+from corum.common.plain_text import shortened
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable, Iterator
+
+    from corum import Client
+    from corum.apps.edits.history import History
+    from corum.apps.edits.plans import Edit, Plan
+    from corum.client.results import KeyValue
+
+_HEADINGS: Final = {"Reading a backup": "--store --timeline --key-file"}
+_TIMEOUT_S: Final = 30
+_VALUE_BYTES_SHOWN: Final = 60
+_EDITS_SHOWN: Final = 50
+_REVISIONS_SHOWN: Final = 20
+_KEYS_SHOWN: Final = 10  # for each revision
+
+_yes_option = click.option("--yes", "-y", is_flag=True, help="do not ask")
+_dry_run_option = click.option("--dry-run", is_flag=True, help="list all changes, and make none")
+_leased_option = click.option(
+    "--include-leased", is_flag=True, help="also delete or recreate keys such as locks"
+)
+
+
+def _revision_range(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"\s*(\d+)(?:(?:-|\.\.)(\d+))?\s*", text)
+    if found is None:
+        raise click.BadParameter(f"{text!r} is not a revision such as 120, or a range: 120-125")
+    first, last = sorted(REVISION(number) for number in (found[1], found[2] or found[1]))
+    return first, last
+
+
+def _source_options(command: F) -> F:
+    for option in (
+        cluster_options,
+        key_file_option,
+        timeline_option,
+        click.option("--store", metavar="STORE", help="read the past from this backup store"),
+    ):
+        command = option(command)
+    return command
+
+
+@click.command(cls=LongHelp, example="corum history /app/ --deleted", headings=_HEADINGS)
+@click.argument("prefix", default="", type=os.fsencode)
+@click.option(
+    "--limit",
+    type=click.IntRange(1),
+    help=f"revisions to list  [default: {_REVISIONS_SHOWN}; all with --since]",
+)
+@click.option(
+    "--since", type=moment, metavar="TIME", help="such as '10 minutes ago'; needs a backup"
+)
+@click.option("--deleted", is_flag=True, help="list only deletions")
+@click.option("--all-keys", is_flag=True, help="list all keys of a revision, and shorten none")
+@_source_options
+def history(
+    prefix: bytes, limit: int | None, since: int | None, deleted: bool, **options: Any
+) -> None:
+    """List the recent revisions that changed keys below PREFIX, newest first."""
+    from corum.apps.backup import completeness, points
+    from corum.apps.edits.history import ClusterHistory
+    from corum.apps.edits.saved_history import Search, recent_in_store
+    from corum.stores.errors import Damaged
+
+    limit = limit or (_REVISIONS_SHOWN if since is None else sys.maxsize)
+    if store := _store(options, since):
+        with opened_log(store, options["key_file"]) as log:
+            spans = points.chosen_spans(log, options["timeline"] or None)
+            search = Search(prefix, limit, since or 0, deleted)
+            damage: list[Damaged] = []
+            with progress_bar():
+                revisions = recent_in_store(log, spans, search, damage)
+            _print_revisions(revisions, all_keys=options["all_keys"])
+            if damage:
+                raise damage[0]
+            try:
+                points.check_end(log, spans[-1])
+            except Damaged as error:
+                print_warnings([f"{error}, so later changes may be lost"])
+        end = f"The backup is {completeness.summary(spans[-1].last)}."
+        if len(spans) > 1:
+            end += " It lacks the changes between its timelines."
+    else:
+        with _connected(options) as client, progress_bar():
+            found, compacted = ClusterHistory(client, prefix).recent(limit, only_deleted=deleted)
+        _print_revisions([(pairs, "") for pairs in found], all_keys=options["all_keys"])
+        end = f"Revisions before {compacted} are compacted." if compacted else ""
+    if end:
+        click.echo(end)
+
+
+def _print_revisions(revisions: list[tuple[list[KeyValue], str]], *, all_keys: bool) -> None:
+    for pairs, time in revisions:
+        verbs = [("deleted", "created", "changed")[min(pair.version, 2)] for pair in pairs]
+        counts = ", ".join(f"{verbs.count(verb)} {verb}" for verb in dict.fromkeys(verbs))
+        click.secho(
+            f"revision {pairs[0].mod_revision}: {counts}{time and f' at {time}'}", bold=True
+        )
+        shown = pairs if all_keys else pairs[:_KEYS_SHOWN]
+        for verb, pair in zip(verbs, shown, strict=False):
+            key = _key(pair.key) if all_keys else shortened(_key(pair.key))
+            click.echo(f"  {verb} {key}{f' = {_value(pair)}' if pair.version else ''}")
+        if len(shown) < len(pairs):
+            click.echo(f"  ... and {len(pairs) - len(shown)} more (--all-keys lists them)")
+    if not revisions:
+        click.echo("No changes found.")
+
+
+@click.command(cls=LongHelp, example="corum undo 5121", headings=_HEADINGS)
+@click.argument("revision", type=_revision_range)
+@click.option("--prefix", default="", type=os.fsencode, metavar="PREFIX", help="only these keys")
+@_leased_option
+@_yes_option
+@_dry_run_option
+@_source_options
+def undo(revision: tuple[int, int], prefix: bytes, include_leased: bool, **options: Any) -> None:
+    """Revert what REVISION did, or a range such as 120-125.
+
+    Keys that were changed since are left alone.
+    """
+    from corum.apps.edits.plans import plan_undo
+
+    denied = "" if prefix else ". If you may not read all keys, add --prefix"
+    with _connected(options, denied) as client:
+        with progress_bar(), _past(client, prefix, options) as past:
+            plan = plan_undo(client, past, revision, includes_leased=include_leased)
+        _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
+
+
+@click.command(
+    cls=LongHelp, example="corum rollback /app/ --time '10 minutes ago'", headings=_HEADINGS
+)
+@click.argument("prefix", type=os.fsencode)
+@click.option("--revision", type=REVISION, metavar="N", help="revision to return to")
+@time_option
+@_leased_option
+@_yes_option
+@_dry_run_option
+@_source_options
+def rollback(prefix: bytes, include_leased: bool, **options: Any) -> None:
+    """Return the keys below PREFIX to an earlier state. Keys created since are deleted."""
+    from corum.apps.edits.plans import plan_rollback
+
+    if options["revision"] is None and options["time_ns"] is None:
+        raise click.UsageError("give --revision or --time")
+    with _connected(options) as client:
+        with progress_bar(), _keys(client, prefix, options) as pairs:
+            plan = plan_rollback(client, pairs, prefix, includes_leased=include_leased)
+        _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
+
+
+@click.command(cls=LongHelp, example="corum export /app/ --output app.jsonl", headings=_HEADINGS)
+@click.argument("prefix", default="", type=os.fsencode)
+@click.option("--revision", type=REVISION, metavar="N", help="default: the newest")
+@time_option
+@click.option(
+    "--output",
+    "-o",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="file to write, whole or not at all; default: standard output",
+)
+@_source_options
+def export(prefix: bytes, output: Path | None, **options: Any) -> None:
+    """Print the keys below PREFIX as JSON lines, all from one revision.
+
+    With --store, the cluster need not run.
+    """
+    from corum.apps.edits.json_lines import format_lines
+
+    def counted(client: Client) -> Iterator[KeyValue]:
+        revision = options["revision"] or 0
+        total = client.range(prefix, prefix=True, revision=revision, count_only=True).count
+        for done, pair in enumerate(client.scan(prefix, prefix=True, revision=revision)):
+            progress.report("Exporting", done, total)
+            yield pair
+
+    if output and str(output) == "-":
+        output = None
+    if output:
+        check_output(output, force=True)
+    with ExitStack() as stack:
+        if output:
+            stack.enter_context(progress_bar())
+        if _store(options, options["time_ns"]):
+            pairs = stack.enter_context(_keys(None, prefix, options))
+        else:
+            pairs = counted(stack.enter_context(_connected(options)))
+        if output:
+            write_file(output, format_lines(pairs))
+        else:
+            sys.stdout.buffer.writelines(format_lines(pairs))
+            sys.stdout.buffer.flush()
+
+
+@click.command("import", cls=LongHelp, example="corum import app.jsonl --dry-run")
+@click.argument("file", type=click.File("rb"), default="-")
+@click.option("--keep-existing", is_flag=True, help="do not overwrite keys")
+@click.option("--drop-leases", is_flag=True, help="write keys that had a lease as permanent keys")
+@click.option("--partial", is_flag=True, help="accept a file that lacks some of the exported keys")
+@_leased_option
+@click.option("--v2", is_flag=True, help="FILE holds the v2 keys of `corum backup restore`")
+@_dry_run_option
+@cluster_options
+def import_keys(file: IO[bytes], v2: bool, dry_run: bool, **options: Any) -> None:
+    """Write the keys in FILE, or on standard input, after checking all of them.
+
+    FILE is the output of `corum export` or of `etcdctl get -w json`.
+    """
+    from corum.apps.edits import json_lines
+    from corum.apps.edits.plans import plan_import
+
+    if file.isatty():
+        raise click.UsageError("name a file, or pipe one in")
+    try:
+        nodes = json_lines.parse_v2(file.read()) if v2 else []
+        pairs = [] if v2 else json_lines.parse(file.read(), may_be_partial=options["partial"])
+    except ValueError as error:
+        raise click.ClickException(f"{error}. Nothing was written.") from None
+    if not nodes and not pairs:
+        raise click.ClickException("the input holds no keys")
+    if options["drop_leases"]:
+        pairs = [pair._replace(lease=0) for pair in pairs]
+    with _connected(options) as client:
+        if v2:
+            _import_v2(client, nodes, dry_run=dry_run)
+            return
+        with progress_bar():
+            plan = plan_import(
+                client,
+                pairs,
+                keep_existing=options["keep_existing"],
+                includes_leased=options["include_leased"],
+            )
+        _carry_out(client, plan, yes=True, dry_run=dry_run)
+
+
+def _import_v2(client: Client, nodes: list[dict[str, Any]], *, dry_run: bool) -> None:
+    from corum.apps.backup.v2_keys import V2Keys
+    from corum.client.errors import ClientError
+
+    if dry_run:
+        click.echo("\n".join(f"create {node['key']}" for node in nodes))
+        return
+    keys, created = V2Keys(client.session.options), 0
+    with progress_bar():
+        for done, node in enumerate(nodes):
+            progress.report("Writing", done, len(nodes))
+            try:
+                created += keys.create(node)
+            except ClientError as error:
+                text = f"{node['key']}: {error}. The endpoints must serve the v2 API"
+                raise click.ClickException(text) from None
+    click.echo(f"{created} v2 keys and directories created, {len(nodes) - created} existed.")
+
+
+@contextmanager
+def _connected(options: dict[str, Any], advice_if_denied: str = "") -> Generator[Client]:
+    from corum import Client
+    from corum.client.errors import ClientError, PermissionDenied
+
+    try:
+        with Client.from_options(connection_of(options).replace(timeout_s=_TIMEOUT_S)) as client:
+            yield client
+    except PermissionDenied as error:
+        raise click.ClickException(f"{error}{advice_if_denied}") from None
+    except BrokenPipeError:
+        raise  # click ends quietly
+    except (ClientError, OSError, ValueError) as error:
+        raise click.ClickException(str(error)) from None
+
+
+def _store(options: dict[str, Any], time_ns: int | None) -> str | None:
+    """Return the backup store to read the past from, or None for the cluster."""
+    if options["store"] == "":
+        raise click.UsageError("--store is empty: give a directory or a bucket's URL")
+    if options["store"] is None and time_ns is not None:
+        own = home_backup() if current_home() else {}
+        options["store"] = os.environ.get(STORE_VARIABLE) or own.get(STORE_VARIABLE)
+        if options["store"] is None:
+            raise click.UsageError(
+                f"only a backup knows times: add --store, or set {STORE_VARIABLE}. "
+                "Without one, `corum history` lists the revisions"
+            )
+    if options["store"] is None and options["timeline"] is not None:
+        raise click.UsageError("--timeline needs --store")
+    return options["store"]
+
+
+@contextmanager
+def _keys(
+    client: Client | None, prefix: bytes, options: dict[str, Any]
+) -> Generator[Iterable[KeyValue]]:
+    """Yield the keys at --revision or --time. With a client, they must be of its cluster."""
+    from corum.apps.backup import points
+    from corum.apps.backup.restore import restored
+    from corum.apps.edits.history import ClusterHistory
+    from corum.apps.edits.saved_history import check_cluster, keys_in
+
+    revision, time_ns, timeline = options["revision"], options["time_ns"], options["timeline"]
+    if revision is not None and time_ns is not None:
+        raise click.UsageError("give either --revision or --time")
+    if not (store := _store(options, time_ns)):
+        assert client is not None
+        with _past(client, prefix, options):  # explains a revision that is out of reach
+            yield client.scan(prefix, prefix=True, revision=revision or 0)
+        return
+    with opened_log(store, options["key_file"]) as log:
+        # A rollback to an earlier state than the requested one would destroy good changes.
+        point = points.find(
+            log, revision=revision, time_ns=time_ns, timeline=timeline, is_strict=bool(client)
+        )
+        if client and timeline is None:
+            check_cluster(point, ClusterHistory(client, prefix))
+        with restored(log, point) as state:
+            yield keys_in(state, prefix)
+        print_warnings(state.warnings)
+        if revision is None:
+            as_of = f"revision {state.revision} as of {format_time(state.time_ns)}"
+            click.echo(f"Read {as_of} from the backup.", err=True)
+
+
+@contextmanager
+def _past(client: Client, prefix: bytes, options: dict[str, Any]) -> Generator[History]:
+    from corum.apps.edits.history import ClusterHistory
+    from corum.client.errors import Compacted, OutOfRange
+
+    cluster = ClusterHistory(client, prefix)
+    if _store(options, None):
+        from corum.apps.edits.saved_history import SavedHistory
+
+        with opened_log(options["store"], options["key_file"]) as log:
+            yield (saved := SavedHistory(log, prefix, cluster, options["timeline"]))
+        if saved.has_gap:
+            click.echo(
+                "Warning: some later revisions are neither in the backup nor in the cluster. "
+                "A key that they created and deleted again will come back.",
+                err=True,
+            )
+        return
+    try:
+        yield cluster
+    except Compacted:
+        text = "the cluster has compacted that part of its history: read a backup with --store"
+        raise click.ClickException(text) from None
+    except OutOfRange:
+        text = f"that revision is in the future: the cluster is at revision {cluster.newest}"
+        raise click.ClickException(text) from None
+
+
+def _carry_out(client: Client, plan: Plan, *, yes: bool, dry_run: bool) -> None:
+    shown = plan.edits if dry_run else plan.edits[:_EDITS_SHOWN]
+    for edit in shown:
+        click.echo(_described(edit))
+    if len(shown) < len(plan.edits):
+        click.echo(f"... and {len(plan.edits) - len(shown)} more (--dry-run lists them)")
+    for key, reason in plan.skipped:
+        click.echo(f"skip   {_key(key)}: {reason}")
+    summary = f"{len(plan.edits)} to change, {len(plan.skipped)} skipped."
+    if dry_run or not plan.edits:
+        click.echo(f"{summary} Nothing was written.")
+        return
+    try:
+        if not yes:
+            click.confirm(f"{summary} Continue?", abort=True)
+    except click.Abort:
+        raise click.ClickException("nothing was written. --yes skips the question") from None
+    written = _write(client, plan.edits)
+    click.echo(f"{written} changed, {len(plan.skipped) + len(plan.edits) - written} skipped.")
+
+
+def _write(client: Client, edits: list[Edit]) -> int:
+    from corum.apps.edits.apply import apply, first_denied, rehearse, size_of
+    from corum.client.errors import ClientError
+
+    written, largest = 0, max(edits, key=size_of)
+    try:
+        rehearse(client, largest)
+    except ClientError as error:
+        raise click.ClickException(f"{_key(largest.key)}: {error}. Nothing was written.") from None
+    if denied := first_denied(client, edits):
+        raise click.ClickException(f"{_key(denied.key)}: permission denied. Nothing was written.")
+    skipped: list[str] = []
+    try:
+        with progress_bar():
+            for done, (edit, obstacle) in enumerate(apply(client, edits)):
+                progress.report("Writing", done, len(edits))
+                if obstacle:
+                    skipped.append(f"skip   {_key(edit.key)}: {obstacle}")
+                else:
+                    written += 1
+    except ClientError as error:
+        text = f"{error}. {written} of {len(edits)} keys are done; run the command again to finish"
+        raise click.ClickException(text) from None
+    finally:
+        for line in skipped:  # after the progress bar is gone
+            click.echo(line)
+    return written
+
+
+def _described(edit: Edit) -> str:
+    values = " -> ".join(_value(pair) for pair in (edit.current, edit.wanted) if pair)
+    verb = "create" if edit.current is None else "change" if edit.wanted else "delete"
+    return f"{verb} {_key(edit.key)}: {values}"
+
+
+def _key(key: bytes) -> str:
+    """Quote a key only if it has characters that a terminal would not show as they are."""
+    quoted = quote(key)
+    return quoted if "\\" in quoted or " " in quoted else quoted[1:-1]
+
+
+def _value(pair: KeyValue) -> str:
+    text = quote(pair.value[:_VALUE_BYTES_SHOWN])
+    if len(pair.value) > _VALUE_BYTES_SHOWN:
+        text += f"... ({len(pair.value)} bytes)"
+    return f"{text} (lease {pair.lease:x})" if pair.lease else text

@@ -1,0 +1,373 @@
+"""`corum init`, `invite`, `join`, `member remove` and `backup use`. `home` does the work."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+from corum.apps.backup.flags import duration
+from corum.cli.corum import predictions
+from corum.cli.corum.home_commands import managing, note, plain_errors, supplied_authority
+from corum.cli.corum.long_help import LongHelp
+from corum.cli.corum.options import home_option, pem_file
+from corum.cli.corum.repeating import prints_json, repeatable
+from corum.common.textfiles import pasted
+from corum.common.values import JsonObject
+from corum.home.files import layout
+from corum.home.files.layout import Home
+
+if TYPE_CHECKING:
+    from corum.home.trust.certificates import Authority
+    from corum.home.trust.roster import Place, Side
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+PASTE_S: Final = 0.5
+
+
+def _place_options(command: F) -> F:
+    address = "IP address or host name by which members and clients reach the machine"
+    ports = "for clients; the next three are for peers and metrics"
+    command = click.option("--port", default=2379, show_default=True, help=ports)(command)
+    command = click.option("--name", help="name of the member  [default: its address]")(command)
+    return click.option("--address", required=True, metavar="HOST", help=address)(command)
+
+
+@click.command(
+    cls=LongHelp,
+    example="corum init --address 10.0.0.1 --backup s3://bucket/etcd",
+    headings={
+        "Moving in": "--from --key-file --settings --admit --allow-stale",
+        "Your own CA": "--clients-ca --clients-ca-key --client-crl-file "
+        "--members-ca --members-ca-key",
+        "Scripts": "--if-needed --check --json",
+    },
+)
+@_place_options
+@click.option(
+    "--backup", metavar="STORE", help="keep an encrypted backup in a directory or a bucket"
+)
+@click.option(
+    "--from",
+    "source",
+    metavar="SOURCE",
+    help="start with the data of a snapshot, a stopped data directory or a backup store",
+)
+@click.option("--key-file", type=pem_file, help="file with the key that encrypts SOURCE")
+@click.option(
+    "--settings",
+    metavar="FILE|PID",
+    help="an old member's settings, to list those that are not taken over  [default: look on this "
+    "machine]",
+)
+@click.option(
+    "--client-name",
+    "names",
+    metavar="HOST",
+    multiple=True,
+    help="a further name by which clients reach the members, such as a balancer's; with "
+    "127.0.0.1 or ::1 they also listen there",
+)
+@click.option("--clients-ca", type=pem_file, help="your CA for clients, and its issuers")
+@click.option("--clients-ca-key", type=pem_file, help="key file for --clients-ca")
+@click.option(
+    "--admit",
+    "admitted",
+    metavar="CN[=PREFIX]",
+    multiple=True,
+    help="let the certificates with this common name use the keys with PREFIX, or do what they "
+    "could in SOURCE; repeat it, or separate names with commas",
+)
+@click.option(
+    "--client-crl-file",
+    "lists",
+    type=pem_file,
+    multiple=True,
+    help="revocation list of --clients-ca, whose certificates stay out",
+)
+@click.option("--members-ca", type=pem_file, help="your CA for members, and its issuers")
+@click.option("--members-ca-key", type=pem_file, help="key file for --members-ca")
+@click.option(
+    "--allow-stale", is_flag=True, help="if SOURCE is a damaged store, take its newest intact point"
+)
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="only check STORE, and show what would be kept of SOURCE, and who could log in",
+)
+@repeatable("succeed if the home is set up already, and agrees with the options", predictions.init)
+@home_option
+def init(
+    address: str,
+    name: str | None,
+    port: int,
+    backup: str | None,
+    source: str | None,
+    key_file: Path | None,
+    settings: str | None,
+    names: tuple[str, ...],
+    admitted: tuple[str, ...],
+    lists: tuple[Path, ...],
+    allow_stale: bool,
+    dry_run: bool,
+    if_needed: bool,
+    home: Home,
+    **files: Path | None,
+) -> JsonObject:
+    """Create a secure cluster, with this machine as its first member.
+
+    The cluster has mutual TLS with two authorities, users, compaction, metrics and an audit log.
+    It is never created in a home that has been used. After an interruption, run the command again.
+    """
+    from corum.cli.corum.founding import founder
+    from corum.home.founding import setting_up
+    from corum.home.founding.first_logins import FirstLogins
+    from corum.home.trust.roster import Place
+
+    supplied, has_source = _supplied_authorities(files), source is not None
+    with plain_errors():
+        logins = FirstLogins.parse(admitted, lists, has_source=has_source)
+        founding = founder(
+            home,
+            source,
+            key_file,
+            settings,
+            logins,
+            has_clients_ca="clients" in supplied,
+            allows_stale=allow_stale,
+        )
+        place, changed = Place.checked(name, address, port), True
+        if dry_run:
+            with founding as machine:
+                setting_up.try_out(home, machine, place, supplied, backup, names)
+            click.echo("Nothing was changed. The home and the ports were not checked.")
+            return _result(False, place)
+        if if_needed and setting_up.is_complete(home):
+            place = Place.checked(name or setting_up.own_place(home).name, address, port)
+            setting_up.require_as_asked(home, place, supplied, backup, names, has_source=has_source)
+            logins.require_in(home)
+            changed = _keep(home)
+        else:
+            with founding as machine:
+                setting_up.create(home, machine, place, supplied, backup, names)
+            click.echo(f"Created a cluster with the member {place.name} at {place.client_url}.")
+            if backup:
+                _name_backup_key(home)
+        _finish(home, has_new_store=bool(backup))
+    return _result(changed, place)
+
+
+def _supplied_authorities(files: dict[str, Path | None]) -> dict[Side, Authority]:
+    from corum.home.trust.roster import SIDES
+
+    supplied: dict[Side, Authority] = {}
+    for side in SIDES:
+        pair = files[f"{side}_ca"], files[f"{side}_ca_key"]
+        if authority := supplied_authority(*pair, f"--{side}-ca"):
+            supplied[side] = authority
+    return supplied
+
+
+def _result(changed: bool, place: Place) -> JsonObject:
+    return {"changed": changed, "name": place.name, "endpoint": place.client_url}
+
+
+def _keep(home: Home) -> bool:
+    """Accept a complete home, and return whether its service had to be started."""
+    from corum.home.founding import setting_up
+
+    place = setting_up.own_place(home)
+    click.echo(f"This machine is set up already, as {place.name} at {place.client_url}.")
+    return setting_up.start_if_stopped(home)
+
+
+def _name_backup_key(home: Home) -> None:
+    path = home.file(layout.BACKUP_KEY)
+    click.echo(f"Copy {path} to a safe place: without it the backup cannot be restored.")
+
+
+def _finish(home: Home, *, has_new_store: bool = False) -> None:
+    """Wait until the service's member serves, or say how to start the member."""
+    from corum.home.files.service import Service
+    from corum.home.founding import setting_up
+
+    if setting_up.finish(home, note, has_new_store=has_new_store):
+        click.echo("The member runs as the service corum.")
+    else:
+        click.echo("Once the member runs, check it and any backup with `corum doctor`.")
+        click.echo(f"Start the member with: {Service(home).command}")
+
+
+@click.command()
+@_place_options
+@click.option("--replica", is_flag=True, help="a read replica: it never votes or signs")
+@click.option(
+    "--tiebreaker/--no-tiebreaker",
+    default=None,
+    help="a far or small voter: it hands the leadership back, and is left out of programs' "
+    "endpoints  [default: as before, or no]",
+)
+@click.option("--ttl", type=duration, default="1h", show_default=True, help="time until it expires")
+@repeatable("make no invitation if the machine runs as a member", predictions.invite)
+@home_option
+def invite(
+    address: str,
+    name: str | None,
+    port: int,
+    replica: bool,
+    tiebreaker: bool | None,
+    ttl: float,
+    if_needed: bool,
+    home: Home,
+) -> JsonObject:
+    """Print an invitation with which one machine can join, once.
+
+    Pipe it to `corum join -` on that machine, and keep it secret until then. A new invitation for
+    the same address replaces it. To bring back a machine that has lost its home, invite it again.
+    """
+    from corum.home.admin import reconfiguring
+    from corum.home.trust.roster import Place
+
+    if ttl > reconfiguring.INVITATION_LIFE_MAX_S:
+        raise click.BadParameter("an invitation lasts at most 7d", param_hint="--ttl")
+    with plain_errors():
+        place = Place.checked(name, address, port, is_replica=replica)
+    with managing(home) as manager:
+        if not name:
+            place = reconfiguring.named_as_before(manager, place)
+        if if_needed and reconfiguring.runs_at(manager, place):
+            note(f"{place.name} is a member already.")
+            if is_marked := reconfiguring.mark(manager, place, tiebreaker):
+                note("Its role has changed. `corum access add` updates a program's endpoints.")
+            return _result(is_marked, place) | {"invitation": ""}
+        invitation = reconfiguring.invite(manager, place, ttl, tiebreaker).encode()
+    if not prints_json():  # it would go to standard error, which tools log
+        click.echo(invitation)
+    return _result(True, place) | {"invitation": invitation}
+
+
+@click.command()
+@click.argument("file")
+@repeatable("need no invitation if the home is set up already", predictions.join)
+@home_option
+def join(file: str, if_needed: bool, home: Home) -> JsonObject:
+    """Make this machine a member, with the invitation in FILE, or with - on standard input.
+
+    The machine makes its own keys, and the cluster signs certificates for the invited address.
+    After an interruption, run the command again, with the same invitation or a new one.
+    """
+    from corum.home.founding import init_and_join, setting_up
+
+    if file.startswith(init_and_join.INVITATION):
+        raise click.UsageError("other users can read arguments: pipe the invitation to `join -`")
+    with plain_errors():
+        text = _invitation_in(file)
+        if if_needed and not text.strip() and setting_up.is_complete(home):
+            place, changed = setting_up.own_place(home), _keep(home)
+        else:
+            invitation = init_and_join.Invitation.decode(text)
+            place, changed = invitation.place, setting_up.join(home, invitation, note)
+            click.echo(f"The cluster has admitted {place.name} at {place.client_url}.")
+        _finish(home)
+    return _result(changed, place)
+
+
+def _invitation_in(file: str) -> str:
+    """Read the output of `corum invite`, with or without --json."""
+    from corum.home.trust.invitation import INVITATION_BYTES_MAX
+
+    if file == "-" and sys.stdin.isatty():
+        text = _pasted_invitation()
+    else:
+        with click.open_file(file, "rb") as source:
+            text = pasted(source.read(INVITATION_BYTES_MAX))
+    with suppress(ValueError, LookupError, TypeError, RecursionError):
+        return str(json.loads(text)["invitation"])
+    return text
+
+
+def _pasted_invitation() -> str:
+    """Read without the terminal's line editing, which cuts a line at 4,096 characters."""
+    import termios
+    import tty
+
+    from corum.home.trust.invitation import INVITATION_BYTES_MAX
+
+    fd, text = sys.stdin.fileno(), ""
+    before = termios.tcgetattr(fd)
+    try:
+        tty.setcbreak(fd, termios.TCSANOW)
+        note("Paste the output of `corum invite`, and press Enter. It is not shown.")
+        while len(text) < INVITATION_BYTES_MAX and (chunk := os.read(fd, INVITATION_BYTES_MAX)):
+            text += chunk.decode(errors="replace")
+            # A mail program may have wrapped the line, so more may follow.
+            if text.endswith(("\n", "\r", "\x04")) and not select.select([fd], [], [], PASTE_S)[0]:
+                break
+    finally:
+        termios.tcsetattr(fd, termios.TCSAFLUSH, before)
+    return text
+
+
+@click.command("remove")
+@click.argument("name")
+@repeatable("succeed if there is no such machine", predictions.remove_member)
+@home_option
+def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
+    """Remove the machine NAME from a cluster of `corum init`, for good.
+
+    This removes its member, and ends its login and its invitations. Run it on another machine.
+    """
+    from corum.home.admin import reconfiguring
+    from corum.home.witnessing.bucket import require_spare
+
+    with managing(home) as manager:
+        is_gone = reconfiguring.is_gone(manager, name)
+        if if_needed and is_gone:
+            click.echo(f"The cluster has no machine called {name}.")
+        else:
+            reconfiguring.remove_machine(manager, name, require_spare)
+            click.echo(
+                f"Removed {name}. Its disk still holds the data and keys: erase it, unless you "
+                "invite that machine again."
+            )
+    return {"changed": not is_gone, "name": name}
+
+
+@click.command("use")
+@click.argument("store")
+@click.option("--keep-key", is_flag=True, help="encrypt a new store with the present key")
+@repeatable(
+    "do nothing if this voter saves to STORE with the same variables", predictions.use_store
+)
+@home_option
+def use_store(store: str, keep_key: bool, if_needed: bool, home: Home) -> JsonObject:
+    """Have the voters of a cluster of `corum init` keep their backup in STORE.
+
+    Another store must be empty, and gets a new key. With the same store, the command only replaces
+    the credentials by those of this shell. A witness gets them even without a quorum.
+    """
+    from corum.home.admin import reconfiguring
+    from corum.home.health import confirming
+    from corum.home.witnessing.bucket import give_credentials
+
+    with managing(home) as manager:
+        give_credentials(home, store, note)  # first, because the quorum may need them
+        has_store = reconfiguring.has_store(manager, store)
+        if if_needed and has_store and reconfiguring.is_saving(manager):
+            click.echo("The backup is kept in that store already.")
+        else:
+            keeps_key = keep_key and reconfiguring.has_key(manager)
+            reconfiguring.use_store(manager, store, keeps_key=keeps_key)
+            if not keeps_key:
+                _name_backup_key(home)
+            confirming.await_backup(manager, is_new=True)
+            click.echo("The store has a snapshot that can be read back.")
+    return {"changed": not has_store, "key_file": home.file(layout.BACKUP_KEY)}

@@ -1,0 +1,65 @@
+"""`corum witness`: the backup's bucket as the third voter. `home.witnessing` does the work."""
+
+from __future__ import annotations
+
+import click
+
+from corum.cli.corum import predictions
+from corum.cli.corum.home_commands import managing, plain_errors
+from corum.cli.corum.options import home_option
+from corum.cli.corum.repeating import repeatable
+from corum.common.values import JsonObject
+from corum.home.files.layout import Home
+from corum.home.trust.refusal import Refused
+
+
+@click.group()
+def witness() -> None:
+    """Let the backup's bucket vote, so that two machines survive the loss of one."""
+
+
+@witness.command()
+@click.option(
+    "--port",
+    type=click.IntRange(1, 65_535),
+    help="a free port of loopback on all machines  [default: the client port plus 4]",
+)
+@repeatable(
+    "if a witness votes, do not wait until both machines can use it", predictions.add_witness
+)
+@home_option
+def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
+    """Make the backup's bucket the third voter of a cluster of `corum init` that has two.
+
+    The bucket must be at a third place. The command measures and tests its server, and waits until
+    both machines can use it. No member restarts. After an interruption, run the command again.
+    """
+    from corum.home.witnessing import commands
+    from corum.stores.errors import StoreError
+
+    with plain_errors(StoreError), managing(home) as manager:
+        if changed := commands.add(manager, port, if_needed=if_needed):
+            click.echo("The witness votes. The cluster survives the loss of either machine.")
+        else:
+            click.echo("The cluster has a witness already.")
+    return {"changed": changed}
+
+
+@witness.command()
+@repeatable("succeed if there is no witness", predictions.remove_witness)
+@home_option
+def remove(if_needed: bool, home: Home) -> JsonObject:
+    """Remove the witness, and delete its journal from the bucket.
+
+    The machines must serve, but the bucket need not. After an interruption, run the command again.
+    """
+    from corum.home.witnessing import commands
+
+    with managing(home) as manager:
+        if changed := commands.remove(manager):
+            click.echo("Removed the witness. Two voters without it stop when either fails.")
+        elif if_needed:
+            click.echo("The cluster has no witness.")
+        else:
+            raise Refused("the cluster has no witness")
+    return {"changed": changed}

@@ -1,0 +1,31 @@
+"""`python -m corum.home PROCESS HOME` runs one of the processes beside a member.
+
+After an upgrade, a member that still runs starts these from the new files. So the command lines
+here must stay, while the code behind them may move.
+"""
+
+import sys
+from pathlib import Path
+
+from corum.home.files.layout import Home
+
+
+def main(process: str, home: Home) -> int | str | None:
+    """Return the exit status or an error. Each process imports only its own code."""
+    if process == "steward":
+        from corum.home.runtime import supervisor
+
+        return supervisor.main(home)
+    if process == "witness":
+        from corum.home.witnessing import agent
+
+        return agent.main(home)
+    if process == "store-probe":
+        from corum.home.admin import store_check
+
+        return store_check.probe(home)
+    return f"this release of corum has no process {process!r}: restart the member"
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1], Home(Path(sys.argv[2]))))

@@ -1,0 +1,21 @@
+"""The backup's store and credentials, as the roster records them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from secrets import token_hex
+
+from corum.home.trust.roster import Roster, Secrets
+
+
+@dataclass
+class Backup:
+    store: str
+    variables: dict[str, str] = field(repr=False)
+    """The settings and credentials of S3."""
+
+    def record(self, roster: Roster, secrets: Secrets) -> None:
+        """Make this the cluster's backup. Each store gets a key of its own."""
+        if roster.store != self.store:
+            roster.store, secrets.backup_key = self.store, token_hex(32)
+        secrets.backup_variables = self.variables
