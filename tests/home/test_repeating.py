@@ -73,6 +73,7 @@ def test_init_accepts_its_own_home_but_ignores_no_option(tmp_path: Path) -> None
         (("--from", tmp_path / "snapshot"), "was not made with --from"),
     ):
         assert advice in refused(*init, "--if-needed", *flags)
+        assert advice in refused(*init, "--check", *flags)
     assert write_times(tmp_path) == before
     (tmp_path / "m1/etcd.env").unlink()
     assert "has been used" in refused(*init, "--if-needed")

@@ -3,7 +3,7 @@
 `program` lists the commands, and each has the module of its name. `homes` has `init`, `invite` and
 `join`, and `edits` the commands that change keys. Commands share the options in `connection` and
 `options`, and the helpers in `home_commands` and `backup_store`. `long_help` lays out long lists of
-options.
+options. Each set-up command makes a plan (`repeating`), which `--check` prints.
 """
 
 

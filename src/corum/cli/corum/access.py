@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, Final
 import click
 from click.core import ParameterSource
 
-from corum.cli.corum import predictions
 from corum.cli.corum.home_commands import managing, note, supplied_authority
 from corum.cli.corum.options import home_option, pem_file
-from corum.cli.corum.repeating import repeatable
+from corum.cli.corum.repeating import Plan, repeatable
 from corum.common import installation
 from corum.common.plain_text import printable, table
 from corum.common.values import JsonObject
@@ -67,9 +66,7 @@ def access() -> None:
     "Files are then written only with --output",
 )
 @_within_option(help="with --if-needed: renew a certificate that ends within this time")
-@repeatable(
-    "keep the certificate in --output, unless it is invalid or expires soon", predictions.add_access
-)
+@repeatable("keep the certificate in --output, unless it is invalid or expires soon")
 @home_option
 def add(
     name: str,
@@ -80,7 +77,7 @@ def add(
     output: Path | None,
     common_name: str | None,
     within: int,
-    if_needed: bool,
+    plan: Plan,
     home: Home,
 ) -> JsonObject:
     """Make a user, a role and a certificate for the program NAME.
@@ -99,14 +96,18 @@ def add(
         before = manager.repeat(read_state)
         if has_files:
             add = partial(programs.add, manager, name, permissions, until_s, folder, common_name)
-            add = partial(add, if_needed=if_needed, within_s=within * DAY_S)
+            add = partial(add, if_needed=plan.if_needed, within_s=within * DAY_S)
             means = f"the settings in {folder / 'env'}"
         else:
             add = partial(programs.enrol, manager, name, permissions, common_name)
             means = "the certificates that it has"
-        user = manager.repeat(add)
-        click.echo(f"{name} logs in as the user {user} with {means}.")
+        find = partial(programs.changes_of, manager, name, permissions, common_name)
+        find = partial(find, folder if has_files else None, until_s, within * DAY_S)
+        plan.add(partial(manager.repeat, add), *manager.repeat(find))
+        plan.carry_out()
         after = manager.repeat(read_state)
+        user = after.program.user if after.program else ""
+        click.echo(f"{name} logs in as the user {user} with {means}.")
         click.echo(f"Its permissions: {', '.join(after.permissions) or 'none'}.")
         if has_files:
             page = installation.page(USAGE_PAGE)
@@ -192,10 +193,10 @@ def _needs_expiring(context: click.Context, option: click.Parameter, given: obje
     callback=_needs_expiring,
     help="with --expiring: the files that it uses; only their certificate counts as a successor",
 )
-@repeatable("succeed if there is no such program", predictions.remove_access)
+@repeatable("succeed if there is no such program")
 @home_option
 def remove(
-    name: str, expiring: bool, within: int, keep: Path | None, if_needed: bool, home: Home
+    name: str, expiring: bool, within: int, keep: Path | None, plan: Plan, home: Home
 ) -> JsonObject:
     """End a program's access at once, also on its open connections.
 
@@ -204,22 +205,32 @@ def remove(
     from corum.home.admin import access as programs
     from corum.home.admin import logins
 
-    with managing(home, limits_access=True) as manager:
-        changed = manager.repeat(partial(programs.has_access, manager, name))
-        if if_needed and not changed:
-            click.echo(_other_login(manager, name) or f"{name} has no access.")
-        elif expiring:
-            ending = manager.repeat(partial(programs.expiring, manager, name, within * DAY_S, keep))
-            if changed := bool(ending):
-                manager.repeat(partial(manager.change, partial(programs.revoke, name, ending)))
-            click.echo(f"Revoked {len(ending)} of the certificates of {name}.")
-        elif user := manager.repeat(partial(logins.unrecorded_user, manager, name)):
+    def revoke() -> None:
+        if ending:
+            manager.repeat(partial(manager.change, partial(programs.revoke, name, ending)))
+        click.echo(f"Revoked {len(ending)} of the certificates of {name}.")
+
+    def end_access() -> None:
+        if user := manager.repeat(partial(logins.unrecorded_user, manager, name)):
             manager.repeat(partial(programs.remove_unrecorded, manager, name, user))
             click.echo(f"Deleted the user {printable(user)}. Its roles remain.")
         else:
             manager.repeat(partial(programs.remove, manager, name))
             click.echo(_other_login(manager, name) or f"{name} has no access any more.")
-    return {"changed": changed, "name": name}
+
+    with managing(home, limits_access=True) as manager:
+        has_access = manager.repeat(partial(programs.has_access, manager, name))
+        if plan.if_needed and not has_access:
+            plan.add(lambda: click.echo(_other_login(manager, name) or f"{name} has no access."))
+        elif expiring:
+            ending = manager.repeat(partial(programs.expiring, manager, name, within * DAY_S, keep))
+            changes = [f"revoke {len(ending)} of the certificates of {name}"] if ending else []
+            plan.add(revoke, *changes)
+        else:
+            changes = [f"end the access of {name}"] if has_access else []
+            plan.add(end_access, *changes)
+        plan.carry_out()
+    return {"changed": bool(plan.changes), "name": name}
 
 
 def _other_login(manager: Manager, name: str) -> str | None:
@@ -310,23 +321,28 @@ def _explain_pause(waiting: list[Login], without: tuple[str, ...]) -> None:
 @authority.command()
 @click.option("--add", "added", metavar="HOST", multiple=True, help="add this name or IP address")
 @click.option("--remove", "removed", metavar="HOST", multiple=True, help="remove this one")
-@repeatable("wait for all machines only if the names change", predictions.names)
+@repeatable("wait for all machines only if the names change")
 @home_option
-def names(
-    added: tuple[str, ...], removed: tuple[str, ...], if_needed: bool, home: Home
-) -> JsonObject:
+def names(added: tuple[str, ...], removed: tuple[str, ...], plan: Plan, home: Home) -> JsonObject:
     """Show or change the further names in the members' certificates, such as a balancer's.
 
     A change needs no restart. Members also listen on 127.0.0.1 or ::1, if named, from their next
     start.
     """
-    from corum.home.admin.reconfiguring import change_names
+    from corum.home.admin.reconfiguring import change_names, changed_names
+
+    def change() -> None:
+        change_names(manager, added, removed)
+        if plan.changes or not plan.if_needed:
+            manager.repeat(lambda: manager.require_applied(manager.roster()))
 
     with managing(home) as manager:
-        before = after = manager.repeat(manager.roster).names
+        before = manager.repeat(manager.roster).names
+        after = changed_names(before, added, removed)
         if added or removed:
-            after = change_names(manager, added, removed)
-            if after != before or not if_needed:
-                manager.repeat(lambda: manager.require_applied(manager.roster()))
+            differing = sorted(set(before) ^ set(after))
+            changes = [f"{'add' if one in after else 'remove'} the name {one}" for one in differing]
+            plan.add(change, *changes)
+        plan.carry_out()
         click.echo("\n".join(after) or "No further names.")
-    return {"changed": after != before, "names": after}
+    return {"changed": bool(plan.changes), "names": after}

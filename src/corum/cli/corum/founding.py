@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Collection, Generator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -11,6 +11,7 @@ import click
 from corum.home.files.layout import Home
 from corum.home.founding.first_logins import FirstLogins
 from corum.home.founding.machine import ThisMachine
+from corum.home.trust.roster import Side
 
 
 @contextmanager
@@ -20,11 +21,12 @@ def founder(
     key_file: Path | None,
     settings: str | None,
     logins: FirstLogins,
+    supplied: Collection[Side],
     *,
-    has_clients_ca: bool,
     allows_stale: bool,
 ) -> Generator[ThisMachine]:
     """Yield the machine for `corum init`, and afterwards print what it took from a source."""
+    has_clients_ca = "clients" in supplied
     if source == "" or ((key_file or settings or allows_stale) and not source):
         raise click.UsageError("give --from a snapshot, a data directory or a backup store")
     if (logins.admitted or logins.revoked) and not has_clients_ca:

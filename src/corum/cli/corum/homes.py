@@ -8,17 +8,17 @@ import select
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
 from corum.apps.backup.flags import duration
-from corum.cli.corum import predictions
 from corum.cli.corum.home_commands import managing, note, plain_errors, supplied_authority
 from corum.cli.corum.long_help import LongHelp
 from corum.cli.corum.options import home_option, pem_file
-from corum.cli.corum.repeating import prints_json, repeatable
+from corum.cli.corum.repeating import Plan, prints_json, repeatable
 from corum.common.textfiles import pasted
 from corum.common.values import JsonObject
 from corum.home.files import layout
@@ -103,7 +103,7 @@ def _place_options(command: F) -> F:
     is_flag=True,
     help="only check STORE, and show what would be kept of SOURCE, and who could log in",
 )
-@repeatable("succeed if the home is set up already, and agrees with the options", predictions.init)
+@repeatable("succeed if the home is set up already, and agrees with the options")
 @home_option
 def init(
     address: str,
@@ -118,7 +118,7 @@ def init(
     lists: tuple[Path, ...],
     allow_stale: bool,
     dry_run: bool,
-    if_needed: bool,
+    plan: Plan,
     home: Home,
     **files: Path | None,
 ) -> JsonObject:
@@ -128,41 +128,43 @@ def init(
     It is never created in a home that has been used. After an interruption, run the command again.
     """
     from corum.cli.corum.founding import founder
-    from corum.home.founding import setting_up
+    from corum.home.founding import init_and_join, setting_up
     from corum.home.founding.first_logins import FirstLogins
     from corum.home.trust.roster import Place
+
+    def try_out() -> None:
+        with founding as machine:
+            setting_up.try_out(home, machine, place, supplied, backup, names)
+        click.echo("Nothing was changed. The home and the ports were not checked.")
+
+    def create() -> None:
+        with founding as machine:
+            setting_up.create(home, machine, place, supplied, backup, names)
+        click.echo(f"Created a cluster with the member {place.name} at {place.client_url}.")
+        if backup:
+            _name_backup_key(home)
 
     supplied, has_source = _supplied_authorities(files), source is not None
     with plain_errors():
         logins = FirstLogins.parse(admitted, lists, has_source=has_source)
         founding = founder(
-            home,
-            source,
-            key_file,
-            settings,
-            logins,
-            has_clients_ca="clients" in supplied,
-            allows_stale=allow_stale,
+            home, source, key_file, settings, logins, supplied, allows_stale=allow_stale
         )
-        place, changed = Place.checked(name, address, port), True
+        place = Place.checked(name, address, port)
         if dry_run:
-            with founding as machine:
-                setting_up.try_out(home, machine, place, supplied, backup, names)
-            click.echo("Nothing was changed. The home and the ports were not checked.")
-            return _result(False, place)
-        if if_needed and setting_up.is_complete(home):
+            plan.add(try_out)
+        elif plan.if_needed and setting_up.is_complete(home):
             place = Place.checked(name or setting_up.own_place(home).name, address, port)
             setting_up.require_as_asked(home, place, supplied, backup, names, has_source=has_source)
             logins.require_in(home)
-            changed = _keep(home)
+            _keep(plan, home)
         else:
-            with founding as machine:
-                setting_up.create(home, machine, place, supplied, backup, names)
-            click.echo(f"Created a cluster with the member {place.name} at {place.client_url}.")
-            if backup:
-                _name_backup_key(home)
-        _finish(home, has_new_store=bool(backup))
-    return _result(changed, place)
+            init_and_join.require_unused(home)
+            plan.add(create, f"create a cluster at {place.client_url}")
+        plan.carry_out()
+        if not dry_run:
+            _finish(home, has_new_store=bool(backup))
+    return _result(plan, place)
 
 
 def _supplied_authorities(files: dict[str, Path | None]) -> dict[Side, Authority]:
@@ -176,17 +178,19 @@ def _supplied_authorities(files: dict[str, Path | None]) -> dict[Side, Authority
     return supplied
 
 
-def _result(changed: bool, place: Place) -> JsonObject:
-    return {"changed": changed, "name": place.name, "endpoint": place.client_url}
+def _result(plan: Plan, place: Place) -> JsonObject:
+    return {"changed": bool(plan.changes), "name": place.name, "endpoint": place.client_url}
 
 
-def _keep(home: Home) -> bool:
-    """Accept a complete home, and return whether its service had to be started."""
+def _keep(plan: Plan, home: Home) -> None:
+    """Accept a complete home, and plan the start of its service if that is stopped."""
     from corum.home.founding import setting_up
 
     place = setting_up.own_place(home)
-    click.echo(f"This machine is set up already, as {place.name} at {place.client_url}.")
-    return setting_up.start_if_stopped(home)
+    text = f"This machine is set up already, as {place.name} at {place.client_url}."
+    plan.add(partial(click.echo, text))
+    if setting_up.is_stopped(home):
+        plan.add(partial(setting_up.start_service, home), "enable and start the service corum")
 
 
 def _name_backup_key(home: Home) -> None:
@@ -216,7 +220,7 @@ def _finish(home: Home, *, has_new_store: bool = False) -> None:
     "endpoints  [default: as before, or no]",
 )
 @click.option("--ttl", type=duration, default="1h", show_default=True, help="time until it expires")
-@repeatable("make no invitation if the machine runs as a member", predictions.invite)
+@repeatable("make no invitation if the machine runs as a member")
 @home_option
 def invite(
     address: str,
@@ -225,7 +229,7 @@ def invite(
     replica: bool,
     tiebreaker: bool | None,
     ttl: float,
-    if_needed: bool,
+    plan: Plan,
     home: Home,
 ) -> JsonObject:
     """Print an invitation with which one machine can join, once.
@@ -236,48 +240,66 @@ def invite(
     from corum.home.admin import reconfiguring
     from corum.home.trust.roster import Place
 
+    def mark() -> None:
+        if reconfiguring.mark(manager, place, tiebreaker):
+            note("Its role has changed. `corum access add` updates a program's endpoints.")
+
+    def make_invitation() -> None:
+        nonlocal invitation
+        invitation = reconfiguring.invite(manager, place, ttl, tiebreaker).encode()
+
     if ttl > reconfiguring.INVITATION_LIFE_MAX_S:
         raise click.BadParameter("an invitation lasts at most 7d", param_hint="--ttl")
     with plain_errors():
         place = Place.checked(name, address, port, is_replica=replica)
+    invitation, role = "", list[str]()
     with managing(home) as manager:
         if not name:
             place = reconfiguring.named_as_before(manager, place)
-        if if_needed and reconfiguring.runs_at(manager, place):
-            note(f"{place.name} is a member already.")
-            if is_marked := reconfiguring.mark(manager, place, tiebreaker):
-                note("Its role has changed. `corum access add` updates a program's endpoints.")
-            return _result(is_marked, place) | {"invitation": ""}
-        invitation = reconfiguring.invite(manager, place, ttl, tiebreaker).encode()
-    if not prints_json():  # it would go to standard error, which tools log
+        if tiebreaker not in (None, place.name in manager.repeat(manager.roster).tiebreakers):
+            role = [f"make {place.name} {'a tiebreaker' if tiebreaker else 'an ordinary voter'}"]
+        if plan.if_needed and reconfiguring.runs_at(manager, place):
+            plan.add(partial(note, f"{place.name} is a member already."))
+            plan.add(mark, *role)
+        else:
+            plan.add(make_invitation, f"invite {place.name}", *role)
+        plan.carry_out()
+    if invitation and not prints_json():  # it would go to standard error, which tools log
         click.echo(invitation)
-    return _result(True, place) | {"invitation": invitation}
+    return _result(plan, place) | {"invitation": invitation}
 
 
 @click.command()
 @click.argument("file")
-@repeatable("need no invitation if the home is set up already", predictions.join)
+@repeatable("need no invitation if the home is set up already")
 @home_option
-def join(file: str, if_needed: bool, home: Home) -> JsonObject:
+def join(file: str, plan: Plan, home: Home) -> JsonObject:
     """Make this machine a member, with the invitation in FILE, or with - on standard input.
 
     The machine makes its own keys, and the cluster signs certificates for the invited address.
     After an interruption, run the command again, with the same invitation or a new one.
     """
-    from corum.home.founding import init_and_join, setting_up
+    from corum.home.founding import setting_up
+    from corum.home.trust.invitation import INVITATION, Invitation
 
-    if file.startswith(init_and_join.INVITATION):
+    def enter() -> None:
+        nonlocal changed
+        invitation = Invitation.decode(text)
+        changed, place = setting_up.join(home, invitation, note), invitation.place
+        click.echo(f"The cluster has admitted {place.name} at {place.client_url}.")
+
+    if file.startswith(INVITATION):
         raise click.UsageError("other users can read arguments: pipe the invitation to `join -`")
     with plain_errors():
-        text = _invitation_in(file)
-        if if_needed and not text.strip() and setting_up.is_complete(home):
-            place, changed = setting_up.own_place(home), _keep(home)
+        text = "" if plan.is_check else _invitation_in(file)  # `invite --check` has made none
+        if plan.if_needed and not text.strip() and setting_up.is_complete(home):
+            _keep(plan, home)
         else:
-            invitation = init_and_join.Invitation.decode(text)
-            place, changed = invitation.place, setting_up.join(home, invitation, note)
-            click.echo(f"The cluster has admitted {place.name} at {place.client_url}.")
+            plan.add(enter, "join the cluster")
+        changed = bool(plan.changes)
+        plan.carry_out()
         _finish(home)
-    return _result(changed, place)
+        return _result(plan, setting_up.own_place(home)) | {"changed": changed}
 
 
 def _invitation_in(file: str) -> str:
@@ -318,9 +340,9 @@ def _pasted_invitation() -> str:
 
 @click.command("remove")
 @click.argument("name")
-@repeatable("succeed if there is no such machine", predictions.remove_member)
+@repeatable("succeed if there is no such machine")
 @home_option
-def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
+def remove_member(name: str, plan: Plan, home: Home) -> JsonObject:
     """Remove the machine NAME from a cluster of `corum init`, for good.
 
     This removes its member, and ends its login and its invitations. Run it on another machine.
@@ -328,27 +350,30 @@ def remove_member(name: str, if_needed: bool, home: Home) -> JsonObject:
     from corum.home.admin import reconfiguring
     from corum.home.witnessing.bucket import require_spare
 
+    def remove() -> None:
+        reconfiguring.remove_machine(manager, name, require_spare)
+        click.echo(
+            f"Removed {name}. Its disk still holds the data and keys: erase it, unless you "
+            "invite that machine again."
+        )
+
     with managing(home) as manager:
-        is_gone = reconfiguring.is_gone(manager, name)
-        if if_needed and is_gone:
-            click.echo(f"The cluster has no machine called {name}.")
+        if not reconfiguring.is_gone(manager, name):
+            plan.add(remove, f"remove the machine {name}")
+        elif plan.if_needed:
+            plan.add(partial(click.echo, f"The cluster has no machine called {name}."))
         else:
-            reconfiguring.remove_machine(manager, name, require_spare)
-            click.echo(
-                f"Removed {name}. Its disk still holds the data and keys: erase it, unless you "
-                "invite that machine again."
-            )
-    return {"changed": not is_gone, "name": name}
+            plan.add(remove)
+        plan.carry_out()
+    return {"changed": bool(plan.changes), "name": name}
 
 
 @click.command("use")
 @click.argument("store")
 @click.option("--keep-key", is_flag=True, help="encrypt a new store with the present key")
-@repeatable(
-    "do nothing if this voter saves to STORE with the same variables", predictions.use_store
-)
+@repeatable("do nothing if this voter saves to STORE with the same variables")
 @home_option
-def use_store(store: str, keep_key: bool, if_needed: bool, home: Home) -> JsonObject:
+def use_store(store: str, keep_key: bool, plan: Plan, home: Home) -> JsonObject:
     """Have the voters of a cluster of `corum init` keep their backup in STORE.
 
     Another store must be empty, and gets a new key. With the same store, the command only replaces
@@ -358,16 +383,25 @@ def use_store(store: str, keep_key: bool, if_needed: bool, home: Home) -> JsonOb
     from corum.home.health import confirming
     from corum.home.witnessing.bucket import give_credentials
 
+    def use() -> None:
+        reconfiguring.use_store(manager, store, keeps_key=keeps_key)
+        if not keeps_key:
+            _name_backup_key(home)
+        confirming.await_backup(manager, is_new=True)
+        click.echo("The store has a snapshot that can be read back.")
+
     with managing(home) as manager:
-        give_credentials(home, store, note)  # first, because the quorum may need them
-        has_store = reconfiguring.has_store(manager, store)
-        if if_needed and has_store and reconfiguring.is_saving(manager):
-            click.echo("The backup is kept in that store already.")
+        if not plan.is_check:  # the quorum that planning needs may depend on them
+            give_credentials(home, store, note)
+        keeps_key = keep_key and reconfiguring.has_key(manager)
+        if reconfiguring.is_other_store(manager, store):
+            key = "the same" if keeps_key else "a new"
+            plan.add(use, f"keep the backup in {store}, with {key} key")
+        elif not reconfiguring.has_store(manager, store):
+            plan.add(use, "replace the store's variables")
+        elif plan.if_needed and reconfiguring.is_saving(manager):
+            plan.add(partial(click.echo, "The backup is kept in that store already."))
         else:
-            keeps_key = keep_key and reconfiguring.has_key(manager)
-            reconfiguring.use_store(manager, store, keeps_key=keeps_key)
-            if not keeps_key:
-                _name_backup_key(home)
-            confirming.await_backup(manager, is_new=True)
-            click.echo("The store has a snapshot that can be read back.")
-    return {"changed": not has_store, "key_file": home.file(layout.BACKUP_KEY)}
+            plan.add(use)
+        plan.carry_out()
+    return {"changed": bool(plan.changes), "key_file": home.file(layout.BACKUP_KEY)}

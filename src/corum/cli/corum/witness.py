@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import click
 
-from corum.cli.corum import predictions
 from corum.cli.corum.home_commands import managing, plain_errors
 from corum.cli.corum.options import home_option
-from corum.cli.corum.repeating import repeatable
+from corum.cli.corum.repeating import Plan, repeatable
 from corum.common.values import JsonObject
 from corum.home.files.layout import Home
 from corum.home.trust.refusal import Refused
@@ -24,11 +25,9 @@ def witness() -> None:
     type=click.IntRange(1, 65_535),
     help="a free port of loopback on all machines  [default: the client port plus 4]",
 )
-@repeatable(
-    "if a witness votes, do not wait until both machines can use it", predictions.add_witness
-)
+@repeatable("if a witness votes, do not wait until both machines can use it")
 @home_option
-def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
+def add(port: int | None, plan: Plan, home: Home) -> JsonObject:
     """Make the backup's bucket the third voter of a cluster of `corum init` that has two.
 
     The bucket must be at a third place. The command measures and tests its server, and waits until
@@ -38,17 +37,23 @@ def add(port: int | None, if_needed: bool, home: Home) -> JsonObject:
     from corum.stores.errors import StoreError
 
     with plain_errors(StoreError), managing(home) as manager:
-        if changed := commands.add(manager, port, if_needed=if_needed):
-            click.echo("The witness votes. The cluster survives the loss of either machine.")
+        if voting := commands.voting_witness(manager):
+            if not plan.if_needed:
+                plan.add(partial(commands.await_agents, manager, voting))
         else:
+            plan.add(partial(commands.add, manager, port), "let the backup's bucket vote")
+        plan.carry_out()
+        if voting:
             click.echo("The cluster has a witness already.")
-    return {"changed": changed}
+        else:
+            click.echo("The witness votes. The cluster survives the loss of either machine.")
+    return {"changed": not voting}
 
 
 @witness.command()
-@repeatable("succeed if there is no witness", predictions.remove_witness)
+@repeatable("succeed if there is no witness")
 @home_option
-def remove(if_needed: bool, home: Home) -> JsonObject:
+def remove(plan: Plan, home: Home) -> JsonObject:
     """Remove the witness, and delete its journal from the bucket.
 
     The machines must serve, but the bucket need not. After an interruption, run the command again.
@@ -56,10 +61,13 @@ def remove(if_needed: bool, home: Home) -> JsonObject:
     from corum.home.witnessing import commands
 
     with managing(home) as manager:
-        if changed := commands.remove(manager):
-            click.echo("Removed the witness. Two voters without it stop when either fails.")
-        elif if_needed:
-            click.echo("The cluster has no witness.")
-        else:
+        if changed := commands.has_witness(manager):
+            plan.add(partial(commands.remove, manager), "remove the witness")
+        elif not plan.if_needed:
             raise Refused("the cluster has no witness")
+        plan.carry_out()
+        if changed:
+            click.echo("Removed the witness. Two voters without it stop when either fails.")
+        else:
+            click.echo("The cluster has no witness.")
     return {"changed": changed}

@@ -194,6 +194,23 @@ def _settings(roster: Roster, output: Path) -> str:
     return os.fsdecode(lines_of(variables)) + env_files.without(_text(output / "env"), variables)
 
 
+def changes_of(
+    manager: Manager,
+    name: str,
+    permissions: Permissions | None,
+    common_name: str | None,
+    output: Path | None,
+    until_s: float,
+    within_s: float,
+) -> list[str]:
+    """Say what `enrol` would change, or with an `output`, what `add` would if needed."""
+    files = outdated_files(manager, name, output, until_s, within_s) if output else []
+    changes = [f"write {output}/{file}" for file in files]
+    if is_enrolled(manager, name, permissions, common_name):
+        return changes
+    return [f"set the user and the permissions of {name}", *changes]
+
+
 def outdated_files(
     manager: Manager, name: str, output: Path, until_s: float, within_s: float
 ) -> list[str]:

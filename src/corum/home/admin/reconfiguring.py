@@ -242,20 +242,23 @@ def _require_journal_stays(roster: Roster, backup: Backup) -> None:
         )
 
 
-def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str]) -> list[str]:
-    """Change the further names for all members' certificates in the roster, and return them."""
-    new, old = set(map(checked_host, added)), set(map(checked_host, removed))
+def changed_names(names: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
+    return sorted(set(names) - set(map(checked_host, removed)) | set(map(checked_host, added)))
 
-    def edit(roster: Roster, secrets: Secrets) -> list[str]:
+
+def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str]) -> None:
+    """Change the further names for all members' certificates in the roster."""
+    new = set(map(checked_host, added))
+
+    def edit(roster: Roster, secrets: Secrets) -> None:
         if new and not roster.names:
             _require_upgraded(manager, roster.machines)
         if new:
             require_usable(secrets.authority(roster.trust["clients"].current), new)
-        roster.names = sorted(set(roster.names) - old | new)
+        roster.names = changed_names(roster.names, added, removed)
         admissions.tend(roster, secrets, (), (), time.time())
-        return roster.names
 
-    return manager.repeat(partial(manager.change, edit))
+    manager.repeat(partial(manager.change, edit))
 
 
 def require_newest_format(manager: Manager, roster: Roster, machines: Sequence[Machine]) -> None:

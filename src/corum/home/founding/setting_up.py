@@ -36,6 +36,7 @@ from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.health import confirming
 from corum.home.trust.certificates import Authority, fingerprint
+from corum.home.trust.invitation import Invitation
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, Place, Side, checked_host, saving_key
 from corum.repair.admin import REVOKED
@@ -132,17 +133,14 @@ def require_as_asked(
             )
 
 
-def start_if_stopped(home: Home) -> bool:
-    """Enable and start the service of a complete home. Return whether that was needed."""
-    service = Service(home)
-    if not is_stopped(service):
-        return False
+def start_service(home: Home) -> None:
+    """Enable and start the service of a complete home."""
     with home.setting_up():  # `recover` stops the member while it works
-        service.start()
-    return True
+        Service(home).start()
 
 
-def is_stopped(service: Service) -> bool:
+def is_stopped(home: Home) -> bool:
+    service = Service(home)
     is_enabled = service.shows("UnitFileState") == "enabled"
     is_started = service.shows("ActiveState") in ("active", "activating")
     return service.exists and not (is_enabled and is_started)
@@ -155,12 +153,12 @@ def _own_user(home: Home) -> str | None:
     return None
 
 
-def join(home: Home, invitation: init_and_join.Invitation, report: Report) -> bool:
+def join(home: Home, invitation: Invitation, report: Report) -> bool:
     """Have the cluster admit this machine, and start its service if there is one.
 
     Return whether either was needed.
     """
-    earlier_user, was_stopped = _own_user(home), is_stopped(Service(home))
+    earlier_user, was_stopped = _own_user(home), is_stopped(home)
     layout.bypass_proxy(invitation.endpoints)
     with (
         home.setting_up(),

@@ -49,16 +49,28 @@ _NOT_YET: Final = (
 )
 
 
-def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
-    """Return whether the witness is new."""
+def voting_witness(manager: Manager) -> int:
+    """Return the id of the witness that votes, or 0."""
     roster = manager.repeat(manager.roster)
     for member in manager.repeat(partial(listed_witnesses, manager)):
         if not member.is_learner:
             if roster.witness is None or roster.witness.member != member.member_id:
                 raise Refused(f"the roster does not know the witness that votes: {_ANEW}")
-            if not if_needed:
-                manager.repeat(partial(_require_agents, manager, member.member_id))
-            return False
+            return member.member_id
+    return 0
+
+
+def has_witness(manager: Manager) -> bool:
+    """Whether there is a witness, or anything left of one."""
+    return bool(manager.repeat(lambda: manager.roster().witness or listed_witnesses(manager)))
+
+
+def await_agents(manager: Manager, member_id: int) -> None:
+    manager.repeat(partial(_require_agents, manager, member_id))
+
+
+def add(manager: Manager, port: int | None) -> None:
+    """Add a witness to a cluster in which none votes."""
     own, other = manager.repeat(partial(_two_voters, manager))
     roster = manager.repeat(manager.roster)
     secrets = manager.secrets(roster)
@@ -73,18 +85,17 @@ def add(manager: Manager, port: int | None, *, if_needed: bool) -> bool:
         try:
             admin.create_journal(location_of(witness, secrets))
             manager.repeat(partial(manager.change, partial(_record, witness)))
-            manager.repeat(partial(_require_agents, manager, member_id))
+            await_agents(manager, member_id)
         except (Refused, StoreError, ClientError):
             _discard(manager, witness)
             raise
     manager.report("Giving the witness its vote.")
     manager.repeat(partial(_promote, manager, member_id))
-    manager.repeat(partial(_require_agents, manager, member_id))
-    return True
+    await_agents(manager, member_id)
 
 
-def remove(manager: Manager) -> bool:
-    """Remove the witness, or what is left of one. Return whether there was anything."""
+def remove(manager: Manager) -> None:
+    """Remove the witness, or what is left of one."""
     witness = manager.repeat(manager.roster).witness
     listed = manager.repeat(partial(listed_witnesses, manager))
     for member in listed:
@@ -93,7 +104,6 @@ def remove(manager: Manager) -> bool:
         manager.repeat(partial(_remove_member, manager, member.member_id))
     if witness:
         _discard(manager, witness)
-    return bool(witness or listed)
 
 
 def listed_witnesses(manager: Manager) -> list[Member]:
