@@ -20,6 +20,8 @@ from corum.home.files import derived, layout, service
 from corum.home.files.layout import Home
 from corum.home.founding import init_and_join, machine
 from corum.home.recovery.recovered_roster import Change, Given
+from corum.home.trust.backup import Backup
+from corum.home.trust.invitation import INVITATION, new_machine
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place
 from corum.wal import DataDir
@@ -102,7 +104,7 @@ def test_a_change_outlasts_a_replay_of_the_roster_before_it(tmp_path: Path) -> N
     rows.header = derived.own_roster(home).past
     unchanging = SimpleNamespace(range=lambda _: rows, replace=lambda *_: True)
     manager = Manager(home, unchanging)
-    manager.change(init_and_join.Backup("/store", {}).record)
+    manager.change(Backup("/store", {}).record)
     with pytest.raises(Blocked, match="not authentic"):
         manager.roster()
     remember(home, earlier, rows.header.cluster_id)
@@ -130,8 +132,8 @@ def test_bad_input_is_refused_and_leaves_no_home(tmp_path: Path) -> None:
         assert "is in use" in refused(*init)
     join = ("join", "-", *machines.at("m1"))
     assert "not an invitation" in refused(*join, text="")
-    assert "incomplete" in refused(*join, text=f"{init_and_join.INVITATION}eJyrVg")
-    in_argv = refused("join", f"{init_and_join.INVITATION}secret")
+    assert "incomplete" in refused(*join, text=f"{INVITATION}eJyrVg")
+    in_argv = refused("join", f"{INVITATION}secret")
     assert "other users can read" in in_argv
     assert "secret" not in in_argv
     for words in (("doctor",), ("access", "list")):
@@ -182,7 +184,7 @@ def test_a_replica_that_was_off_becomes_a_voter_with_the_backups_newer_roster(
     roster = derived.own_roster(founder)
     secrets = derived.own_secrets(founder, roster)
     place = Place("r1", "127.0.0.1", free_ports(), is_replica=True)
-    roster.machines.append(init_and_join.new_machine(place, derived.make_keys(replica)))
+    roster.machines.append(new_machine(place, derived.make_keys(replica)))
     replica.write(layout.ROSTER, roster.sign_next(secrets))
     replica.write(layout.SETTINGS, layout.lines_of(derived.settings(replica, roster, place)))
     roster.dismiss(roster.machines[:1])

@@ -21,6 +21,8 @@ from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.health import confirming, promises
 from corum.home.trust.certificates import Authority
+from corum.home.trust.invitation import INVITATION, Invitation
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place
 from support import buckets
 from support.homes import CORUM, Machines, free_ports, ok, refused
@@ -111,7 +113,7 @@ def test_shell_syntax_is_reported_but_does_not_stop_a_home_that_ran_with_it(home
     assert reported() == ["warning"] * 7
     extend(home, "G='")
     assert "critical" in reported()
-    with pytest.raises(layout.Refused, match="expected one NAME=value"):
+    with pytest.raises(Refused, match="expected one NAME=value"):
         home.settings()
 
 
@@ -132,7 +134,7 @@ def test_a_copy_of_a_home_names_only_its_own_files(home: Home, tmp_path: Path) -
 def test_a_copy_never_uses_its_originals_other_disk(home: Home, tmp_path: Path) -> None:
     extend(home, f"ETCD_DATA_DIR={tmp_path}/ssd")
     copy = Home(shutil.copytree(home.path, tmp_path / "copy"))
-    with pytest.raises(layout.Refused, match="is a copy of"):
+    with pytest.raises(Refused, match="is a copy of"):
         derived.start_settings(copy, derived.own_roster(copy))
     shutil.rmtree(home.path)
     assert copy.settings()["ETCD_DATA_DIR"] == f"{tmp_path}/ssd"
@@ -188,7 +190,7 @@ def test_neither_authority_may_be_above_the_other(tmp_path: Path) -> None:
 def test_oversize_input_is_refused_in_a_sentence(tmp_path: Path) -> None:
     at = ("--home", tmp_path / "home")
     for content in (b"[" * 500_000, b" " * 5_000_000, b'{"place": 1}'):
-        text = init_and_join.INVITATION + urlsafe_b64encode(zlib.compress(content)).decode()
+        text = INVITATION + urlsafe_b64encode(zlib.compress(content)).decode()
         assert "damaged" in refused("join", "-", *at, text=text)
     large = tmp_path / "large"
     large.write_bytes(bytes(100_000))
@@ -204,7 +206,7 @@ def test_join_asks_on_a_terminal_and_reads_a_long_invitation(home: Home) -> None
     place, padding = Place("m2", "127.0.0.1"), os.urandom(8_000).hex()
     pems = [home.read(f"tls/{n}").decode() for n in ("clients-ca.crt", "login.crt", "login.key")]
     urls = list(home.connection().endpoints)
-    invitation = init_and_join.Invitation("other", place, padding, 0, urls, [], *pems)
+    invitation = Invitation("other", place, padding, 0, urls, [], *pems)
     keyboard, terminal = pty.openpty()
     words = [CORUM, "join", "-", "--home", home.path]
     with (

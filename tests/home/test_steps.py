@@ -24,6 +24,8 @@ from corum.home.founding import init_and_join
 from corum.home.health import checkup, promises
 from corum.home.recovery.recovered_roster import may_undo_rotation
 from corum.home.trust import certificates, keys
+from corum.home.trust.backup import Backup
+from corum.home.trust.invitation import Invitation
 from corum.home.trust.reconciling import authentic, reconcile
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, Issued, Place, Program, Roster, Trust, request_key, signed
@@ -100,7 +102,7 @@ class Machine(Home):
 class Cluster:
     """The keys of a founded cluster, and its steward."""
 
-    def __init__(self, backup: init_and_join.Backup | None = None) -> None:
+    def __init__(self, backup: Backup | None = None) -> None:
         self.founder = founder = Machine()
         init_and_join.init(founder, founder, M1, {}, backup)
         self.roster = derived.own_roster(founder)
@@ -123,10 +125,10 @@ class Cluster:
         admissions.tend(self.roster, self.secrets, self.members, (), NOW_S)
         self.keys[KEY] = self.roster.sign_next(self.secrets)
 
-    def invite(self, place: Place = M2) -> init_and_join.Invitation:
+    def invite(self, place: Place = M2) -> Invitation:
         invitation = admissions.invite(self.roster, self.secrets, place, NOW_S + 3_600)
         self.publish()
-        return init_and_join.Invitation.decode(invitation.encode())
+        return Invitation.decode(invitation.encode())
 
     def attend(self) -> None:
         for invited in self.roster.invited:
@@ -134,7 +136,7 @@ class Cluster:
                 admissions.admit(self.roster, invited, request, self.members, is_up=False)
         self.publish()
 
-    def join(self, machine: Machine, invitation: init_and_join.Invitation) -> None:
+    def join(self, machine: Machine, invitation: Invitation) -> None:
         self.effect = machine.effect
         joining = init_and_join.Join(machine, machine, invitation, self)
         with suppress(Blocked):
@@ -341,7 +343,7 @@ def examined(found: list[Finding], cluster: Cluster) -> list[Finding]:
 
 
 def test_doctor_names_the_checks_that_cannot_run() -> None:
-    found = examined([], Cluster(init_and_join.Backup("s3://b/p", {"AWS_SESSION_TOKEN": "x"})))
+    found = examined([], Cluster(Backup("s3://b/p", {"AWS_SESSION_TOKEN": "x"})))
     assert "credentials are temporary" in found[0].fact
     for claim in ("authentication is on", "the users are", "each voter can save", "every machine"):
         assert f"could not check that {claim}" in str(found)

@@ -12,7 +12,8 @@ from typing import Any, get_type_hints
 import pytest
 from click.testing import CliRunner
 
-from corum.cli import command, corum, etcd
+from corum.cli import command, etcd
+from corum.cli.corum.program import program
 from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
 from corum.client import results
@@ -25,7 +26,7 @@ MODULES = (
 )
 """Longer names first."""
 PROGRAMS: dict[str, Callable[[list[str]], object]] = {
-    "corum": lambda words: print(CliRunner().invoke(corum.program, words).output),
+    "corum": lambda words: print(CliRunner().invoke(program, words).output),
     "etcd": etcd.main,
     "etcdctl": lambda words: command.run(ETCDCTL, words),
     "etcdutl": lambda words: command.run(ETCDUTL, words),

@@ -17,6 +17,7 @@ from corum.home.health.confirming import await_backup
 from corum.home.recovery.recovered_roster import Change, Given
 from corum.home.runtime.backup_agent import agent_settings
 from corum.home.trust import certificates
+from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import MACHINE_USER, Past, Trust
 from corum.repair.recover.machine import Machine
 from corum.repair.recover.sources import Backups
@@ -76,7 +77,7 @@ def test_the_recovered_cluster_saves_to_the_store_that_was_given(
 def test_a_copied_home_saves_to_the_same_store_only_once_its_original_is_gone(
     machines: Machines, lost: Path
 ) -> None:
-    with pytest.raises(layout.Refused, match="must not save to the same store"):
+    with pytest.raises(Refused, match="must not save to the same store"):
         agent_settings(machines.home("m1"))
     renamed = (lost / "m1").rename(lost / "renamed")
     try:

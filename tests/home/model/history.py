@@ -34,6 +34,8 @@ from corum.home.founding import init_and_join
 from corum.home.recovery.recovered_roster import Change, Given, backup_secrets
 from corum.home.runtime.steward import Steward
 from corum.home.trust import certificates
+from corum.home.trust.backup import Backup
+from corum.home.trust.invitation import new_machine
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, SIDES, Issued, Place, Program, Roster, Secrets, Trust
 from home.model.world import Client, Data, Host, World, decoded, installed
@@ -138,13 +140,13 @@ class History:
         now_s = self.world.now_s()
         roster, secrets = init_and_join.first_roster(place, derived.make_keys(host), {}, now_s)
         if self.rng.random() < 0.6:
-            init_and_join.Backup("/store", {}).record(roster, secrets)
+            Backup("/store", {}).record(roster, secrets)
         places = {host: place}
         for is_replica in (False, self.rng.random() < 0.3):
             other, _ = self.new_host()
             places[other] = Place(other.name, other.name, is_replica=is_replica)
             public = derived.make_keys(other)
-            machine = init_and_join.new_machine(places[other], public, has_voted=not is_replica)
+            machine = new_machine(places[other], public, has_voted=not is_replica)
             roster.machines.append(machine)
         document = roster.sign_next(secrets)
         self.world.cluster = host.disk = Data(next(self.numbers), document)
@@ -285,7 +287,7 @@ class History:
     def add_machine(self, manager: Manager) -> None:
         host, _ = self.new_host()
         place = Place(host.name, host.name, is_replica=self.rng.random() < 0.3)
-        machine = init_and_join.new_machine(place, derived.make_keys(host))
+        machine = new_machine(place, derived.make_keys(host))
         manager.change(lambda roster, _: roster.machines.append(machine))
         manager.match_users()
         self.done(f"add-machine {host}")
@@ -316,7 +318,7 @@ class History:
 
     def use_store(self, manager: Manager) -> None:
         store = f"/store-{next(self.numbers)}"
-        manager.change(init_and_join.Backup(store, {}).record)
+        manager.change(Backup(store, {}).record)
         self.expected["the store"] = lambda roster: roster.store == store
         self.done(f"use-store {store}")
 

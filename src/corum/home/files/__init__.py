@@ -2,5 +2,5 @@
 
 `layout` names them, and `derived` writes those that follow from the roster. `env_files` reads the
 settings, `ignored_settings` finds those without effect, and `revocations` adds an operator's list.
-`service` is the member's systemd service.
+`roster_file` reports changes of the roster, and `service` is the member's systemd service.
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -16,17 +15,18 @@ from corum.common.retry import Blocked
 from corum.common.witnesses import STATE_METRIC
 from corum.home.admin.roster_client import Manager, connection
 from corum.home.admin.saving import Reporter
-from corum.home.files import derived, layout
+from corum.home.files import layout
 from corum.home.files.layout import Home
+from corum.home.files.roster_file import RosterFile
 from corum.home.health import promises
 from corum.home.health.comparing import Comparer
 from corum.home.health.promises import Outcome, Site
 from corum.home.trust.refusal import Refused
-from corum.home.trust.roster import FORMAT
+from corum.home.trust.roster import FORMAT, Roster
 from corum.telemetry import logs
 from corum.telemetry.prometheus import Registry
 
-LOOK_S: Final = 2.0
+PAUSE_MIN_S: Final = 2.0
 CHECK_S: Final = 60.0
 QUIET_S: Final = 30.0
 """Joins and restarts cause shorter breaches, which are not worth a log line."""
@@ -106,23 +106,20 @@ class Monitor:
 
     def run(self) -> None:
         """Check each minute, and more often while things settle after a change of the roster."""
-        seen_ns, changed_s, next_s = 0, 0.0, 0.0
+        file, changed_s, pause_s = RosterFile(self._home), 0.0, PAUSE_MIN_S
         while True:
-            time.sleep(LOOK_S)
-            now_s = time.monotonic()
             try:
-                if (written_ns := os.stat(self._home.file(layout.ROSTER)).st_mtime_ns) != seen_ns:
-                    seen_ns, changed_s, next_s = written_ns, now_s, now_s
-                if now_s >= next_s:
-                    next_s = now_s + CHECK_S
-                    if not self._check():
-                        next_s = now_s + min(CHECK_S, (now_s - changed_s) / 3)
+                if file.wait_for_change(pause_s):
+                    changed_s = time.monotonic()
+                pause_s, settling_s = CHECK_S, (time.monotonic() - changed_s) / 3
+                if not self._check(file.read()):
+                    pause_s = max(PAUSE_MIN_S, min(CHECK_S, settling_s))
             except _FAILURES as error:
                 self._report({f"the promises cannot be checked: {error}": "run corum doctor"})
 
-    def _check(self) -> bool:
+    def _check(self, roster: Roster) -> bool:
         """Return whether nothing was found."""
-        home, roster = self._home, derived.own_roster(self._home)
+        home = self._home
         with Client.from_options(connection(home, roster)) as client:
             serving = None
             with suppress(*_FAILURES):

@@ -25,6 +25,7 @@ from corum.home.files.layout import Home, lines_of
 from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.trust import certificates, keys
+from corum.home.trust.invitation import new_machine
 from corum.home.trust.reconciling import authentic, descends, has_missed_rotation, reconcile
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import BACKUP, KEY, PORT, SIDES, Place, Roster, Secrets, marked_by
@@ -323,7 +324,7 @@ def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, *, moves
         if any(machine.place.name in roster.tiebreakers for machine in same):
             roster.tiebreakers.append(place.name)
         roster.dismiss([*roster.invited, *same])
-        roster.machines.insert(0, init_and_join.new_machine(place, public, has_voted=True))
+        roster.machines.insert(0, new_machine(place, public, has_voted=True))
     roster.past.recovered_by = derived.own_machine(home, roster).user
     init_and_join.complete(home, roster.sign_next(secrets), time.time(), moves=moves)
 

@@ -19,8 +19,9 @@ from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
 from corum.home.admin import access, admissions
 from corum.home.admin.roster_client import ClientMailbox, Manager, as_root, connection
-from corum.home.files import derived, layout, revocations
+from corum.home.files import derived, revocations
 from corum.home.files.layout import Home
+from corum.home.files.roster_file import RosterFile
 from corum.home.runtime.catching_up import catch_up, take_handed_over
 from corum.home.trust.invitation import REFUSAL, TAKEN
 from corum.home.trust.refusal import Refused
@@ -124,7 +125,7 @@ class Steward:
         self._endpoints: tuple[str, ...] = ()
         self._revocations = revocations.Joiner(home)
         self._checked_s = 0.0
-        self._document: bytes | None = None
+        self._file = RosterFile(home)
         """The home's roster as it was last installed. Commands write that file too."""
         self._roster: Roster | None = None
         self._machine: Machine | None = None
@@ -179,7 +180,7 @@ class Steward:
         return [(one.key, one.mod_revision) for one in found]
 
     def _round(self, now_s: float) -> None:
-        is_changed = self._home.read(layout.ROSTER) != self._document
+        is_changed = self._file.has_changed()
         if is_changed or self._seen is None or abs(now_s - self._checked_s) > RECHECK_S:
             self._checked_s, self._seen = now_s, None
             self._install(now_s)
@@ -201,8 +202,7 @@ class Steward:
         return self._follow(self._client(everyone), roster, machine)
 
     def _install(self, now_s: float) -> None:
-        self._document = self._home.read(layout.ROSTER)
-        self._roster = roster = derived.own_roster(self._home)
+        self._roster = roster = self._file.read()
         self._machine = derived.own_machine(self._home, roster)
         for name in derived.install(self._home, roster, now_s):
             _log.info("renewed a certificate", path=self._home.file(f"tls/{name}.crt"))
@@ -225,7 +225,7 @@ class Steward:
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
         state = self._revisions(client, KEY, prefix=False)
         if state != self._seen:
-            if ClientMailbox(client).get(KEY) != self._document:
+            if ClientMailbox(client).get(KEY) != self._file.document:
                 self._catch_up(client, may_sign=False)
             else:
                 self._confirm(client, roster, machine)
@@ -242,7 +242,7 @@ class Steward:
         self._seen = None
         found = client.range(PREFIX, prefix=True)
         stored = {one.key.decode(errors="replace"): one.value for one in found}
-        if stored.get(KEY) != self._document:
+        if stored.get(KEY) != self._file.document:
             self._catch_up(client, may_sign=True)
             return
         cluster_id, has_space = found.header.cluster_id, True

@@ -19,11 +19,13 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from corum.home.files import derived, layout
 from corum.home.files.layout import Home
+from corum.home.files.roster_file import RosterFile
 from corum.home.health import monitor
 from corum.home.health.comparing import Comparer
 from corum.home.runtime import steward
 from corum.home.runtime.companions import AGAIN, RESTART_S
 from corum.home.trust.refusal import Refused
+from corum.home.trust.roster import Roster
 from corum.telemetry import logs
 
 if TYPE_CHECKING:
@@ -43,8 +45,9 @@ class _Supervisor:
         """The service's own, before the backup agent adds a store's variables."""
         self._store_variables: dict[str, str] = {}
         self._agent: BackupAgent | None = None
-        self._roster_ns = 0
-        self._duties: dict[str, Callable[[], None]] = {}
+        self._roster = RosterFile(home)
+        self._duties: dict[str, Callable[[], None]] | None = None
+        """None until the present roster has been understood."""
         self._threads: dict[str, Thread] = {}
 
     def run(self) -> int:
@@ -106,13 +109,10 @@ class _Supervisor:
 
     def _start_duties(self) -> None:
         with suppress(Refused, OSError):  # the steward reports it
-            changed_ns = os.stat(self._home.file(layout.ROSTER)).st_ctime_ns
-            if changed_ns != self._roster_ns:
-                self._duties, self._roster_ns = (
-                    _duties(self._home, self._monitor, self._environment),
-                    changed_ns,
-                )
-        for name, work in self._duties.items():
+            if self._duties is None or self._roster.has_changed():
+                self._duties, roster = None, self._roster.read()
+                self._duties = _duties(self._home, roster, self._monitor, self._environment)
+        for name, work in (self._duties or {}).items():
             if name not in self._threads or not self._threads[name].is_alive():
                 self._threads[name] = _start(name, work)
 
@@ -125,10 +125,10 @@ class _Supervisor:
 
 
 def _duties(
-    home: Home, checks: monitor.Monitor, environment: dict[str, str]
+    home: Home, roster: Roster, checks: monitor.Monitor, environment: dict[str, str]
 ) -> dict[str, Callable[[], None]]:
     """Return the work that only some rosters ask for. Each returns when its roster ends it."""
-    roster, found = derived.own_roster(home), dict[str, Callable[[], None]]()
+    found: dict[str, Callable[[], None]] = {}
     own = derived.own_machine(home, roster)
     if own.place.name in roster.tiebreakers:
         from corum.home.runtime.tiebreaker import LeadershipReturn

@@ -22,8 +22,9 @@ from corum.client.member_pages import read_page
 from corum.client.options import Options
 from corum.common.values import value
 from corum.home.admin.roster_client import connection
-from corum.home.files import derived, layout
+from corum.home.files import derived
 from corum.home.files.layout import Home
+from corum.home.files.roster_file import RosterFile
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import Place
 from corum.telemetry import logs
@@ -83,26 +84,26 @@ class Backoff:
 class LeadershipReturn:
     def __init__(self, home: Home) -> None:
         self._home = home
+        self._file = RosterFile(home)
         self._backoffs = defaultdict[str, Backoff](Backoff)
 
     def run(self) -> None:
         """Return when this machine is no tiebreaker any more."""
         while True:
             with suppress(Refused, ClientError, OSError):  # the steward reports what lasts
-                document = self._home.read(layout.ROSTER)
-                roster = derived.own_roster(self._home)
+                roster = self._file.read()
                 own = derived.own_machine(self._home, roster).place
                 if own.name not in roster.tiebreakers:
                     return
                 login = connection(self._home, roster).replace(endpoints=[own.client_url])
-                self._watch(login, roster.preferred_voters(), document)
+                self._watch(login, roster.preferred_voters())
             time.sleep(LOOK_S)
 
-    def _watch(self, login: Options, others: list[Place], document: bytes | None) -> None:
+    def _watch(self, login: Options, others: list[Place]) -> None:
         """Return when the roster has changed, or after a hand-over."""
         leads_since_s = math.inf
         with Client.from_options(login) as client:
-            while self._home.read(layout.ROSTER) == document:
+            while True:
                 status, now_s = client.status(), time.monotonic()
                 leads = status.leader == status.header.member_id
                 leads_since_s = min(leads_since_s, now_s) if leads else math.inf
@@ -113,7 +114,8 @@ class LeadershipReturn:
                         _log.info("this tiebreaker hands the leadership back", to=found.name)
                         client.move_leader(found.member_id)
                         return
-                time.sleep(SETTLE_S if leads else LOOK_S)
+                if self._file.wait_for_change(SETTLE_S if leads else LOOK_S):
+                    return
 
 
 def _candidates(login: Options, places: list[Place]) -> Iterator[Candidate]:

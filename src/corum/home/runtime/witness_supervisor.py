@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from corum.home.files import derived, layout
 from corum.home.files.layout import Home
+from corum.home.files.roster_file import RosterFile
 from corum.home.runtime.companions import RESTART_S
 from corum.home.trust.refusal import Refused
 from corum.home.witnessing import agent
@@ -49,18 +49,19 @@ class Supervisor:
 
     def _follow_roster(self) -> bool:
         """Work until the roster changes. Return False at once if it has no witness."""
-        home, ask_s = self._home, 0.0
-        document, roster = home.read(layout.ROSTER), derived.own_roster(home)
+        home, ask_s, file = self._home, 0.0, RosterFile(self._home)
+        roster = file.read()
         if (duty := agent.duty_of(home, roster)) is None:
             return False
         settings = agent.settings_for(home, roster, duty)
-        while home.read(layout.ROSTER) == document:
+        while True:
             self._start_if_needed()
             if time.monotonic() >= ask_s:
                 ask_s = time.monotonic() + ASK_S
                 status = agent.status_of(home, duty.witness, settings)
                 self._report(duty.witness.member, self._state(status))
-            time.sleep(LOOK_S)
+            if file.wait_for_change(LOOK_S):
+                break
         self._exit_status = None
         return True
 
