@@ -108,8 +108,8 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 
 ##@ Test for longer
 
-# The commits of releases 0.1.0 to 0.7.0 (docs/releases.md).
-RELEASES ?= f8ca777 758bc3a 3ecc3da de1b92e 3d75fce 8e83dbb c70b618
+# The commits of releases 0.1.0 to 0.8.0 (docs/releases.md).
+RELEASES ?= f8ca777 758bc3a 3ecc3da de1b92e 3d75fce 8e83dbb c70b618 339446c
 BUILT_RELEASES = $(RELEASES:%=.build/releases/%/.venv/.built)
 LAST_RELEASE = $(lastword $(RELEASES))
 

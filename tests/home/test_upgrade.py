@@ -73,9 +73,15 @@ def test_old_and_new_stewards_agree_and_the_upgrade_needs_no_command(tmp_path: P
 @pytest.mark.process
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_running_steward_of_0_7_0_outlasts_the_upgrade_of_its_package(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("commit", "probe"),
+    [("c70b618", "corum.home.stores"), ("339446c", "corum.home.founding.store_check")],
+)
+def test_a_running_steward_outlasts_the_upgrade_of_its_package(
+    tmp_path: Path, commit: str, probe: str
+) -> None:
     package = tmp_path / "site-packages"
-    package.symlink_to(Path(released("c70b618").argv[0]).parents[2] / "src")
+    package.symlink_to(Path(released(commit).argv[0]).parents[2] / "src")
     with Machines(tmp_path, {"PYTHONPATH": str(package)}) as machines:
         m1 = machines.at("m1")
         machines.found("m1", "--backup", tmp_path / "store")
@@ -85,7 +91,7 @@ def test_a_running_steward_of_0_7_0_outlasts_the_upgrade_of_its_package(tmp_path
         package.symlink_to(REPOSITORY / "src")
 
         # The steward probes its store like this, and starts itself again for a new one.
-        subprocess.run([sys.executable, "-P", "-m", "corum.home.stores", m1[1]], check=True)
+        subprocess.run([sys.executable, "-P", "-m", probe, m1[1]], check=True)
         ok("backup", "use", tmp_path / "other", *m1)
         ok("backup", "verify", *m1)
         assert "No module named" not in machines.log("m1")

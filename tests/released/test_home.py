@@ -2,6 +2,7 @@
 
 Each holds the home `m1`, its `store`, and the files of the program `app`, whose keys protect
 nothing else. The home names its store as /proc/self/cwd/store, so it works in any folder.
+`339446c-two-sites` has the homes `m1` and `m2`, and their bucket's files in `s3`.
 """
 
 import shutil
@@ -13,6 +14,7 @@ import pytest
 
 import corum
 from corum.client import errors
+from support import buckets
 from support.homes import Machines, ok, run
 from support.waiting import WAIT_S, until
 
@@ -72,3 +74,21 @@ def test_the_program_finds_its_keys_and_the_backup_goes_on(
         )
     assert "/app/" in ok("access", "list", *machines.at("m1"))
     ok("backup", "verify", *STORE[1:])
+
+
+@pytest.mark.parametrize("sample", ["339446c-two-sites"])
+def test_a_home_gets_the_write_that_only_the_other_home_and_their_witness_took(
+    machines: Machines, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def keys_at(name: str) -> list[str | None]:
+        machines.start(name)
+        machines.settle(name)
+        with machines.client(name) as client:
+            return [client.get_text(key) for key in ("/app/early", "/app/late")]
+
+    machines.ports |= {"m1": PORT + 10, "m2": PORT + 20}
+    with buckets.serving(tmp_path / "s3", port=PORT + 30) as bucket:
+        assert keys_at("m1") == keys_at("m2") == ["1", "2"]
+        for name, text in bucket.environment.items():
+            monkeypatch.setenv(name, text)
+        ok("backup", "verify", *machines.at("m1"))

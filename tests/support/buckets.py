@@ -35,8 +35,8 @@ RESET = -1
 class Bucket(ThreadingHTTPServer):
     request_queue_size = 64
 
-    def __init__(self, folder: Path, tls: ssl.SSLContext | None, host: str) -> None:
-        super().__init__((host, 0), _Handler)
+    def __init__(self, folder: Path, tls: ssl.SSLContext | None, host: str, port: int = 0) -> None:
+        super().__init__((host, port), _Handler)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         folder.mkdir(parents=True, exist_ok=True)
@@ -106,9 +106,9 @@ def is_s3_setting(name: str) -> bool:
 
 @contextmanager
 def serving(
-    folder: Path, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1"
+    folder: Path, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1", port: int = 0
 ) -> Iterator[Bucket]:
-    with Bucket(folder, tls, host) as bucket:
+    with Bucket(folder, tls, host, port) as bucket:
         beside(lambda: bucket.serve_forever(0.02))
         try:
             yield bucket

@@ -8,7 +8,7 @@ import pytest
 from support.servers import REPOSITORY, Program
 from support.tools import need
 
-RELEASES = ("f8ca777", "758bc3a", "3ecc3da", "de1b92e", "3d75fce", "8e83dbb", "c70b618")
+RELEASES = ("f8ca777", "758bc3a", "3ecc3da", "de1b92e", "3d75fce", "8e83dbb", "c70b618", "339446c")
 """Their commits, oldest first, as in the Makefile."""
 
 
