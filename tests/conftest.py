@@ -20,6 +20,7 @@ from support import buckets, servers
 from support.clusters import Cluster
 from support.production import Production, running
 from support.skips import Skips
+from support.slow_tests import SlowTests
 from support.small_disk import SmallDisk
 
 T = TypeVar("T")
@@ -46,6 +47,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Skips(is_strict=config.getoption("--require-tools")))
+    config.pluginmanager.register(SlowTests())
     buckets.use_dummy_account()
     # Otherwise a LocalCluster could take the port of another test's member while that one is down.
     process.PORTS, process._given = servers.PORTS, servers._given

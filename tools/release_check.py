@@ -3,7 +3,8 @@
 A step that has passed is repeated only after a change to a file that it uses. So a second call
 continues an interrupted or failed one, and a mended test repeats only its own step. On unchanged
 files, a step that ran all its tests repeats only the failed ones. Calls with different steps may
-run side by side. `packages` builds each package once, and `installs` tests those files.
+run side by side. Within one call, the stages follow each other, and the lanes of a stage share the
+cores. `packages` builds each package once, and `installs` tests those files.
 The packages also hold pages, tests and the console's files, whose edits do not repeat them: run
 `make dist` on the commit that you publish. Results and logs are in .build/release-check.
 """
@@ -23,8 +24,11 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
+from functools import partial
 from pathlib import Path
+from threading import Event
 from typing import Final, NamedTuple
 
 from steps import BUILD, ROOT, stop_signals
@@ -34,7 +38,11 @@ RESUMING: Final = '-o "cache_dir=$STEP_CACHE" --last-failed'
 TESTS_FAILED: Final = 1
 """pytest's exit status if it ran all tests, and some failed."""
 PYTEST: Final = f"{shlex.quote(sys.executable)} -m pytest -q --long --require-tools {RESUMING}"
-LONG: Final = f"{PYTEST} -m '(long or longer) and not interpreted'"
+WORKERS: Final = "--numprocesses=3 --dist=loadfile"
+"""Long tests mostly wait, so two cores serve three of them beside a build."""
+LONG: Final = f"{PYTEST} {WORKERS} -m '(long or longer) and not interpreted and not quiet'"
+PORTS: Final = ("10000-20999", "21000-31999")
+"""For the tests of each lane, so that none takes the port of another lane's stopped member."""
 OWN_STEPS: Final = (
     "released",
     "deploy",
@@ -110,6 +118,8 @@ class Step(NamedTuple):
     """A pattern for files outside the source that it writes or tests."""
     ignores: tuple[str, ...] = ()
     """The beginnings of paths that it never uses."""
+    stage: int = 0
+    lane: int = 0
 
 
 def _only(*folders: str) -> Callable[[str], bool]:
@@ -148,18 +158,18 @@ STEPS: Final = {
     ),
     "interpreted": Step(
         "long tests that patch compiled modules",
-        f"CORUM_INTERPRETED=1 {PYTEST} -m '(long or longer) and interpreted'",
+        f"CORUM_INTERPRETED=1 {PYTEST} {WORKERS} -m '(long or longer) and interpreted'",
         lambda folder: folder != "docs",
     ),
-    "chaos": Step("an hour of faults", "make chaos MINUTES=60"),
-    "two-sites": Step("an hour of faults with a witness", "make chaos-two-sites MINUTES=60"),
-    "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1"),
-    "packages": Step("the files in dist/ build", "make dist", built=DIST, ignores=("tests/",)),
+    "packages": Step(
+        "the files in dist/ build", "make dist", built=DIST, ignores=("tests/",), lane=1
+    ),
     "installs": Step(
         "dist/ with tar, pip, uv, pipx, apt, systemd and qemu",
         f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
         _only("install"),
         DIST,
+        lane=1,
     ),
     "windows": Step(
         "the zip and the wheel under Wine",
@@ -168,13 +178,26 @@ STEPS: Final = {
             "windows", "client", "etcd3", "recipes", "pytest_plugin", "cluster", "daemon", "backend"
         ),
         DIST,
+        lane=1,
     ),
     "nodes": Step(
         "the images of dist/ under Kubernetes, kubeadm and Docker",
-        f"make last-release && CORUM_TEST_DIST=$PWD/dist {LONG} -n 4 --dist=loadfile tests/nodes",
+        f"make last-release && CORUM_TEST_DIST=$PWD/dist {LONG} -n 4 tests/nodes",
         _only("nodes"),
         DIST,
+        lane=1,
     ),
+    "chaos": Step("an hour of faults", "make chaos MINUTES=60", stage=1),
+    "two-sites": Step(
+        "an hour of faults with a witness", "make chaos-two-sites MINUTES=60", stage=1, lane=1
+    ),
+    "quiet": Step(
+        "long tests that need a quiet machine",
+        f"{PYTEST} -m quiet",
+        lambda folder: folder == "compat",
+        stage=2,
+    ),
+    "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1", stage=2),
 }
 
 
@@ -213,7 +236,7 @@ class Results:
         stored = Result(*json.loads(file.read_text())) if file.exists() else Result()
         return stored if stored.built == self._built(name) else Result()
 
-    def run(self, name: str) -> None:
+    def run(self, name: str, stop: Event) -> None:
         folder, last, start = self._folder(name), self.of(name), time.monotonic()
         runs, cache, kept = last.runs + 1, folder / "cache.part", folder / "cache"
         folder.mkdir(parents=True, exist_ok=True)
@@ -223,7 +246,9 @@ class Results:
         shutil.rmtree(cache, ignore_errors=True)
         if last.status == TESTS_FAILED and kept.exists():
             shutil.copytree(kept, cache)
-        status = _run(self._steps[name].command, log, cache)
+        status = _run(self._steps[name], log, cache, stop)
+        if stop.is_set():
+            return
         print(f"{name}: {'FAILED' if status else 'passed'}", flush=True)
         if folder != self._folder(name):
             print(f"{name}: this does not count, because its files changed meanwhile", flush=True)
@@ -248,28 +273,27 @@ class Results:
         return "\n".join(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows)
 
 
-def _run(command: str, log: Path, cache: Path) -> int:
-    """Return a command's exit status. After an interruption, let it stop its members first."""
+def _run(step: Step, log: Path, cache: Path, stop: Event) -> int:
+    """Return a step's exit status. After an interruption, let it stop its members first."""
     inherited = {name: value for name, value in os.environ.items() if name not in SHORTENING}
     with (
         log.open("wb") as output,
         subprocess.Popen(
-            ["bash", "-c", command],
+            ["bash", "-c", step.command],
             cwd=ROOT,
-            env=inherited | {"STEP_CACHE": str(cache)},
+            env=inherited | {"STEP_CACHE": str(cache), "CORUM_TEST_PORTS": PORTS[step.lane]},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
             process_group=0,
         ) as process,
     ):
-        try:
-            return process.wait()
-        except KeyboardInterrupt:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGINT)
-            process.wait()
-            raise
+        while process.poll() is None:
+            if stop.wait(0.05):
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGINT)
+                break
+        return process.wait()
 
 
 def _source_files(root: Path) -> list[str]:
@@ -299,14 +323,23 @@ def _uses(step: Step, file: str) -> bool:
 
 def check(steps: Mapping[str, Step], wanted: Sequence[str], root: Path, folder: Path) -> int:
     """Run the wanted steps that have not passed, print the table, and return the exit status."""
-    results = Results(steps, root, folder)
-    try:
+    results, stop, start = Results(steps, root, folder), Event(), time.monotonic()
+
+    def run_lane(stage: int, lane: int) -> None:
         for name in wanted:
-            if not results.of(name).passed:
-                results.run(name)
-    except KeyboardInterrupt:
-        print("\nInterrupted. Run the command again to continue with this step.")
-    print(f"\n{results.table()}\n\nThe logs are in {folder}.")
+            is_due = (steps[name].stage, steps[name].lane) == (stage, lane)
+            if is_due and not stop.is_set() and not results.of(name).passed:
+                results.run(name, stop)
+
+    with ThreadPoolExecutor(len(PORTS)) as lanes:
+        try:
+            for stage in sorted({steps[name].stage for name in wanted}):
+                list(lanes.map(partial(run_lane, stage), range(len(PORTS))))
+        except KeyboardInterrupt:
+            stop.set()
+            print("\nInterrupted. Run the command again to continue with these steps.")
+    print(f"\n{results.table()}\n")
+    print(f"This call took {(time.monotonic() - start) / 60:.0f} minutes. Logs: {folder}")
     return 0 if all(results.of(name).passed for name in wanted) else 1
 
 

@@ -21,7 +21,7 @@ jobs:
           - .ci/run
           - make release-check STEPS="upgrades programs versions simulator planted-bugs chart interpreted"
           - make release-check STEPS="processes compat manual api long"
-          - make release-check STEPS="chaos two-sites comparison"
+          - make release-check STEPS="chaos two-sites quiet comparison"
           - make release-check STEPS="packages installs windows"
     runs-on: ubuntu-24.04
     container:

@@ -118,10 +118,18 @@ def failed(results: dict[str, str]) -> set[str]:
     return {name for name, result in results.items() if result == "FAIL"}
 
 
+@pytest.mark.quiet
+@pytest.mark.parametrize("name", sorted(listed(TIMED)))
+def test_a_timed_test_passes_or_is_only_too_slow(name: str) -> None:
+    source = build("e2e")
+    is_passed = any(run(source, name) != "FAIL" for _ in range(2))
+    assert is_passed or was_too_slow(name), f"see {OUT / name}.log"
+
+
 def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
     source = build("e2e")
     names = subprocess.check_output([OUT / "e2e.test", "-test.list=^Test"], text=True).split()
-    names = [name for name in names if name not in listed("Tests that are not run")]
+    names = sorted(set(names) - listed("Tests that are not run") - listed(TIMED))
     with ThreadPoolExecutor(JOBS) as pool:
         results = dict(zip(names, pool.map(partial(run, source), names), strict=True))
     repeated = sorted(failed(results) - listed(EXPECTED))
@@ -130,7 +138,7 @@ def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
         results[name] = run(source, name)
     with capsys.disabled():
         print(f"\n{MODULE}/e2e: {dict(Counter(results.values()))}; run twice: {repeated}")
-    assert {name for name in failed(results) if not was_too_slow(name)} == listed(EXPECTED)
+    assert failed(results) == listed(EXPECTED)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)

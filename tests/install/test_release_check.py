@@ -23,6 +23,7 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
     tool: ModuleType, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     ran, fixed = tmp_path / "ran", tmp_path / "fixed"
+    output(("git", "init", root := tmp_path / "clone"), tmp_path)
     steps = {
         "a": tool.Step("fails at first", f"echo a >> {ran}; test -e {fixed}"),
         "b": tool.Step("passes", f"echo b >> {ran}"),
@@ -32,12 +33,25 @@ def test_a_second_call_runs_only_the_steps_that_have_not_passed(
     def verdicts() -> list[str]:
         return re.findall(r"^\| [abc] +\|[^|]*\| (.*?) +\|", capsys.readouterr().out, re.M)
 
-    assert tool.check(steps, ["a", "b"], REPOSITORY, tmp_path / "results") == 1
+    assert tool.check(steps, ["a", "b"], root, tmp_path / "results") == 1
     assert verdicts() == ["FAILED", "passed", "not run"]
     fixed.touch()
-    assert tool.check(steps, ["a", "b"], REPOSITORY, tmp_path / "results") == 0
+    assert tool.check(steps, ["a", "b"], root, tmp_path / "results") == 0
     assert verdicts() == ["passed in run 2", "passed", "not run"]
     assert ran.read_text().split() == ["a", "b", "a"]
+
+
+def test_lanes_run_side_by_side_and_a_stage_waits_for_all_of_them(
+    tool: ModuleType, tmp_path: Path
+) -> None:
+    output(("git", "init", root := tmp_path / "clone"), tmp_path)
+    meeting = "cd {}; touch {}; timeout 30 sh -c 'until [ -e {} ]; do sleep .01; done' && touch {}"
+    steps = {
+        "last": tool.Step("", f"cd {tmp_path}; test -e a.done -a -e b.done", stage=1),
+        "a": tool.Step("", meeting.format(tmp_path, "a", "b", "a.done")),
+        "b": tool.Step("", meeting.format(tmp_path, "b", "a", "b.done"), lane=1),
+    }
+    assert tool.check(steps, list(steps), root, tmp_path / "results") == 0
 
 
 @pytest.mark.parametrize(
@@ -67,7 +81,10 @@ def test_a_change_repeats_the_steps_that_use_the_file(
     (root / changed).parent.mkdir(parents=True)
     output(("git", "init"), root)
     (root / ".gitignore").write_text("built\ndist\n")
-    steps = {name: tool.STEPS[name]._replace(command=f"echo {name} >> {ran}") for name in names}
+    steps = {
+        name: tool.STEPS[name]._replace(command=f"echo {name} >> {ran}", stage=0, lane=0)
+        for name in names
+    }
     for _ in range(2):
         tool.check(steps, names, root, tmp_path / "results")
         (root / changed).touch()
@@ -98,10 +115,11 @@ def test_only_a_step_that_ran_all_its_tests_continues_with_the_failed_ones(
             for name, fault in (("a", "assert 0"), ("b", second), ("c", "pass"))
         )
     )
+    output(("git", "init", root := tmp_path / "clone"), tmp_path)
     steps = {"tests": tool.Step("", f"cd {tmp_path} && {sys.executable} -m pytest {tool.RESUMING}")}
-    assert tool.check(steps, ["tests"], REPOSITORY, tmp_path / "results") == 1
+    assert tool.check(steps, ["tests"], root, tmp_path / "results") == 1
     fixed.touch()
-    assert tool.check(steps, ["tests"], REPOSITORY, tmp_path / "results") == 0
+    assert tool.check(steps, ["tests"], root, tmp_path / "results") == 0
     assert ran.read_text() == expected
 
 

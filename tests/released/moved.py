@@ -1,59 +1,58 @@
-"""Internal names that the last release's tests import, and where they are in this release.
+"""Rewrites the imports of the last release's tests, where internal names have moved since.
 
 Without this, one helper's import would keep whole folders of those tests from running.
 """
 
+import ast
 import re
+import subprocess
+from collections import defaultdict
+from importlib import import_module
 
-MOVED = {
-    "apps.backup.errors.BackupError": "stores.errors.StoreError",
-    "apps.backup.errors.Damaged": "stores.errors.Damaged",
-    "apps.backup.errors.StoreUnavailable": "stores.errors.StoreUnavailable",
-    "apps.backup.frames": "stores.frames",
-    "apps.backup.stores": "stores.store",
-    "home.admissions": "home.founding.admissions",
-    "home.certificates": "home.trust.certificates",
-    "home.checkup": "home.health.checkup",
-    "home.comparing": "home.health.comparing",
-    "home.contents": "home.files.derived",
-    "home.env_files": "home.files.env_files",
-    "home.keys": "home.trust.keys",
-    "home.layout": "home.files.layout",
-    "home.machine": "home.founding.machine",
-    "home.manager": "home.admin.roster_client",
-    "home.monitor": "home.health.monitor",
-    "home.promises": "home.health.promises",
-    "home.recovered_roster": "home.recovery.recovered_roster",
-    "home.results": "home.health.confirming",
-    "home.roster": "home.trust.roster",
-    "home.service": "home.runtime.service",
-    "home.setting_up": "home.founding.setting_up",
-    "home.steps": "home.founding.init_and_join",
-    "home.stores": "home.founding.store_check",
-    "home.tiebreaker": "home.runtime.tiebreaker",
-}
-REMOVED = (
-    "apps.backup.verify.missing_files",
-    "cli.access.MANUAL",
-    "home.companions.agent_command",
-    "home.manager.verified",
-)
-"""These become None, so that only the tests that use them fail."""
+from support.servers import REPOSITORY
 
 
-def follow_moves(source: str) -> str:
-    """Rewrite the imports of a test file. Local names and line numbers stay."""
+class Moves:
+    """Git knows the modules that have moved. A single name is found by its definition."""
 
-    def rewritten(line: re.Match[str]) -> str:
-        indent, module, names = line.groups()
-        return indent + "; ".join(_import(module, name) for name in names.split(", "))
+    def __init__(self, commit: str) -> None:
+        renames = ["git", "diff", "--find-renames=30%", "--name-status", "--diff-filter=R", commit]
+        rows = subprocess.check_output([*renames, "--", "src/*.py"], cwd=REPOSITORY, text=True)
+        self._modules = dict(map(_module, row.split()[1:]) for row in rows.splitlines())
+        self._definers: dict[str, list[str]] = defaultdict(list)
+        for path in (REPOSITORY / "src").rglob("*.py"):
+            for name in re.findall(r"(?m)^(?:def |class )?(\w+)(?:[(:]| =)", path.read_text()):
+                self._definers[name].append(_module(str(path.relative_to(REPOSITORY))))
 
-    return re.sub(r"(?m)^( *)from corum\.(\S+) import (\w+(?:, \w+)*)$", rewritten, source)
+    def follow(self, source: str) -> str:
+        """Rewrite the imports of a test file. Local names and line numbers stay."""
+        lines = source.split("\n")
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("corum."):
+                imports = [self._import(node.module, alias) for alias in node.names]
+                text = " " * node.col_offset + "; ".join(imports)
+                blank = [""] * (node.end_lineno - node.lineno)
+                lines[node.lineno - 1 : node.end_lineno] = [text, *blank]
+        return "\n".join(lines)
+
+    def _import(self, module: str, alias: ast.alias) -> str:
+        """A name that is gone becomes None, so that only the tests that use it fail."""
+        name, local = alias.name, alias.asname or alias.name
+        if moved := self._modules.get(f"{module}.{name}"):
+            return f"import {moved} as {local}"
+        definers = self._definers[name] if len(self._definers[name]) == 1 else []
+        for candidate in (self._modules.get(module, module), *definers):
+            if _has(candidate, name):
+                return f"from {candidate} import {name} as {local}"
+        return f"{local} = None"
 
 
-def _import(module: str, name: str) -> str:
-    if f"{module}.{name}" in REMOVED:
-        return f"{name} = None"
-    path = MOVED.get(f"{module}.{name}", f"{MOVED.get(module, module)}.{name}")
-    parent, _, new_name = path.rpartition(".")
-    return f"from corum.{parent} import {new_name} as {name}"
+def _module(path: str) -> str:
+    return path.removeprefix("src/").removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+
+
+def _has(module: str, name: str) -> bool:
+    try:
+        return hasattr(import_module(module), name) or bool(import_module(f"{module}.{name}"))
+    except ImportError:
+        return False

@@ -11,7 +11,8 @@ import pytest
 from support.releases import RELEASES, released_files
 from support.servers import REPOSITORY
 
-from .moved import follow_moves
+from .changed import changed_files
+from .moved import Moves
 
 PUBLIC = (
     *("client", "recipes", "etcd3", "cluster", "pytest_plugin", "examples"),
@@ -19,17 +20,11 @@ PUBLIC = (
 )
 """The folders of tests that use corum as programs and operators do."""
 EXPECTED = Path(__file__).with_name("expected_failures.md")
+READING_THE_MANUAL = ("docs", "examples")
+"""These always run whole, because their input is the release's own pages and examples."""
 EDITS = (
     # Its containers must also see this checkout, to which the release's `src` is a link.
     ("moving/test_containers.py", " {REPOSITORY} ", f" {{REPOSITORY}} {REPOSITORY} "),
-    # internal: the wording of a message
-    ("home/test_witness.py", '"S3 server" in refused', '"server is not safe" in refused'),
-    # corrected: a later test's rotation would cut this user off, and therefore pauses
-    (
-        "home/test_cluster.py",
-        '"joe", "--admin", *machines.at("m1"))',
-        '"joe", "--admin", *machines.at("m1")); ok("access", "remove", "joe", *machines.at("m1"))',
-    ),
 )
 """Each replaces one text in a file, so that the rest of a long test still runs."""
 
@@ -47,8 +42,9 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.rmtree(root / "src")
     for name in ("src", ".venv", ".build"):
         (root / name).symlink_to(REPOSITORY / name)
+    moves = Moves(RELEASES[-1])
     for path in (root / "tests").rglob("*.py"):
-        path.write_text(follow_moves(path.read_text()))
+        path.write_text(moves.follow(path.read_text()))
     for file, old, new in EDITS:
         before, after = (root / "tests" / file).read_text().split(old)
         (root / "tests" / file).write_text(before + new + after)
@@ -63,19 +59,53 @@ def failures(release: Path, folder: str, *words: str) -> set[str]:
     done = subprocess.run(command, cwd=release, capture_output=True, text=True)
     print(done.stdout, done.stderr)
     assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED)
-    assert re.search(r"\d+ (passed|failed)", done.stdout)
+    assert re.search(r"\d+ (passed|failed|skipped)", done.stdout)
     return set(re.findall(r"^(?:FAILED|ERROR) tests/([^\s\[]+)", done.stdout, re.M))
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new", "is_run"),
+    [
+        ("a/test_it.py", "== 1", "== 2", True),
+        ("a/test_it.py", "def test_it", "def test_renamed", True),
+        ("a/conftest.py", "start()", "start(fast=True)", True),
+        ("support/helpers.py", "FLAG = 1", "FLAG = 2", True),
+        ("a/input.txt", "text", "other", True),
+        ("support/helpers.py", "UNUSED = 1", "UNUSED = 2", False),
+        ("a/test_it.py", "corum.old", "corum.new", False),
+        ("a/test_it.py", "def test_it", "def test_new(): pass\ndef test_it", False),
+    ],
+)
+def test_an_old_file_runs_unless_todays_suite_repeats_it(
+    tmp_path: Path, file: str, old: str, new: str, is_run: bool
+) -> None:
+    texts = {
+        "a/test_it.py": "from corum.old import read\ndef test_it(member): assert read() == 1",
+        "a/conftest.py": "from support import helpers\ndef member(): return helpers.start()",
+        "a/input.txt": "text",
+        "support/helpers.py": "FLAG = 1\nUNUSED = 1\ndef start(): return FLAG",
+    }
+    for side, changes in (("old", {}), ("new", {file: texts[file].replace(old, new)})):
+        for name, text in (texts | changes).items():
+            (tmp_path / side / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / side / name).write_text(text)
+    assert bool(changed_files(tmp_path / "old", tmp_path / "new", "a")) == is_run
 
 
 @pytest.mark.long
 @pytest.mark.process
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("folder", PUBLIC)
-def test_only_the_listed_tests_fail(release: Path, folder: str) -> None:
+def test_only_the_listed_tests_fail(release: Path, tmp_path: Path, folder: str) -> None:
     """The listed tests run apart, because a failure can leave a shared cluster broken."""
     listed = expected_failures(folder)
     without = [f"--deselect=tests/{start}" for start in listed]
-    failed = failures(release, folder, f"tests/{folder}", *without)
+    original = released_files(RELEASES[-1], "tests", tmp_path)
+    changed = changed_files(original, REPOSITORY / "tests", folder)
+    wanted = [str(file.relative_to(tmp_path)) for file in changed]
+    if folder in READING_THE_MANUAL:
+        wanted = [f"tests/{folder}"]
+    failed = failures(release, folder, *wanted, *without) if wanted else set()
     if single := [start.split("::") for start in listed if "::" in start]:
         files = sorted({f"tests/{file}" for file, *_ in single})
         failed |= failures(release, folder, *files, "-k", " or ".join(name for *_, name in single))

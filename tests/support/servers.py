@@ -23,8 +23,9 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-_SHARE = 22_000 // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-PORTS = range(10_000 + _WORKER * _SHARE, 10_000 + (_WORKER + 1) * _SHARE)
+_FIRST, _LAST = map(int, os.environ.get("CORUM_TEST_PORTS", "10000-31999").split("-"))
+_SHARE = (_LAST + 1 - _FIRST) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+PORTS = range(_FIRST + _WORKER * _SHARE, _FIRST + (_WORKER + 1) * _SHARE)
 """Below the ephemeral ports. Each test process has one block, as some tests need ports in a row."""
 LOG_TAIL_CHARS = 4_000
 _SIGKILL = 9
