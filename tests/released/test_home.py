@@ -5,6 +5,7 @@ nothing else. The home names its store as /proc/self/cwd/store, so it works in a
 `339446c-two-sites` has the homes `m1` and `m2`, and their bucket's files in `s3`.
 """
 
+import json
 import shutil
 import tarfile
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ import pytest
 
 import corum
 from corum.client import errors
+from corum.common.hardware import hardware_id
 from support import buckets
 from support.homes import Machines, ok, run
 from support.waiting import WAIT_S, until
@@ -86,6 +88,8 @@ def test_a_home_gets_the_write_that_only_the_other_home_and_their_witness_took(
         with machines.client(name) as client:
             return [client.get_text(key) for key in ("/app/early", "/app/late")]
 
+    for note in tmp_path.glob("m?/witness/*.note"):  # or this machine would count as a clone
+        note.write_text(json.dumps(json.loads(note.read_text()) | {"hardware": hardware_id()}))
     machines.ports |= {"m1": PORT + 10, "m2": PORT + 20}
     with buckets.serving(tmp_path / "s3", port=PORT + 30) as bucket:
         assert keys_at("m1") == keys_at("m2") == ["1", "2"]
