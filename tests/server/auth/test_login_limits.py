@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from typing import Any
 
 import pytest
@@ -26,17 +27,20 @@ class Guessing(Stage):
         self.cache = PasswordCache(b"key", 60 * SECOND)
         self.part = Logins(self.state, self.jobs, self.logger, self.cache)
         self.answered: list[str] = []
+        self._guesses = (f"guess {number}" for number in count())
 
-    def ask(self, user: str, password: str = "wrong", address: str = "a", **options: Any) -> None:
+    def ask(self, user: str, password: str = "", address: str = "a") -> None:
+        """Without a password, make a new guess."""
+        password = password or next(self._guesses)
         check = stand_in(CheckPasswords, password=password, password_hashes=())
         check.run = lambda: frozenset([b"hash"] * (password == "right"))
         who = LoginAttempt(user, address)
-        self.part.check(who, check, lambda _: self.answered.append(user), **options)
+        self.part.check(who, check, lambda _: self.answered.append(user))
 
-    def is_prompt(self, *arguments: Any, **options: Any) -> bool:
+    def is_prompt(self, *arguments: str) -> bool:
         """Log in, and return whether the answer comes without a delay."""
         self.answered.clear()
-        self.ask(*arguments, **options)
+        self.ask(*arguments)
         self.jobs.run()
         return bool(self.answered)
 
@@ -71,21 +75,37 @@ def test_failures_are_forgotten_after_five_minutes_or_a_login(relief: str) -> No
     assert [stage.is_prompt("a") for _ in range(4)] == [bool(relief)] * 3 + [False]
 
 
-def test_a_repeated_password_counts_again_after_a_login_or_when_it_is_forgotten(
-    monkeypatch: Any,
-) -> None:
+def test_outdated_passwords_are_no_guesses_however_often_they_come() -> None:
+    """Beside them, other programs at the address log in, and a guesser is slowed down."""
     stage = Guessing()
-    assert all(stage.is_prompt("a", per_request=True) for _ in range(5))
-    stage.is_prompt("a", "right")
-    prompt = [stage.is_prompt("a", one, per_request=True) for one in ("wrong", "x", "y", "z")]
-    assert prompt == [True, True, True, False]
+    for _ in range(2 * logins.FREE_OF_ADDRESS):
+        assert all(stage.is_prompt("a", one) for one in ("monday", "tuesday", "right"))
+    assert [stage.is_prompt("a") for _ in range(5)] == [True] * 3 + [False] * 2
+    assert stage.is_prompt("a", "monday")
+    assert stage.part.failed_total == 4 * logins.FREE_OF_ADDRESS + 6
+
+
+def test_a_guess_that_is_sent_twice_is_answered_no_sooner() -> None:
+    stage = Guessing()
+    assert all(stage.is_prompt("a") for _ in range(3))
+    assert not stage.is_prompt("a", "guess")
+    assert not stage.is_prompt("a", "guess")
+    stage.tick(stage.part, DELAY_NS)
+    assert stage.answered == ["a", "a"]
+    assert stage.set(now_ns=DELAY_NS).is_prompt("a", "guess")
+
+
+@pytest.mark.parametrize("users", ["aaaaaaaa", "bcd"])
+def test_only_the_last_wrong_passwords_are_remembered(users: str, monkeypatch: Any) -> None:
     monkeypatch.setattr(logins, "REMEMBERED_MAX", 3)
-    for others, is_known in (("bc", True), ("d", False)):
+    monkeypatch.setattr(logins, "FREE_OF_USER", 0)
+    stage = Guessing()
+    stage.is_prompt("a", "old")
+    stage.set(now_ns=SECOND)
+    for others, is_known in ((users[1:], True), (users, False)):
         for user in others:
-            stage.is_prompt(user, per_request=True)
-        for _ in range(4):
-            stage.is_prompt("a")
-        assert stage.is_prompt("a", "z", per_request=True) == is_known
+            stage.is_prompt(user)
+        assert stage.is_prompt("a", "old") == is_known
 
 
 def test_a_login_renews_its_place_in_the_cache_which_a_tick_empties() -> None:

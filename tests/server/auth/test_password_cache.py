@@ -58,8 +58,8 @@ def test_queued_logins_use_the_result_of_the_first() -> None:
 def test_a_guess_does_not_reach_the_cache_before_the_earlier_ones_are_checked() -> None:
     checks = Checks()
     checks.cost(CORRECT)
-    for _ in range(CACHE_FIRST_MAX):
-        checks.start(WRONG)
+    for number in range(CACHE_FIRST_MAX):
+        checks.start(CheckPasswords(f"guess {number}", (HASH,)))
     checks.start(CORRECT)
     assert checks.results == [{HASH}]
     assert checks.jobs.run() == CACHE_FIRST_MAX
@@ -72,9 +72,9 @@ def test_digests_depend_on_the_key_and_on_field_boundaries() -> None:
     assert one.digest("u", CORRECT) != one.digest("up", CheckPasswords("w", (HASH,)))
 
 
-def test_a_repeated_wrong_v2_password_is_checked_but_not_delayed() -> None:
+def test_a_repeated_wrong_password_is_checked_but_not_delayed() -> None:
     checks = Checks()
     for _ in range(10):
-        checks.logins.check(LoginAttempt("u"), WRONG, checks.results.append, per_request=True)
+        checks.logins.check(LoginAttempt("u"), WRONG, checks.results.append)
     assert checks.jobs.run() == 10
     assert checks.results == [set()] * 10

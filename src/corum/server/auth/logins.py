@@ -2,7 +2,8 @@
 
 A check takes 50 ms of CPU time. Clients take turns, so one that guesses passwords does not delay
 the others. Correct passwords are answered at once. The delay for a wrong one grows with the recent
-failures of that user at that address, or of the whole address.
+failures of that user at that address, or of the whole address. Repeating a wrong password is no
+new guess: it is checked again, but neither counted nor delayed beyond its first answer.
 
 At most `CHECKS_MAX` checks and delayed answers are pending. At most `REMEMBERED_MAX` failure counts
 are kept, and `LINES_MAX` lines are logged per `LINES_NS`.
@@ -38,6 +39,9 @@ DELAY_MAX_NS: Final = 5 * NS_PER_S
 FORGET_NS: Final = 300 * NS_PER_S
 LINES_MAX: Final = 10
 LINES_NS: Final = 10 * NS_PER_S
+WRONG_MAX: Final = 8
+"""The wrong passwords that are remembered for each client. Programs at one address may have
+different outdated ones."""
 FINGERPRINT_BYTES: Final = 2
 """The stored digest length.
 
@@ -64,7 +68,6 @@ class _Job:
     done: Done
     digest: bytes = b""
     """The key of a password check in the cache."""
-    per_request: bool = False
 
 
 class Logins:
@@ -87,20 +90,15 @@ class Logins:
         """
         self._failures: dict[LoginAttempt, tuple[int, int]] = {}
         """(failure count, time of the last failure), with the same keys as `_open`."""
-        self._last_wrong: dict[LoginAttempt, bytes] = {}
+        self._wrong: dict[LoginAttempt, dict[bytes, int]] = {}
+        """Each client's last wrong passwords, as fingerprint and time of the first answer."""
         self._late: list[tuple[int, int, LoginAttempt, Done, object]] = []
         self._lines_since_ns = 0
         self._lines = self._suppressed = 0
         self.failed_total = 0
 
-    def check(
-        self, who: LoginAttempt, check: CheckPasswords, done: Done, *, per_request: bool = False
-    ) -> None:
-        """Call `done(matching hashes)`, at once if they are cached. Raises TOO_MANY_REQUESTS.
-
-        `per_request` means that the client sends its password with every request. A repeated wrong
-        password is then checked again, but is not counted as a new guess or delayed.
-        """
+    def check(self, who: LoginAttempt, check: CheckPasswords, done: Done) -> None:
+        """Call `done(matching hashes)`, at once if they are cached. Raises TOO_MANY_REQUESTS."""
         digest = self._cache.digest(who.user, check)
         may_skip = self._open.get(LoginAttempt("", who.address), 0) < CACHE_FIRST_MAX
         if may_skip and (matching := self._cache.get(digest, self._clock.now_ns)):
@@ -108,7 +106,7 @@ class Logins:
             self._failures.pop(who, None)
             done(matching)
         else:
-            self._enqueue(_Job(who, check.run, done, digest, per_request))
+            self._enqueue(_Job(who, check.run, done, digest))
 
     def start(self, who: LoginAttempt, run: Callable[[], object], done: Done) -> None:
         """Queue `run` for a worker and pass its result to `done`.
@@ -147,15 +145,13 @@ class Logins:
             self._next()
             if result:
                 self._failures.pop(who, None)
-                self._last_wrong.pop(who, None)
                 self._answer(who, done, result)
                 return
             self.failed_total += 1
             self._log(who)
-            delay_ns = 0 if job.per_request and self._is_repeat(job) else self._fail(who)
-            if delay_ns:
+            due_ns = self._due_ns(job)
+            if due_ns > self._clock.now_ns:
                 self._number += 1
-                due_ns = self._clock.now_ns + delay_ns
                 heappush(self._late, (due_ns, self._number, who, done, result))
             else:
                 self._answer(who, done, result)
@@ -183,13 +179,24 @@ class Logins:
 
     # ---- failures
 
-    def _is_repeat(self, job: _Job) -> bool:
-        """Record a wrong password, and return whether it equals the client's previous one."""
-        previous = self._last_wrong.pop(job.who, None)
-        if len(self._last_wrong) >= REMEMBERED_MAX:
-            self._last_wrong.clear()
-        self._last_wrong[job.who] = job.digest[:FINGERPRINT_BYTES]
-        return previous == self._last_wrong[job.who]
+    def _due_ns(self, job: _Job) -> int:
+        """Record a wrong password, and return the time of its answer.
+
+        A repetition waits for the first answer. Otherwise a guesser would send each guess twice.
+        """
+        fingerprint = job.digest[:FINGERPRINT_BYTES]
+        wrong = self._wrong.pop(job.who, {})
+        due_ns = wrong.pop(fingerprint, None)
+        if due_ns is None:
+            due_ns = self._clock.now_ns + self._fail(job.who)
+        if fingerprint:
+            wrong[fingerprint] = due_ns
+            self._wrong[job.who] = wrong
+        if len(wrong) > WRONG_MAX:
+            del wrong[next(iter(wrong))]
+        if len(self._wrong) > REMEMBERED_MAX:
+            del self._wrong[next(iter(self._wrong))]
+        return due_ns
 
     def _failed(self, who: LoginAttempt) -> int:
         """Return the number of recent failures."""

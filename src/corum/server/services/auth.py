@@ -103,7 +103,7 @@ class AuthService:
 
     def check_password(self, who: LoginAttempt, job: CheckPasswords, done: Done) -> None:
         """See `Logins.check`."""
-        self._auth.logins.check(who, job, done, per_request=True)
+        self._auth.logins.check(who, job, done)
 
     def hash_password(self, job: HashPassword, done: Done) -> None:
         """Call `done(hash or exception)`. Raises TOO_MANY_REQUESTS."""
