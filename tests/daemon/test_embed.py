@@ -1,6 +1,8 @@
 """A member in this process, through the port that any client uses."""
 
+import base64
 import io
+import json
 import re
 from pathlib import Path
 from threading import Event
@@ -8,18 +10,21 @@ from time import monotonic, sleep
 from urllib.request import urlopen
 
 import pytest
+from websockets.sync.client import connect
 
 import corum
 from corum.backend.lmdb_backend import _Batch
 from corum.backend.lmdb_rewrite import Rewrite
 from corum.backend.lmdb_view import Committed
+from corum.common.gotext import parse_duration
 from corum.daemon.jobs import Jobs
 from corum.datadir import markers
 from corum.pb import rpc
+from corum.server.core.auto_compaction import Periodic
 from corum.wal import DataDir
 from support.build import get, put
 from support.rpc import Client, Refused
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.slow
 
@@ -209,3 +214,58 @@ def test_a_stop_during_the_last_slice_of_a_defragmentation_is_clean(
     assert not markers.DAMAGED.read(DataDir(tmp_path))
     with corum.Member(tmp_path) as member, corum.Client(member.endpoint) as client:
         assert client.get_text("k") == "v"
+
+
+def test_the_traffic_of_json_clients_is_measured() -> None:
+    def moved(way: str) -> float:
+        with urlopen(f"http://{member.endpoint}/metrics", timeout=20) as page:
+            found = re.search(rf"_grpc_{way}_bytes_total (\d\S*)", page.read().decode())
+        assert found
+        return float(found[1])
+
+    def post(path: str, body: object) -> bytes:
+        with urlopen(f"http://{member.endpoint}/v3/{path}", json.dumps(body).encode(), 20) as page:
+            return page.readline()
+
+    large = base64.b64encode(bytes(10_000)).decode()
+    with corum.Member() as member:
+        post("kv/put", {"key": "YQ==", "value": large})
+        post("kv/range", {"key": "YQ=="})
+        assert (moved("received") // 10_000, moved("sent") // 10_000) == (1, 1)
+        with connect(f"ws://{member.endpoint}/v3/watch") as socket:
+            socket.send(json.dumps({"create_request": {"key": large}}))
+            socket.send(json.dumps({"create_request": {"key": "YQ==", "start_revision": 1}}))
+            while "events" not in socket.recv(20):
+                pass
+        assert (moved("received") // 10_000, moved("sent") // 10_000) == (2, 2)
+        before = moved("sent")
+        post("lease/keepalive", {"ID": 1})
+        assert moved("sent") > before
+
+
+def test_compactions_and_defragmentations_are_logged_with_etcds_fields(tmp_path: Path) -> None:
+    said: dict[str, dict[str, object]] = {}
+    options = {"auto_compaction": lambda: Periodic(200_000_000)}
+    with (
+        corum.Member(
+            tmp_path, log=lambda _, text, **more: said.update({text: more}), **options
+        ) as member,
+        corum.Client(member.endpoint, timeout_s=60) as client,
+    ):
+        client.put("k", "old")
+        revision = client.put("k", "new").header.revision
+        until(
+            lambda: (
+                said.get("finished scheduled compaction", {}).get("compact-revision") == revision
+            )
+        )
+        client.defragment()
+    assert said["finished scheduled compaction"]["number-of-keys-compacted"] == 1
+    assert said["starting auto periodic compaction"]["compact-period"] == "200ms"
+    assert said["finished defragmenting directory"]["current-db-size-bytes"]
+    for text in (
+        "completed auto periodic compaction",
+        "finished scheduled compaction",
+        "finished defragmenting directory",
+    ):
+        assert parse_duration(str(said[text]["took"])) >= 0

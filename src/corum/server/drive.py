@@ -278,10 +278,10 @@ class Driver:
     def _turn(self) -> None:
         """Handle one Ready."""
         ready = self.raft.ready()
-        if ready.soft_state is not None:
-            self._leadership.changed(ready.soft_state)
         if ready.role_changes:
             self._leadership.roles_changed(list(ready.role_changes))
+        if ready.soft_state is not None:
+            self._leadership.changed(ready.soft_state)
         apply: list[Message] = []
         append: list[Message] = []
         campaign: list[Message] = []

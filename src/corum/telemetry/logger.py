@@ -1,9 +1,10 @@
-"""The interface through which every part of the server logs, and a line that all ports share."""
+"""The interface through which every part of the server logs, and what several lines share."""
 
 from __future__ import annotations
 
 from typing import Protocol
 
+from corum.common.gotext import human_bytes
 from corum.common.values import TransportEvent
 
 
@@ -15,6 +16,16 @@ class Logger(Protocol):
 
 def no_log(level: str, message: str, /, **fields: object) -> None:
     """A `Logger` that writes nothing."""
+
+
+def size_fields(size_bytes: int, in_use_bytes: int) -> dict[str, object]:
+    """Return the database's size as etcd logs it after a compaction or defragmentation."""
+    return {
+        "current-db-size-bytes": size_bytes,
+        "current-db-size": human_bytes(size_bytes),
+        "current-db-size-in-use-bytes": in_use_bytes,
+        "current-db-size-in-use": human_bytes(in_use_bytes),
+    }
 
 
 def log_failed_handshake(logger: Logger, port: str, event: TransportEvent) -> None:

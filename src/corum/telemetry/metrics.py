@@ -342,10 +342,10 @@ class Network:
     def __init__(self, r: Registry) -> None:
         p = "etcd_network_"
         self.client_grpc_received_bytes_total = r.counter(
-            p + "client_grpc_received_bytes_total", "Bytes from gRPC clients."
+            p + "client_grpc_received_bytes_total", "Bytes from gRPC and JSON clients."
         )
         self.client_grpc_sent_bytes_total = r.counter(
-            p + "client_grpc_sent_bytes_total", "Bytes to gRPC clients."
+            p + "client_grpc_sent_bytes_total", "Bytes to gRPC and JSON clients."
         )
         self.active_peers = r.gauges(p + "active_peers", "Peers connected.", "Local", "Remote")
         self.known_peers = r.gauges(p + "known_peers", "Peers known.", "Local", "Remote")

@@ -47,12 +47,13 @@ def test_a_leader_that_is_asked_to_stop_hands_over(cluster: Cluster, our_program
     """The others do not have to wait for an election timeout."""
     three(cluster, our_program)
     leader = cluster.leader()
+    before = [(one, one.log()) for one in cluster.members.values() if one is not leader]
     assert leader.stop() == 143
     assert "leadership transfer starting" in leader.log()
     assert "leadership transfer failed" not in leader.log()
     rest = [m for m in cluster.members.values() if m is not leader]
     assert until(lambda: put(rest[0], "key", "after"))
-    assert "lost leader" not in rest[0].log()
+    assert all("became pre-candidate" not in one.log()[len(log) :] for one, log in before)
 
 
 def test_the_majority_continues_without_a_killed_leader(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from corum.pb import rpc
-from corum.raft import Role, RoleChange
+from corum.raft import Role, RoleChange, SoftState
 from corum.server.cluster.handover import UNHEARD_NS, Handover
 from corum.server.cluster.leadership import FirstElection
 from corum.server.policies import MAINTENANCE
@@ -33,11 +33,31 @@ def test_roles_are_logged_in_etcds_words_and_answers_carry_the_new_term() -> Non
     member.lines.clear()
     leadership.roles_changed([RoleChange(role, 7, 0) for role in (Role.CANDIDATE, Role.LEADER)])
     assert member.lines == [
+        f"{me} is starting a new election at term 6",
         f"{me} became candidate at term 7",
         f"{me} became leader at term 7",
-        f"raft.node: {me} elected leader {me} at term 7",
     ]
     assert rpc.PutResponse.FromString(member.node.stores.header()).header.raft_term == 7
+
+
+def test_every_member_logs_the_loss_and_the_election_of_a_leader() -> None:
+    nodes = Nodes()
+    term = nodes[1].node.state.term + 1
+    for number in (1, 2, 3):
+        nodes[number].lines.clear()
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
+    for number in (1, 2, 3):
+        assert [line for line in nodes[number].lines if line.startswith("raft.node")] == [
+            f"raft.node: {number} lost leader 1 at term {term}",
+            f"raft.node: {number} elected leader 2 at term {term}",
+        ]
+
+
+def test_a_member_that_missed_an_election_logs_a_change_of_the_leader() -> None:
+    member = Lone()
+    me, term = member.node.members.local, member.node.state.term
+    member.node.leadership.changed(SoftState(0xB, Role.FOLLOWER))
+    assert f"raft.node: {me:x} changed leader from {me:x} to b at term {term}" in member.lines
 
 
 def campaigns(stage: Stage) -> bool:

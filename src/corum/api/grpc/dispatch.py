@@ -73,6 +73,8 @@ class Calls:
         self._counts = [MethodCounts(self.grpc, method) for method in range(len(METHODS))]
         self.versions: dict[str | None, int] = {None: 0}
         """Unary calls by client version; None counts missing, invalid and excess versions."""
+        self.gateway_received_bytes = self.gateway_sent_bytes = 0
+        """The size of the JSON gateway's messages as protobuf, which is what etcd counts."""
         self._policies: list[Policy] = [POLICIES[path] for path in self.index]
         self._stream_services = stream_services(services)
         self._open: dict[int, _Stream] = {}
@@ -103,6 +105,7 @@ class Calls:
 
     def call(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         """Dispatch a unary request from the JSON gateway."""
+        self.gateway_received_bytes += len(message)
         self.dispatch([(_transport.UNARY, call, method, message, meta)], {})
 
     def _unary(
@@ -195,6 +198,8 @@ class Calls:
         stream = self._open.get(call)
         if stream is not None:  # otherwise this member has just ended the call
             self.grpc.received[stream.method] += 1
+            if is_http(stream.meta):
+                self.gateway_received_bytes += len(message)
             self._meter.stream_message(call, message)
             self._deliver(call, stream, message)
 

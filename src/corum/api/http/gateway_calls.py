@@ -163,6 +163,7 @@ class Gateway:
 
     def answer(self, call: _Call, message: bytes) -> None:
         """Send the response to a unary call."""
+        self._calls.gateway_sent_bytes += len(message)
         self._services.deadlines.forget(call.call)
         try:
             body = call.body or gateway.encode(call.method, message)
@@ -194,6 +195,7 @@ class Gateway:
 
     def send(self, call: _Call, message: bytes) -> bool:
         """Send one line of a streamed response. Return True if the send queue is full."""
+        self._calls.gateway_sent_bytes += len(message)
         if not call.started:
             self.start(call)
         return self._transport.http_send(call.call, gateway.encode_result(call.method, message))

@@ -306,7 +306,10 @@ class HttpRouter:
                 emulated = replace(emulated, storage_version=False)
             self.answer(call, status.version(verb, emulated, found, found))
         elif path == "/metrics":
-            self._monitoring.refresh(self._calls.versions, self._transport.stats())
+            moved = self._transport.stats()
+            moved["grpc_received_bytes"] += self._calls.gateway_received_bytes
+            moved["grpc_sent_bytes"] += self._calls.gateway_sent_bytes
+            self._monitoring.refresh(self._calls.versions, moved)
             accepted = dict(headers).get("accept-encoding", "")
             self.answer(call, status.metrics_page(self._metrics, process_metrics.lines, accepted))
         elif path == "/openapi.json" and self._rules.gateway:

@@ -149,6 +149,7 @@ class Socket:
         self.fail(0, "")
 
     def send(self, message: bytes) -> bool:
+        self._sockets.calls.gateway_sent_bytes += len(message)
         return self._send_line(gateway.encode_result(self._method, message))
 
     def fail(self, code: int, text: str) -> None:

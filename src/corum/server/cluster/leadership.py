@@ -42,6 +42,7 @@ class Leadership:
         self._followers = followers
         self._logger = context.ports.logger
         self._ports = context.ports
+        self._logged_role = Role.FOLLOWER
         self.changes_total = 0
         """The number of leader changes that this member has seen."""
         self.since_unix_ns = self.started_unix_ns = context.ports.unix_time_ns()
@@ -54,11 +55,23 @@ class Leadership:
             self.changes_total += 1
             self.since_unix_ns = self._ports.unix_time_ns()
             state.leader_since_ns = state.now_ns
+        self._log_leader(state.leader, soft.leader)
         self._slowness.leader_changed(state.leader, soft.leader, state.now_ns)
         state.follow(soft)
         self._headers.set_term(state.term)
         for part in self._followers:
             part.leader_changed()
+
+    def _log_leader(self, old: int, new: int) -> None:
+        """Log a change of the leader in etcd's words, which support scripts count."""
+        if old == new:
+            return
+        if old and new:
+            change = f"changed leader from {old:x} to {new:x}"
+        else:
+            change = f"elected leader {new:x}" if new else f"lost leader {old:x}"
+        text = f"raft.node: {self._raft.id:x} {change} at term {self._raft.term}"
+        self._logger("info", text, logger="raft")
 
     def disk_changed(self) -> None:
         """Update the reported leader after the disk has filled up or has free space again.
@@ -79,11 +92,18 @@ class Leadership:
         me = f"{self._raft.id:x}"
         for change in changes:
             self._headers.set_term(change.term)
+            if self._begins_election(change.role):
+                term = change.term - 1 if change.role == Role.CANDIDATE else change.term
+                text = f"{me} is starting a new election at term {term}"
+                self._logger("info", text, logger="raft")
+            self._logged_role = change.role
             text = f"{me} became {ROLES[change.role]} at term {change.term}"
             self._logger("info", text, logger="raft")
-            if change.role == Role.LEADER:
-                text = f"raft.node: {me} elected leader {me} at term {change.term}"
-                self._logger("info", text, logger="raft")
+
+    def _begins_election(self, role: Role) -> bool:
+        if role == Role.CANDIDATE:
+            return self._logged_role != Role.PRE_CANDIDATE
+        return role == Role.PRE_CANDIDATE
 
 
 class FirstElection:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from corum.common.gotext import format_duration
 from corum.common.values import NS_PER_S
 
 HOUR_NS: Final = 3_600 * NS_PER_S
@@ -22,6 +23,8 @@ class Periodic:
     """Keeps the history of the last `retention_ns` nanoseconds."""
 
     def __init__(self, retention_ns: int) -> None:
+        self.mode = "periodic"
+        self.log_fields: dict[str, object] = {"compact-period": format_duration(retention_ns)}
         self._retention_ns = retention_ns
         self._step_ns = max(1, min(retention_ns, HOUR_NS) // SAMPLES_PER_PERIOD)
         self._notes: deque[tuple[int, int]] = deque()
@@ -49,6 +52,8 @@ class ByRevision:
     """Keep the newest `retention` revisions."""
 
     def __init__(self, retention: int) -> None:
+        self.mode = "revision"
+        self.log_fields: dict[str, object] = {"revision-compaction-retention": retention}
         self._retention = retention
         self._next_ns: int | None = None
         self._last = 0

@@ -6,9 +6,11 @@ from contextlib import closing
 from typing import Final
 
 from corum import errors
+from corum.common.gotext import format_duration
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.mvcc.compaction import SLICE_BYTES, Compaction, Deletions
 from corum.pb import rpc
+from corum.server.core.auto_compaction import Policy
 from corum.server.core.context import NodeContext
 from corum.server.core.operations import COMPACTION
 from corum.server.core.outbox import Call
@@ -20,6 +22,7 @@ from corum.server.core.tasks import Task
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import BACKLOG_BATCHES, Commits
+from corum.telemetry.logger import size_fields
 
 ROWS_DEFAULT: Final = 1_000
 HOLDS_WAIT_NS: Final = 60 * NS_PER_S
@@ -90,6 +93,8 @@ class Compactions:
         """The size of that slice."""
         self._seen: Compaction | None = None
         self._began_ns = 0
+        self._deleted = 0
+        """The revisions that the running compaction has deleted."""
         self._late = stores.kv.compacted
         """The newest compaction that came from a leader or the log, or has waited for a reader."""
         self.finished = -1 if stores.kv.compaction else stores.kv.compacted
@@ -111,6 +116,7 @@ class Compactions:
         else:
             if compaction is not self._seen:
                 self._seen, self._began_ns, self._allowed_bytes = compaction, now_ns, 0
+                self._deleted = 0
             self._start_slice(compaction, now_ns)
             self.task.is_ready, self.task.due_ns = True, self.next_ns
             self._commits.check_size()
@@ -131,9 +137,21 @@ class Compactions:
             return
         revision = policy.due(now_ns, store.revision, leads=self._state.is_leader)
         if revision > max(store.compacted, 0):
-            self._logger("info", "starting auto compaction", revision=revision)
-            request = rpc.CompactionRequest(revision=revision)
-            self._proposals.add_own(COMPACTION, request.SerializeToString(), request)
+            self._propose(policy, revision, now_ns)
+
+    def _propose(self, policy: Policy, revision: int, began_ns: int) -> None:
+        name, fields = f"auto {policy.mode} compaction", {"revision": revision, **policy.log_fields}
+
+        def applied(_: Call, result: object) -> None:
+            if isinstance(result, BaseException) and not isinstance(result, errors.COMPACTED):
+                self._logger("warn", f"failed {name}", **fields, error=str(result))
+            else:
+                took = format_duration(self._state.now_ns - began_ns)
+                self._logger("info", f"completed {name}", **fields, took=took)
+
+        self._logger("info", f"starting {name}", **fields)
+        request = rpc.CompactionRequest(revision=revision)
+        self._proposals.add_own(COMPACTION, request.SerializeToString(), request, applied)
 
     def _start_slice(self, compaction: Compaction, now_ns: int) -> None:
         """Start the next slice if it is due."""
@@ -255,16 +273,24 @@ class Compactions:
     def _delete(self, compaction: Compaction, found: Deletions) -> None:
         began_ns = self._clock.clock_ns()
         compaction.delete(found)
+        self._deleted += len(found.revisions)
         paused_ms = (self._clock.clock_ns() - began_ns) / NS_PER_MS
         self._metrics.db_compaction_pause_duration_milliseconds.observe(paused_ms)
         self._metrics.db_compaction_keys_total.add(len(found.revisions))
 
     def _ended(self, compaction: Compaction) -> None:
         revision = compaction.revision
-        took_ms = (self._state.now_ns - self._began_ns) / NS_PER_MS
-        self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)
+        took_ns = self._state.now_ns - self._began_ns
+        self._metrics.db_compaction_total_duration_milliseconds.observe(took_ns / NS_PER_MS)
         self._metrics.db_compaction_last.set(self._clock.unix_time_ns() / NS_PER_S)
-        self._logger("info", "finished scheduled compaction", **{"compact-revision": revision})
+        fields: dict[str, object] = {
+            "compact-revision": revision,
+            "took": format_duration(took_ns),
+            "number-of-keys-compacted": self._deleted,
+            "hash": compaction.hash.hash if compaction.hash else 0,
+            **size_fields(self._backend.size, self._backend.size_in_use),
+        }
+        self._logger("info", "finished scheduled compaction", **fields)
         self.hashes.ended(compaction.hash or errors.COMPACTED())
         self._commits.when_durable(lambda: self._committed(revision))
 

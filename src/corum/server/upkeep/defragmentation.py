@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.backend.backend import BackendFull, DefragmentJob
+from corum.common.gotext import format_duration
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
@@ -13,6 +14,7 @@ from corum.server.core.ports import UPKEEP
 from corum.server.core.tasks import Task
 from corum.server.upkeep.compactions import Compactions
 from corum.server.writes.backend_commits import Commits
+from corum.telemetry.logger import size_fields
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
 NO_SPACE: Final = "no space left on the disk for a copy of the database: free some, and try again"
@@ -39,6 +41,7 @@ class Defragmentation:
         self._commits = commits
         self._jobs = context.ports.jobs
         self._clock_ns = context.ports.clock_ns
+        self._logger = context.ports.logger
         self._durations = context.ports.metrics.disk.backend_defrag_duration_seconds
         self._waiting: list[Done] = []
         self.is_started = self._is_copying = False
@@ -108,6 +111,7 @@ class Defragmentation:
         if job is not None:
             self._copies += 1
             self._began_ns = self._clock_ns()
+            self._log("defragmenting")
             self._copied(job, None)
             self.step()
 
@@ -128,7 +132,12 @@ class Defragmentation:
 
     def _ended(self, job: DefragmentJob, result: object) -> None:
         self._backend.defragmented(job)
-        self._durations.observe_ns(self._clock_ns() - self._began_ns)
+        took_ns = self._clock_ns() - self._began_ns
+        self._durations.observe_ns(took_ns)
+        if isinstance(result, BaseException):
+            self._logger("warn", "failed to defragment", error=str(result))
+        else:
+            self._log("finished defragmenting directory", took=format_duration(took_ns))
         self.is_started = self._is_copying = self._commits.paused = False
         waiting, self._waiting = self._waiting, []
 
@@ -141,6 +150,10 @@ class Defragmentation:
             answer()
         else:
             self._free(job, answer)
+
+    def _log(self, message: str, **fields: object) -> None:
+        sizes = size_fields(self._backend.size, self._backend.size_in_use)
+        self._logger("info", message, **sizes, **fields)
 
     def _free(self, job: DefragmentJob, then: Callable[[], None]) -> None:
         def freed(is_done: object) -> None:

@@ -28,7 +28,7 @@ MARKS: Final = (
     (": damaged: ", "damaged disks"),
     ("member run is killed", "repairs killed"),
     ("boot: repaired", "torn tails repaired"),
-    ("elected leader", "elections"),
+    ("became leader", "elections"),
     ("the leader is gone: campaigning", "early successions"),
     ("Maintenance/MoveLeader", "leadership moved by request"),
     ("joins as", "members added"),
