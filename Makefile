@@ -53,6 +53,11 @@ EARLIER_ETCDS := $(if $(GO_PROGRAMS),.build/bin/etcd-3.5 .build/bin/etcd-3.6)
 	@$(call GO_BUILD,$(<D))etcdutl-$* go.etcd.io/etcd/etcdutl/v3
 	@$(call GO_BUILD,$(<D))etcd-$* go.etcd.io/etcd/server/v3
 
+# conda-forge has no OpenTelemetry collector. Only a long test needs it.
+COLLECTOR := $(if $(GO_PROGRAMS),.build/bin/otelcol)
+.build/bin/otelcol: tests/go/otelcol/go.mod tests/go/otelcol/main.go
+	@$(call GO_BUILD,$(<D))otelcol .
+
 clean: ## delete .venv and corum's build; keeps data and test tools
 	rm -rf .venv .build/rust rust/target dist src/corum/_compiled src/corum/_transport.abi3.so
 
@@ -120,7 +125,7 @@ last-release:
 	@if git cat-file -e $(LAST_RELEASE) 2> /dev/null; then \
 	  $(MAKE) --no-print-directory releases RELEASES=$(LAST_RELEASE); fi
 
-compat: dev native $(GO_PROGRAMS) $(EARLIER_ETCDS) $(BUILT_RELEASES) ## all tests with the long ones, such as etcd's end-to-end tests
+compat: dev native $(GO_PROGRAMS) $(EARLIER_ETCDS) $(COLLECTOR) $(BUILT_RELEASES) ## all tests with the long ones, such as etcd's end-to-end tests
 	@$(BIN)/python -m pytest -m "not interpreted" --long
 	@CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m interpreted --long
 
@@ -203,7 +208,7 @@ dist: ## the sdist, and the wheels, Debian packages and archives of all systems,
 	@$(PREPARE) build --group=release
 	@$(BIN)/python tools/release.py $(TARGETS:%=--target=%) $(PYTHONS:%=--python=%)
 
-release-check: dev native .build/.go $(EARLIER_ETCDS) ## all that a release needs beyond .ci/run; can resume; STEPS="upgrades manual"
+release-check: dev native .build/.go $(EARLIER_ETCDS) $(COLLECTOR) ## all that a release needs beyond .ci/run; can resume; STEPS="upgrades manual"
 	@$(BIN)/python tools/release_check.py $(STEPS)
 
 newest: dev ## update the pinned dependencies; then run the tests and commit

@@ -162,6 +162,7 @@ class Settings:
             tuple[str, Literal["unary", "server_stream", "client_stream", "bidi"]]
         ] = ...,
         metadata_keys: Sequence[str] = ...,
+        traced_keys: Sequence[str] = ...,
         paced_methods: Sequence[int] = ...,
         recv_max_bytes: int = 4_194_304,
         http_body_max_bytes: int = 67_108_864,
@@ -186,6 +187,8 @@ class Settings:
         """
         methods: gRPC paths ("/package.Service/Method") and their kinds; events carry the index.
         metadata_keys: lower-case request headers whose values events carry in `meta`.
+        traced_keys: further headers. If there are any, each call has a `meta` of its own, which
+            ends with the `time.monotonic_ns()` of its headers' arrival and with their values.
         paced_methods: indices of unary methods. While 2,048 of a connection's calls of them, or
             16 MiB, are unanswered, further ones wait. Calls given to `track` do not count. The
             connection is read until 256 MiB wait.

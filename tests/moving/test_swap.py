@@ -35,7 +35,7 @@ def test_every_form_of_settings_leads_to_the_member_and_changes_nothing(
     for settings, ignored in (
         (tmp_path / "etcd.env", "ETCD_API_TOKEN"),
         (tmp_path / "etcd.yml", "api-token"),
-        (manifest(lone, "--experimental-enable-distributed-tracing"), "distributed-tracing"),
+        (manifest(lone, "--backend-bbolt-freelist-type=array"), "bbolt-freelist-type"),
         (lone.pid, ""),
     ):
         report = ask(settings)

@@ -31,6 +31,7 @@ pub struct Rules {
     pub methods: HashMap<String, (u16, MethodKind)>,
     pub services: std::collections::HashSet<String>,
     pub metadata_keys: Vec<String>,
+    pub traced_keys: Vec<String>,
     pub recv_max: usize,
     pub paced_methods: Vec<u16>,
     pub http_body_max: usize,
@@ -78,6 +79,7 @@ impl Settings {
         *,
         methods = vec![],
         metadata_keys = vec![],
+        traced_keys = vec![],
         paced_methods = vec![],
         recv_max_bytes = 4_194_304,
         http_body_max_bytes = 67_108_864,
@@ -103,6 +105,7 @@ impl Settings {
     fn new(
         methods: Vec<(String, String)>,
         metadata_keys: Vec<String>,
+        traced_keys: Vec<String>,
         paced_methods: Vec<u16>,
         recv_max_bytes: usize,
         http_body_max_bytes: usize,
@@ -150,6 +153,7 @@ impl Settings {
             methods: table,
             services,
             metadata_keys,
+            traced_keys,
             paced_methods,
             recv_max: recv_max_bytes,
             http_body_max: http_body_max_bytes,
@@ -177,6 +181,7 @@ impl Settings {
 impl Settings {
     pub fn default_rules() -> PyResult<Arc<Rules>> {
         let settings = Settings::new(
+            vec![],
             vec![],
             vec![],
             vec![],

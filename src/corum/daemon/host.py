@@ -37,6 +37,7 @@ from corum.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
+    from corum.api.tracing.tracer import Tracer
     from corum.peer.peers import Peers
 
 T = TypeVar("T", bound=Answers)
@@ -116,7 +117,8 @@ class Host(ABC, Generic[T]):
         self.node = Node(config, self, raft, storage, members, self.backend, start_ms=start_ms)
         self.peer_port = PeerPort(self._admit_peers(self.node), self._meet_peers)
         self.services = services_of(self.node)
-        self.calls = Calls(self.services, metrics, self._make_audit(self.services))
+        audit, tracer = self._make_audit(self.services), self._make_tracer(self.services)
+        self.calls = Calls(self.services, metrics, audit, tracer)
         self.http = self._make_http(self.services, self.calls)
         router = Router(
             self.services, self.calls, self.http, self.peer_port, self.node.driver.synced
@@ -152,6 +154,9 @@ class Host(ABC, Generic[T]):
     def has_client_calls(self) -> bool: ...
 
     def _make_audit(self, services: Services) -> Audit | None:
+        return None
+
+    def _make_tracer(self, services: Services) -> Tracer | None:
         return None
 
     def _meet_peers(self) -> Peers:

@@ -47,6 +47,7 @@ from corum.wal import SnapshotFiles
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
+    from corum.api.tracing.tracer import Tracer
     from corum.peer.peers import Peers
 
 EVENTS_MAX: Final = 4_096
@@ -209,6 +210,22 @@ class Runtime(Host[_transport.Transport]):
         file = AuditFile(self._flags.audit_log)
         self._cleanup.callback(file.close)
         return Audit(services, file)
+
+    def _make_tracer(self, services: Services) -> Tracer | None:
+        flags = self._flags
+        if not flags.enable_distributed_tracing:
+            return None
+        from corum.api.tracing.tracer import Tracer
+        from corum.telemetry.span_export import SpanExporter, resource_of
+
+        address = flags.distributed_tracing_address
+        resource = resource_of(
+            flags.distributed_tracing_service_name, flags.distributed_tracing_instance_id
+        )
+        exporter = SpanExporter(address, resource, self._logger, self.metrics.server.spans_dropped)
+        self._cleanup.callback(exporter.close)
+        self._logger("info", "distributed tracing setup enabled", address=address)
+        return Tracer(services, flags.distributed_tracing_sampling_rate, exporter, random.Random())
 
     def _make_peers(self) -> Peers:
         from corum.daemon.peer_port import local_member

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from corum import _transport
 from corum.api.grpc.methods import METHODS, PACED_METHODS
@@ -16,7 +16,7 @@ from corum.daemon.host_names import belongs
 from corum.daemon.listeners import listen_all
 from corum.daemon.settings import Settings
 from corum.server.cluster.leader_queries import CONNECTIONS_USUAL
-from corum.server.core.callers import METADATA_KEYS
+from corum.server.core.callers import METADATA_KEYS, TRACE_KEYS
 
 CLIENT_THREADS_MAX: Final = 4
 
@@ -29,6 +29,9 @@ class Sockets:
         flags, spare_cpus = settings.flags, own_process.usable_cpus() - 1  # the loop needs one
         self._settings = settings
         self._cleanup = cleanup
+        traced: dict[str, Any] = (
+            {"traced_keys": TRACE_KEYS} if flags.enable_distributed_tracing else {}
+        )
         self.transport = _transport.Transport(
             _transport.Settings(
                 methods=METHODS,
@@ -45,6 +48,7 @@ class Sockets:
                 keepalive_limits_tls=bool(flags.listen_client_http_urls),
                 keepalive_interval_ms=flags.grpc_keepalive_interval // NS_PER_MS,
                 keepalive_timeout_ms=flags.grpc_keepalive_timeout // NS_PER_MS,
+                **traced,
             )
         )
         cleanup.callback(self.transport.close)

@@ -54,6 +54,7 @@ def services_of(node: Node) -> Services:
         out=out,
         streams=context.streams,
         deadlines=node.deadlines,
+        timings=state.timings,
         config=context.config,
         clock=ports,
         logger=ports.logger,

@@ -34,8 +34,9 @@ from corum.raft import (
     merged,
 )
 from corum.server.core.context import NodeContext
-from corum.server.core.proposals import Forwarded, Proposals
+from corum.server.core.proposals import Forwarded, Proposals, Waiter
 from corum.server.core.tasks import NEVER
+from corum.server.core.timings import LOG
 
 LONE_ENTRIES_MAX: Final = 1
 """The largest batch, in entries, that the loop writes itself instead of using the log thread."""
@@ -114,6 +115,7 @@ class Driver:
         self._leadership = leadership
         self._read_confirmed = read_confirmed
         self._send = ports.send
+        self._clock_ns = ports.clock_ns
         self._local = raft.id
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
         """Writes in flight, oldest first, as (token, STORAGE_APPENDs that the write persists)."""
@@ -232,6 +234,9 @@ class Driver:
             forwarded = [waits for waits in forwarded if not _changes_members(waits)]
         if own or forwarded:
             self._submit(proposals, own, forwarded)
+        if own and self._state.timings.calls and not _is_queued(own, proposals):
+            calls = [entry.request.call for entry in own if isinstance(entry.request, Waiter)]
+            self._state.timings.enter(LOG, calls, self._clock_ns())
 
     @property
     def _leader_is_new(self) -> bool:
@@ -447,6 +452,11 @@ class Driver:
 
 def _size_of(message: Message) -> int:
     return sum([ENTRY_BYTES + len(entry.data) for entry in message.entries])
+
+
+def _is_queued(batch: list[Entry], proposals: Proposals) -> bool:
+    """Whether Raft has dropped the batch, which is then the first in the queue again."""
+    return bool(proposals.queued) and proposals.queued[0] is batch[0]
 
 
 def _changes_members(waits: Forwarded) -> bool:

@@ -9,6 +9,7 @@ from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
 from corum.server.core.tasks import Agenda
+from corum.server.core.timings import READ_INDEX
 from corum.server.drive import Driver
 from corum.server.reads.ranges import Ranges
 
@@ -31,6 +32,7 @@ class TurnLoop:
         self._out = context.out
         self._streams = context.streams
         self._transport = context.ports.transport
+        self._clock_ns = context.ports.clock_ns
         self._raft = context.raft
         self._admission = admission
         self._proposals = proposals
@@ -54,6 +56,8 @@ class TurnLoop:
         self._before_raft.run(now_ns, False)
         context = reads.begin_round(now_ns)
         if context is not None:
+            if state.timings.calls:
+                state.timings.enter(READ_INDEX, reads.newest_calls(), self._clock_ns())
             self._raft.read_index(context)
         proposals.has_new = False
         self._driver.pump(proposals)

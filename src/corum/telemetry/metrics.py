@@ -147,6 +147,9 @@ class Server:
         self.logins_failed_total = r.counter(
             "corum_logins_failed_total", "Logins with a wrong name or password (v2 and v3)."
         )
+        self.spans_dropped = r.counter(
+            "corum_spans_dropped_total", "Spans of traces that did not reach the collector."
+        )
 
 
 class Repairs:

@@ -205,7 +205,11 @@ impl Server {
                 let deadline_ns =
                     timeout_ns.map_or(0, |ns| system::monotonic_ns() + ns.min(1 << 62));
                 let (method, kind, gzip) = (*method, *kind, *gzip);
-                let meta = Arc::clone(meta);
+                let meta = if rules.traced_keys.is_empty() {
+                    Arc::clone(meta)
+                } else {
+                    Arc::new(meta.traced(system::monotonic_ns(), rules.metadata_keys.len()))
+                };
                 let stream = Kind::Grpc { method, kind, gzip, meta, deadline_ns };
                 self.begin_grpc(ctx, id, stream, *timeout_ns, end);
             }

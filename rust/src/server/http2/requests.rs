@@ -69,7 +69,7 @@ impl Server {
                 }
             },
         };
-        let values = rules.metadata_keys.iter();
+        let values = rules.metadata_keys.iter().chain(&rules.traced_keys);
         let values = values.map(|key| fields.get(key.as_bytes()).map(http::latin1)).collect();
         Request::Grpc { method, kind, timeout_ns, gzip, meta: self.meta(values, connection) }
     }
@@ -83,7 +83,8 @@ impl Server {
             self.metas.remove(0);
         }
         let peer = Arc::clone(&self.peer);
-        let meta = Arc::new(Meta { values, connection, peer, tuple: PyOnceLock::new() });
+        let tuple = PyOnceLock::new();
+        let meta = Arc::new(Meta { values, connection, peer, tuple, traced: None });
         self.metas.push(Arc::clone(&meta));
         meta
     }

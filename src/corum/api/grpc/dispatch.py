@@ -33,6 +33,7 @@ from corum.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
+    from corum.api.tracing.tracer import Tracer
 
 Handler = Callable[[TransportEvent], None]
 
@@ -62,12 +63,19 @@ class _Stream:
 class Calls:
     """Dispatches unary calls and tracks open streams."""
 
-    def __init__(self, services: Services, metrics: Metrics, audit: Audit | None = None) -> None:
+    def __init__(
+        self,
+        services: Services,
+        metrics: Metrics,
+        audit: Audit | None = None,
+        tracer: Tracer | None = None,
+    ) -> None:
         self._services = services
         self._admission: Admission = services.admission
         self._out: Outbox = services.out
         self._meter: Meter = services.meter
         self.audit = audit
+        self.tracer = tracer
         self.index = {path: n for n, (path, _) in enumerate(METHODS)}
         self.grpc = metrics.serve_grpc(METHODS, extensive=services.config.times_calls)
         self._counts = [MethodCounts(self.grpc, method) for method in range(len(METHODS))]
@@ -89,6 +97,8 @@ class Calls:
         unary_kind, started, versions = _transport.UNARY, self.grpc.started, self.versions
         counts = self._counts
         method: int
+        if self.tracer is not None:
+            self.tracer.arrived(events)
         for event in events:
             if event[0] == unary_kind:
                 _, call, method, message, meta = event
@@ -102,6 +112,10 @@ class Calls:
                 self._unary(call, method, message, meta)
             else:
                 others[event[0]](event)
+
+    def traced(self, meta: Meta, headers: Mapping[str, str]) -> Meta:
+        """Complete the `meta` of a gateway call, as the transport does for gRPC."""
+        return meta if self.tracer is None else meta + self.tracer.http_meta(headers)
 
     def call(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         """Dispatch a unary request from the JSON gateway."""
@@ -171,6 +185,8 @@ class Calls:
         self._services.kv.cancel(call)
         if self.audit is not None:
             self.audit.gone(call)
+        if self.tracer is not None:
+            self.tracer.end(call, errors.CANCELLED)
         self._meter.close(call)
         self._forget(call)
         self._services.streams.of(call).gone()
@@ -181,6 +197,8 @@ class Calls:
         self.grpc.started[method] += 1
         stream = _Stream(method, meta, self._stream_services[METHODS[method][0]])
         self._open[call] = stream
+        if self.tracer is not None:
+            self.tracer.begin(call, method, meta)
         self._meter.open_stream(call, METHODS[method][0], meta, self._counts[method])
         self._admit_stream(call, stream)
 
@@ -200,6 +218,8 @@ class Calls:
             self.grpc.received[stream.method] += 1
             if is_http(stream.meta):
                 self.gateway_received_bytes += len(message)
+            if self.tracer is not None:
+                self.tracer.message(call, message)
             self._meter.stream_message(call, message)
             self._deliver(call, stream, message)
 

@@ -95,7 +95,7 @@ class Gateway:
                 call, timeout_ns, lambda: self._fail_at_deadline(call, method)
             )
         meta = (*gateway.metadata(headers), HTTP_CONNECTION, peer, end_ns)
-        self._ask(call, method, meta, request.body)
+        self._ask(call, method, self._calls.traced(meta, headers), request.body)
 
     def _websockets(self) -> Sockets:
         if self._sockets is None:
@@ -109,8 +109,10 @@ class Gateway:
     def _fail_at_deadline(self, call: int, method: Method) -> None:
         """Fail a call whose deadline has passed."""
         converter = self._out.converters.pop(call, None) or _Call(call, method, self)
-        self._calls.hang_up(call)
         error = errors.DEADLINE_PASSED()
+        if self._calls.tracer is not None:
+            self._calls.tracer.end(call, error.code, error.text)
+        self._calls.hang_up(call)
         converter.fail(error.code, error.text)
 
     def _ask(self, call: int, method: Method, meta: Meta, body: bytes) -> None:

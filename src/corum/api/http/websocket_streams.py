@@ -52,7 +52,9 @@ class Sockets:
         self._out.converters[call] = self.by_call[call] = Socket(self, call, method)
         self.transport.http_start(call, 101, websocket.accepted(headers))
         meta = (*gateway.metadata(websocket.authorization(headers)), HTTP_CONNECTION, peer, None)
-        self.calls.open_stream(call, self.calls.index[method.path], meta)
+        self.calls.open_stream(
+            call, self.calls.index[method.path], self.calls.traced(meta, headers)
+        )
 
     def chunk(self, call: int, data: bytes) -> bool:
         """Handle bytes received on a websocket. Return False for other calls."""

@@ -26,6 +26,11 @@ PEER: Final = 6
 """Address and certificate of the client."""
 DEADLINE: Final = 7
 """The call's deadline in monotonic ns, or None."""
+TRACE_KEYS: Final = ("traceparent", "tracestate")
+"""A member that traces also gets these headers, after the call's arrival in monotonic ns."""
+ARRIVED: Final = 8
+TRACE_PARENT: Final = 9
+TRACE_STATE: Final = 10
 
 Meta: TypeAlias = tuple[Any, ...]
 

@@ -95,6 +95,10 @@ class Reads:
         self._gathered = []
         return context
 
+    def newest_calls(self) -> list[Call]:
+        """Return the calls of the round that has just begun."""
+        return [read[1] for read in self._rounds[-1][1]]
+
     def next_ns(self, latest_ns: int) -> int:
         """Return when `begin_round` must run again, but no later than `latest_ns`."""
         return min(latest_ns, self._next_round_ns) if self._gathered else latest_ns

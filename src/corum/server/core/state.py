@@ -8,6 +8,7 @@ from typing import Protocol
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.raft import ConfState, RawNode, Role, Snapshot, SoftState
+from corum.server.core.timings import Timings
 
 
 class TurnClock(Protocol):
@@ -45,6 +46,7 @@ class NodeState:
         "replaying",
         "role",
         "stopping",
+        "timings",
         "waiting_bytes",
     )
 
@@ -53,6 +55,7 @@ class NodeState:
         self._raft = raft
         self.now_ns = 0
         """Monotonic time at which this turn began."""
+        self.timings = Timings()
         self.stopping = False
         self.published = False
         """Whether this member has published its attributes since it started.

@@ -34,6 +34,7 @@ from corum.server.core.linearizable import Read as Confirmed
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Message, size_of
 from corum.server.core.stores import Stores
+from corum.server.core.timings import SERVE
 from corum.server.reads.fair_queue import FairQueue
 from corum.server.reads.kinds import InputsRead, RangeRead, Read, StreamRead, TxnRead, key_read
 from corum.server.reads.large_answers import CHUNK_BYTES, converted, read_through
@@ -241,6 +242,8 @@ class Ranges:
         """Serve confirmed reads, then queued ones whose turn has come. Called once per turn."""
         confirmed = self._reads.ready(self._state.applied_index)
         if confirmed:
+            if self._state.timings.calls:
+                self._state.timings.enter(SERVE, [read[1] for read in confirmed], self._clock())
             self.timed(self._auth.authorizer.serve, confirmed)
         self._spent_ns, self.wants_turn = 0, False
         if self.medium.waiting:

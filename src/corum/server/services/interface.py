@@ -10,6 +10,7 @@ from corum.server.core.deadlines import Deadlines
 from corum.server.core.outbox import Outbox
 from corum.server.core.ports import Clock, NodeConfig
 from corum.server.core.streams import Streams
+from corum.server.core.timings import Timings
 from corum.server.services.auth import AuthService
 from corum.server.services.cluster import ClusterService
 from corum.server.services.concurrency import ElectionService, LockService
@@ -46,6 +47,7 @@ class Services:
     out: Outbox
     streams: Streams
     deadlines: Deadlines
+    timings: Timings
     config: NodeConfig
     clock: Clock
     logger: Logger

@@ -25,6 +25,7 @@ from corum.server.core.proposals import Proposals, Waiter
 from corum.server.core.requests import Operations, Request, carry_out
 from corum.server.core.slowness import Slowness
 from corum.server.core.space import PUT_COST, Space, cost_of
+from corum.server.core.timings import SERVE
 from corum.server.v2.store import V2
 from corum.server.writes.apply import Applier, InSteps
 from corum.server.writes.durations import ApplyDurations
@@ -67,6 +68,7 @@ class CommittedEntries:
             op.V2_REQUEST: v2.apply,
         }
         self._state = context.state
+        self._timings = context.state.timings
         self._out = context.out
         self._logger = context.ports.logger
         self._clock_ns = context.ports.clock_ns
@@ -97,6 +99,8 @@ class CommittedEntries:
 
     def add(self, entries: list[Entry]) -> bool:
         """Queue committed entries, and apply a slice unless others wait. Return True if none do."""
+        if self._timings.calls and entries:
+            self._timings.committed(entries[-1].index, self._clock_ns())
         was_waiting = bool(self._queue)
         self._queue.extend(entries)
         if was_waiting:
@@ -186,6 +190,8 @@ class CommittedEntries:
         if entry.index <= self._state.consistent_index:
             self._v2.replay(operation, request)
             return
+        if waiter is not None and self._timings.calls:
+            self._timings.applying(waiter.call, entry.index, self._clock_ns)
         auth = self._auth
         refusal = auth.refusal(entry, operation, request) if auth.store.enabled else None
         self._applier.is_awaited = waiter is not None
@@ -213,6 +219,8 @@ class CommittedEntries:
         failed = not isinstance(result, bytes) and isinstance(result, BaseException)
         self._durations.count(operation, failed=failed, answered=waiter is not None)
         if waiter is not None:
+            if self._timings.calls:
+                self._timings.enter(SERVE, [waiter.call], self._clock_ns())
             if self._oldest is None:
                 self._oldest = waiter
             self._answer(waiter, result)

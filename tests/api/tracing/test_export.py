@@ -1,0 +1,195 @@
+"""What a collector receives, and what happens while it is slow or away."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+
+from corum.api.tracing.operations import KEY_BYTES_MAX
+from corum.api.tracing.sampling import STATE_LENGTH_MAX
+from corum.pb import rpc, wire
+from corum.pb.codec import spans
+from corum.pb.methods import methods
+from corum.telemetry import span_export
+from corum.telemetry.prometheus import Counter
+from corum.telemetry.span_export import SpanExporter
+from support import servers
+from support.collector import Collector, Span, traceparent
+from support.talk import Talk, delete, get, put
+from support.waiting import WAIT_S, until
+
+pytestmark = pytest.mark.slow
+NAMES = ("--distributed-tracing-service-name=store", "--distributed-tracing-instance-id=m1")
+ENVIRONMENT = {
+    "OTEL_RESOURCE_ATTRIBUTES": "site=north%20pole,service.name=ignored",
+    "OTEL_EXPORTER_OTLP_HEADERS": "X-Tenant=blue",
+    "OTEL_BSP_SCHEDULE_DELAY": "100",  # only Go's etcd would wait for 5 s
+}
+BRANCHES = {"success": [get(b"r"), put(b"p", lease=5)], "failure": [delete(b"d")]}
+CALLS: list[tuple[str, list[dict[str, Any]]]] = [
+    ("Lease/LeaseGrant", [{"ID": 5, "TTL": 600}]),
+    ("KV/Put", [{"key": "ü".encode(), "value": b"v"}]),
+    ("KV/Range", [{"key": b"a", "range_end": b"z", "limit": 3, "keys_only": True}]),
+    ("KV/Range", [{"key": b"a", "revision": 99, "serializable": True}]),
+    ("KV/RangeStream", [{"key": b"a", "range_end": b"z", "count_only": True}]),
+    ("KV/Txn", [{"compare": [{"key": b"c"}], **BRANCHES}]),
+    ("KV/Txn", [{"success": [get(b"r")]}]),
+    ("KV/DeleteRange", [{"key": b"a", "range_end": b"b"}]),
+    ("KV/Compact", [{"revision": 2, "physical": True}]),
+    ("Lease/LeaseKeepAlive", [{"ID": 5}, {"ID": 6}]),
+    ("Watch/Watch", [{"create_request": {"key": b"w", "range_end": b"\0", "prev_kv": True}}]),
+    ("Lease/LeaseRevoke", [{"ID": 5}]),
+    ("Maintenance/Status", [{}]),
+]
+
+
+def call(server: servers.Server, number: int, name: str, requests: list[dict[str, Any]]) -> None:
+    """Make a call of any kind in the trace `number`. A watch is cancelled after its creation."""
+    method = methods()[f"/etcdserverpb.{name}"]
+    messages = [method.request_class()(**one).SerializeToString() for one in requests]
+    headers = [("traceparent", traceparent(number)), ("tracestate", "vendor=x")]
+    with grpc.insecure_channel(server.endpoint) as channel, suppress(grpc.RpcError):
+        answers = channel.stream_stream(method.path)(iter(messages), WAIT_S, headers)
+        for _ in answers:
+            if method.name == "Watch":
+                answers.cancel()
+
+
+@pytest.fixture
+def collector() -> Iterator[Collector]:
+    with Collector() as running:
+        yield running
+
+
+def start(program: servers.Program, folder: Path, *flags: str) -> Any:
+    return servers.running(program, folder, *flags, *NAMES, environment=ENVIRONMENT)
+
+
+@pytest.mark.compat
+def test_spans_have_all_that_those_of_gos_etcd_have(
+    our_program: servers.Program, newest: servers.Program, collector: Collector, tmp_path: Path
+) -> None:
+    for first, program in ((100, newest), (200, our_program)):
+        with start(program, tmp_path / program.name, *collector.flags) as server:
+            for number, (name, requests) in enumerate(CALLS, first):
+                call(server, number, name, requests)
+            collector.trace(number, 1)
+        assert collector.headers["x-tenant"] == "blue"
+        collector.headers.clear()
+    for number, (name, _) in enumerate(CALLS):
+        theirs = collector.trace(100 + number, 1)
+        ours = collector.trace(200 + number, len(theirs))
+        assert [outline(one, ours) for one in ours] == [outline(one, theirs) for one in theirs]
+        for our, their in zip(ours, theirs, strict=True):
+            assert our.attributes.keys() >= their.attributes.keys()
+            their.attributes.pop("server.port", None)
+            assert {key: our.attributes[key] for key in their.attributes} == their.attributes, name
+
+
+def outline(span: Span, trace: list[Span]) -> tuple[object, ...]:
+    names = {one.span_id: one.name for one in trace} | {span.trace_id[16:]: "caller"}
+    place = (names[span.parent_id], span.state, span.resource)
+    return span.name, span.kind, span.scope, span.events, span.error, place
+
+
+@pytest.mark.process
+def test_no_value_password_or_token_reaches_the_collector(
+    our_program: servers.Program, collector: Collector, tmp_path: Path
+) -> None:
+    flags = (*collector.flags, "--distributed-tracing-sampling-rate=1000000", "--bcrypt-cost=4")
+    with start(our_program, tmp_path, *flags) as server, Talk(server.endpoint) as talk:
+        root, _ = talk.with_users()
+        talk.call("KV/Put", root, key=b"\xff" * 2_000, value=b"secret")
+        compare = rpc.Compare(key=b"k", target=rpc.Compare.VALUE, value=b"secret")
+        talk.call("KV/Txn", root, compare=[compare], failure=[put(b"k", value=b"secret")])
+        talk.call("KV/Range", root, key=b"k")
+        talk.call("KV/Range", "secret.1", key=b"k")
+        talk.call("Auth/Authenticate", name="u", password="secret-wrong")
+        talk.call("/v3electionpb.Election/Campaign", root, name=b"e", value=b"secret")
+        lease = talk.call("Lease/LeaseGrant", root, TTL=60).ID
+        for number, name in enumerate(("traceparent", "Grpc-Metadata-Traceparent"), 1):
+            headers = {"Authorization": root, name: traceparent(number)}
+            body = json.dumps({"key": "YQ==", "value": "secret00"}).encode()
+            assert server.http("POST", "/v3/kv/put", body, headers=headers)[0] == 200
+        assert server.stop() == 143  # the last spans leave now
+    received = b"".join(collector.requests)
+    assert b"secret" not in received
+    assert root.partition(".")[0].encode() not in received
+    found = {span.name: span for span in reversed(collector.spans())}
+    assert found["put"].attributes == {"key": r"\xff" * KEY_BYTES_MAX}
+    assert found["lease_grant"].attributes == {"id": lease, "ttl": 60}
+    assert found["etcdserverpb.Auth/Authenticate"].parent_id == ""
+    for number in (1, 2):
+        assert [one.name for one in collector.trace(number, 2)] == ["etcdserverpb.KV/Put", "put"]
+
+
+@pytest.mark.process
+def test_a_member_serves_and_stops_while_its_collector_hangs(
+    our_program: servers.Program, collector: Collector, tmp_path: Path
+) -> None:
+    collector.answers.clear()
+    flags = (*collector.flags, "--distributed-tracing-sampling-rate=1000000")
+    with start(our_program, tmp_path, *flags) as server, Talk(server.endpoint) as talk:
+        talk.call("KV/Put", key=b"k")
+        until(lambda: collector.requests)
+        for _ in range(span_export.QUEUED_MAX // 1_000 + 1):
+            _, answers = server.http("POST", "/v3/lease/keepalive", b"{}" * 1_000, WAIT_S)
+            assert answers.count(b"result") == 1_000
+        assert talk.call("KV/Range", key=b"k").count == 1
+        page = server.http("GET", "/metrics")[1]
+        assert re.search(rb"^corum_spans_dropped_total [1-9]", page, re.MULTILINE)
+        assert server.stop() == 143
+        assert "Traceback" not in server.log()
+
+
+def span(name: str, key: str = "") -> spans.Span:
+    attributes: spans.Attributes = {"range_begin": key, "range_end": key}
+    state = "\xff" * STATE_LENGTH_MAX
+    return spans.Span("", name, 1, bytes(16), bytes(8), b"", state, attributes, 1, 2)
+
+
+def exporter(address: str, said: list[object], dropped: Counter) -> closing[SpanExporter]:
+    return closing(SpanExporter(address, {}, lambda *_, **fields: said.append(fields), dropped))
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(patch_io: pytest.MonkeyPatch) -> None:
+    patch_io.setattr(span_export, "PAUSE_S", 0.02)
+
+
+def test_the_oldest_spans_wait_for_a_collector_that_is_away(patch_io: pytest.MonkeyPatch) -> None:
+    patch_io.setattr(span_export, "QUEUED_MAX", 3)
+    collector, said, dropped = Collector(), [], Counter()
+    with exporter(f"dns:///{collector.address}", said, dropped) as export:
+        for name in "abcde":
+            export.add(span(name))
+        until(lambda: said)
+        with collector:
+            until(lambda: [one.name for one in collector.spans()] == ["a", "b", "c"])
+    assert (len(said), dropped.value) == (1, 2)
+
+
+def test_a_full_batch_of_the_largest_spans_fits_into_a_request(collector: Collector) -> None:
+    said, dropped = [], Counter()
+    with exporter(collector.address, said, dropped) as export:
+        for _ in range(span_export.BATCH_MAX):
+            export.add(span("range", r"\xff" * KEY_BYTES_MAX))
+        until(lambda: said or len(collector.spans()) == span_export.BATCH_MAX, every_s=0.2)
+    assert not said
+
+
+@pytest.mark.parametrize("address", ["", "no://such scheme", "rejects"])
+def test_spans_that_cannot_be_delivered_are_counted(address: str, collector: Collector) -> None:
+    collector.response = wire.bytes_field(1, wire.int_field(1, 1) + wire.bytes_field(2, b"old"))
+    said, dropped = [], Counter()
+    with exporter(collector.address if address == "rejects" else address, said, dropped) as export:
+        export.add(span("a"))
+        until(lambda: said)
+    assert dropped.value == 1
