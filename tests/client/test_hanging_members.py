@@ -96,7 +96,7 @@ def silent_watches() -> dict[str, grpc.RpcMethodHandler]:
 def test_a_watch_leaves_a_member_that_does_not_create_it(
     member: corum.Member, patch_io: pytest.MonkeyPatch
 ) -> None:
-    patch_io.setattr("corum.client._sync.watches.ANSWER_MAX_S", 0.1)
+    patch_io.setattr("corum.client._sync.watch_multiplexer.ANSWER_MAX_S", 0.1)
     with (
         serving(silent_watches()) as silent,
         corum.Client([silent, member.endpoint], timeout_s=WAIT_S) as client,
@@ -130,7 +130,7 @@ def test_a_watch_that_cannot_start_fails_instead_of_starting_later() -> None:
 def test_a_hurried_write_of_another_task_does_not_fail_a_watch_that_is_being_entered(
     member: corum.Member, patch_io: pytest.MonkeyPatch
 ) -> None:
-    patch_io.setattr("corum.client._async.watches.ANSWER_MAX_S", 0.3)
+    patch_io.setattr("corum.client._async.watch_multiplexer.ANSWER_MAX_S", 0.3)
 
     async def main(silent: str) -> None:
         async with corum.AsyncClient([silent, member.endpoint], timeout_s=WAIT_S) as client:

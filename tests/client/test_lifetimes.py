@@ -14,7 +14,7 @@ from corum.client import methods, requests, retry
 from corum.client._async import runtime as async_runtime
 from corum.client._async.runtime import Mailbox, Notifier, RpcError, shielded
 from corum.client._sync import runtime
-from corum.client._sync.watches import Watches
+from corum.client._sync.watch_multiplexer import Watches
 from corum.client.errors import Unavailable
 from corum.pb import rpc
 from support.waiting import WAIT_S, beside, run, until, until_async

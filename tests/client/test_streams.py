@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from corum import AsyncClient, Client, Tls
-from corum.client._sync import watching
+from corum.client._sync import watch_resumption
 from corum.client.errors import Compacted, PermissionDenied, Unavailable, WatchCanceled
 from corum.client.lease_clock import LeaseClock
 from corum.common.values import NS_PER_S
@@ -159,7 +159,7 @@ def test_unread_watch_is_bounded_and_complete(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A slow reader keeps few events in memory, delays no other watch, and misses nothing."""
-    monkeypatch.setattr(watching, "KEPT_BYTES_MAX", 10_000)
+    monkeypatch.setattr(watch_resumption, "KEPT_BYTES_MAX", 10_000)
     with client.watch("u") as slow, client.watch("u") as quick:
         for n in range(200):
             client.put("u", f"{n} {'x' * 500}")

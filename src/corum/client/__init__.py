@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from corum.client._sync.session import with_token as with_token
     from corum.client._sync.tenure import Tenure as Tenure
     from corum.client._sync.watch import Watch as Watch
-    from corum.client._sync.watching import Watching as Watching
+    from corum.client._sync.watch_resumption import Watching as Watching
 
     AsyncDownload = _downloads.Download
     AsyncSession = _session.Session
@@ -63,7 +63,7 @@ else:
         "with_token": "_sync.session",
         "Tenure": "_sync.tenure",
         "Watch": "_sync.watch",
-        "Watching": "_sync.watching",
+        "Watching": "_sync.watch_resumption",
     }
 
     def __getattr__(name):

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from corum.client._async.runtime import begin
-from corum.client._async.watching import Watching
+from corum.client._async.watch_resumption import Watching
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import (
     DEADLINE_EXCEEDED,

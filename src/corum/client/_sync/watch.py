@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from corum.client._sync.runtime import begin
-from corum.client._sync.watching import Watching
+from corum.client._sync.watch_resumption import Watching
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import (
     DEADLINE_EXCEEDED,

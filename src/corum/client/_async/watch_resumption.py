@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from corum.client import methods, retry
 from corum.client._async.runtime import Background, Mailbox, sleep
-from corum.client._async.watches import Watches
+from corum.client._async.watch_multiplexer import Watches
 from corum.client.deadline import Deadline
 from corum.client.errors import (
     INTERNAL,
