@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 from collections.abc import Iterable, Iterator
+from enum import Enum
+from functools import cached_property
 from typing import Any
 
 import corum
-from corum import recipes, v2
+from corum import pytest_plugin, recipes, v2
 from corum.client import errors, requests, results
+from corum.client._sync.holds import Hold
 from corum.client._sync.leases import Lease
+from corum.client._sync.locks import NamedLock
 from corum.client._sync.users import Users
 from corum.client._sync.watch import Watch
+from corum.client.http_pool import Answer
+from corum.cluster.process import LocalMember
+from corum.daemon import embed
+from corum.recipes._sync.discovery import Use
+from corum.recipes._sync.signals import Notice
+from corum.server.core.ports import NodeConfig
+from corum.sim.playground import SimulatedEtcd, SimulatedWatch
 
 _INTRODUCTION = """\
 - `corum.AsyncClient` has the methods of `corum.Client` as coroutines. Recipes have twins for
@@ -27,6 +39,13 @@ Guides with examples: [client](../client.md), [recipes](../recipes.md),
 """
 _CONDITIONS = ("version", "create_revision", "mod_revision", "value", "lease")
 _OPERATIONS = ("get", "put", "delete", "txn")
+_INTERNAL = {
+    Hold: ("end_block", "lose", "enter"),
+    LocalMember: ("progress_reports", "argv", "spawn", "ask", "claims_to_lead"),
+    SimulatedEtcd: ("leading", "wait_for"),
+}
+"""Methods that only other parts of corum call."""
+_REQUESTS = ("range_request", "put_request", "delete_request")
 _RESULTS = (
     *("KeyValue", "RangeResult", "PutResult", "DeleteResult", "TxnResult", "Event", "Header"),
     *("Contender", "TimeToLive", "Member", "Status"),
@@ -37,52 +56,86 @@ def page(note: str) -> str:
     """Return the whole page, with `note` below its title."""
     parts = ["# Python API\n\n", note, "\n", _INTRODUCTION]
     parts += _classes("Client", "corum", [corum.Client, corum.Tls])
-    parts += _classes("Parts of a client", "", [Users, Watch, Lease])
+    parts += _classes("Parts of a client", "", [Users, Watch, Lease, NamedLock, Hold])
     parts += ["\n## Transactions: `corum.client.requests`\n\n"]
     parts += ["`Client.txn` takes conditions, and operations for both outcomes.\n\n"]
     parts += [_function(getattr(requests, name)) for name in (*_CONDITIONS, *_OPERATIONS)]
+    parts += ["\nThe options of these operations and of the client's methods:\n\n"]
+    parts += [_function(getattr(requests, name)) for name in _REQUESTS]
     found = [getattr(results, name) for name in _RESULTS]
     parts += _classes("Results: `corum.client.results`", "", found)
     parts += ["\n## Errors: `corum.client.errors`\n\n", *_errors(errors)]
     parts += _classes("Members and clusters", "corum", [corum.Member, corum.LocalCluster])
+    parts += _classes("", "", [LocalMember])
+    parts += _fixtures()
+    parts += _classes("", "", [pytest_plugin.Etcd, SimulatedEtcd, SimulatedWatch])
     names = [n for n in recipes.__all__ if not n.startswith("Async") and not n.endswith("_async")]
     public = [getattr(recipes, name) for name in names]
     kinds = [one for one in public if inspect.isclass(one) and not issubclass(one, Exception)]
     parts += _classes("Recipes", "corum.recipes", kinds)
+    parts += _classes("", "", [Notice, Use])
     parts += ["\n### Functions and errors of recipes\n\n"]
     parts += [_function(one) for one in public if not inspect.isclass(one)]
     parts += _errors(recipes)
     kinds = [getattr(v2, name) for name in v2.__all__]
     plain = [one for one in kinds if not issubclass(one, Exception)]
     parts += _classes("v2 API", "corum.v2", plain)
+    parts += _classes("", "", [Answer])
     parts += ["\n### Errors of the v2 API\n\n", *_errors(v2)]
     return "".join(parts)
 
 
 def _classes(title: str, module: str, kinds: Iterable[type]) -> Iterator[str]:
-    yield f"\n## {title}\n"
+    yield f"\n## {title}\n" if title else ""
     for kind in kinds:
         name = f"{module}.{kind.__name__}" if module else kind.__name__
         yield f"\n### {name}\n\n"
-        if "__init__" in vars(kind) and module:
+        if module and inspect.isfunction(kind.__init__) and not issubclass(kind, Enum):
             yield f"    {name}{_signature(kind)}\n\n"
         yield f"{_text(kind)}\n"
+        if kind is corum.Member:
+            yield f"\n{_text(kind.__init__)}\n"
+            yield from _member_options()
         members = "".join(_members(kind))
         yield f"\n{members}" if members else ""
 
 
 def _members(kind: type) -> Iterator[str]:
-    """A line for each public field, property and method, in the order of the source."""
-    fields = [name for name in getattr(kind, "__annotations__", {}) if not name.startswith("_")]
+    """A line for each public field, property and method, inherited ones first."""
+    own = [base for base in reversed(kind.__mro__) if base.__module__.startswith("corum")]
+    annotated = [name for base in own for name in inspect.get_annotations(base)]
+    fields = [name for name in dict.fromkeys(annotated) if not name.startswith("_")]
     if fields:
         yield f"- Fields: {', '.join(f'`{name}`' for name in fields)}\n"
-    for name, found in vars(kind).items():
-        if name.startswith("_") or name in fields:
+    for name in dict.fromkeys(name for base in own for name in vars(base)):
+        if name.startswith("_") or name in fields or name in _INTERNAL.get(kind, ()):
             continue
-        if isinstance(found, property):
+        found = getattr(kind, name, None)
+        if isinstance(found, property | cached_property):
             yield _line(name, _text(found))
-        elif inspect.isfunction(found):
-            yield _function(found)
+        elif inspect.isfunction(found) or inspect.ismethod(found):
+            yield _line(f"{name}{_signature(found)}", _text(found))
+        elif isinstance(found, kind) or inspect.ismemberdescriptor(found):
+            yield _line(name, "")
+
+
+def _member_options() -> Iterator[str]:
+    yield "\n| option | default | meaning |\n|---|---|---|\n"
+    defaults = NodeConfig()
+    for name, meaning in embed.OPTIONS.items():
+        yield f"| `{name}` | {getattr(defaults, name):,} | {meaning} |\n"
+
+
+def _fixtures() -> Iterator[str]:
+    """List the plugin's fixtures. Each pytest wraps them differently, so this reads the source."""
+    yield "\n## Fixtures of pytest\n\n[Testing](../testing.md) has examples and the markers.\n\n"
+    for node in ast.parse(inspect.getsource(pytest_plugin)).body:
+        if not isinstance(node, ast.FunctionDef) or node.name.startswith("_") or not node.returns:
+            continue
+        if any("pytest.fixture" in ast.unparse(one) for one in node.decorator_list):
+            gives = re.sub(r"Iterator\[(.*)]", r"\1", ast.unparse(node.returns))
+            text = " ".join((ast.get_docstring(node) or "").split())
+            yield _line(f"{node.name} -> {gives}", text)
 
 
 def _function(found: Any) -> str:
@@ -105,6 +158,7 @@ def _signature(found: Any) -> str:
         kept = [one for one in kept if one.kind is not inspect.Parameter.VAR_POSITIONAL]
     shown = str(signature.replace(parameters=kept, return_annotation=inspect.Signature.empty))
     shown = re.sub(r"<(\w+\.\w+): [^>]*>", r"\1", shown)
+    shown = re.sub(r"<class '(\w+)'>", r"\1", shown)
     answer = signature.return_annotation
     if inspect.isclass(found) or answer in (inspect.Signature.empty, None, "None"):
         return shown

@@ -9,6 +9,7 @@ these. `Client.from_environment` connects to the running test's member.
 from __future__ import annotations
 
 import os
+import re
 from contextlib import ExitStack, closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -28,10 +29,16 @@ SIMULATED_MARK = "etcd_simulated"
 CLUSTER_MEMBERS = 3
 _SOURCES = ("etcd_cluster", "etcd", "etcd_shared")  # the first that a test uses is its etcd
 NO_V2_API = "HTTP 404"  # the text in the v2 client's error
+_TOO_NARROW = re.compile(r"ScopeMismatch: .* scoped fixture '?etcd(_(async_)?client)?\b")
+WIDER_SCOPE = (
+    "This fixture lasts for one test. In a fixture of a wider scope, use `etcd_shared`, as in "
+    "corum.Client(etcd_shared.endpoint). Tests that use `etcd` empty that member first; to keep "
+    "data between tests, start a corum.Member() in your fixture."
+)
 
 
 class Etcd:
-    """The address of a test's etcd. `member` is None for an external etcd."""
+    """The address of a test's etcd: `endpoint`, or its parts. `member` is None if it is external."""
 
     def __init__(self, endpoint: str, member: Member | None = None) -> None:
         self.endpoint = endpoint
@@ -219,6 +226,13 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    error = call.excinfo.value if call.excinfo else None
+    if isinstance(error, pytest.fail.Exception) and _TOO_NARROW.match(str(error)):
+        item.add_report_section(call.when, "advice of corum", WIDER_SCOPE)
+
+
 @pytest.fixture(autouse=True)
 def _etcd_on_demand(request: pytest.FixtureRequest) -> Iterator[None]:
     run = _run(request.config)
@@ -229,7 +243,7 @@ def _etcd_on_demand(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def etcd_shared(request: pytest.FixtureRequest) -> Etcd:
-    """One etcd for the whole run, which is not emptied; the fixture `etcd` builds on it."""
+    """One etcd for the whole run, for fixtures of any scope. Only the fixture `etcd` empties it."""
     return _run(request.config).shared()
 
 

@@ -269,3 +269,13 @@ def test_compactions_and_defragmentations_are_logged_with_etcds_fields(tmp_path:
         "finished defragmenting directory",
     ):
         assert parse_duration(str(said[text]["took"])) >= 0
+
+
+def test_a_member_tells_its_address_and_how_to_choose_one() -> None:
+    with pytest.raises(TypeError, match=r"no option 'port'.*write client_url="):
+        corum.Member(port=2379)
+    member = corum.Member()
+    with pytest.raises(AttributeError, match="not running"):
+        _ = member.url
+    with member, urlopen(f"{member.url}/version", timeout=WAIT_S) as page:
+        assert (page.status, member.endpoint) == (200, f"{member.host}:{member.port}")

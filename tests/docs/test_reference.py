@@ -1,8 +1,17 @@
 """Reference pages are what the code says."""
 
+import builtins
+import inspect
+import re
 import subprocess
 import sys
+import typing
 from pathlib import Path
+
+import pytest
+
+import corum
+from corum import pytest_plugin, recipes, v2
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -17,3 +26,44 @@ def test_reference_pages_are_up_to_date() -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+PYTHON = (ROOT / "docs/reference/python.md").read_text()
+SECTIONS = dict(re.findall(r"^### (\S+)\n(.*?)(?=^##)", PYTHON, re.MULTILINE | re.DOTALL))
+KINDS = {
+    f"{module.__name__}.{name}": kind
+    for module in (corum, recipes, v2)
+    for name in module.__all__
+    if inspect.isclass(kind := getattr(module, name))
+    and not (name.startswith("Async") or issubclass(kind, Exception))
+}
+
+
+def test_the_python_reference_has_every_public_method_and_property() -> None:
+    lacking = [
+        f"{title}.{name}"
+        for title, kind in KINDS.items()
+        for name, found in inspect.getmembers(kind)
+        if not name.startswith("_")
+        and str(getattr(getattr(found, "fget", found), "__module__", "")).startswith("corum")
+        and not re.search(rf"`{name}[`(]", SECTIONS[title])
+    ]
+    assert (lacking, "`get(" in SECTIONS["corum.Client"]) == ([], True)
+
+
+def test_the_python_reference_describes_what_the_methods_return() -> None:
+    returned = set(re.findall(r"(?<!rpc\.)\b[A-Z]\w+", " ".join(re.findall(r"-> ([^`]+)", PYTHON))))
+    described = {"AsyncClient", *(title.rpartition(".")[2] for title in SECTIONS)}
+    opaque = {"Condition", "Operation", "Target", "Json", "JsonObject", "Access"}
+    assert sorted(returned - described - opaque - {*dir(typing), *dir(builtins)}) == []
+
+
+def test_the_python_reference_has_the_options_of_a_member_and_the_fixtures() -> None:
+    for option, default in re.findall(r"\| `(\w+)` \| ([\d,]+)", SECTIONS["corum.Member"]):
+        corum.Member(**{option: int(default.replace(",", ""))})
+    with pytest.raises(TypeError, match="quota_bytes") as refusal:
+        corum.Member(colour="blue")
+    for option in re.findall(r"options are (.*?)\.", str(refusal.value))[0].split(", "):
+        assert option in SECTIONS["corum.Member"]
+    fixtures = {name for name in vars(pytest_plugin) if name.startswith("etcd")}
+    assert fixtures == set(re.findall(r"^- `(etcd\w*) ->", PYTHON, re.MULTILINE))

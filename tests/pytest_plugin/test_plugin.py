@@ -217,3 +217,21 @@ def test_the_async_client_leaves_a_loop_of_wider_scope_usable(pytester: pytest.P
         """
     )
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=2)
+
+
+@pytest.mark.process
+def test_a_fixture_of_a_wider_scope_is_told_what_to_use(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.fixture(scope="module")
+        def store(etcd_client):
+            return etcd_client
+
+        def test_store(store):
+            pass
+        """
+    )
+    result = pytester.runpytest_subprocess(*PLUGIN)
+    result.stdout.fnmatch_lines(["ScopeMismatch*", "*wider scope, use `etcd_shared`*"])

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypedDict, Unpack
 
 from corum.client.prefixes import NO_END as NO_END  # noqa: PLC0414 (public)
 from corum.client.prefixes import prefix_end as prefix_end  # noqa: PLC0414 (public)
+from corum.client.range_ends import warns_of_positional_end
 from corum.pb import rpc
 from corum.pb.codec.client import encode_get, encode_put
 from corum.pb.wire import int_field as int_field  # noqa: PLC0414 (public)
@@ -170,6 +171,7 @@ def put_request(
     ignore_value: bool = False,
     ignore_lease: bool = False,
 ) -> rpc.PutRequest:
+    """`ignore_value` and `ignore_lease` keep the value or lease of the key."""
     return rpc.PutRequest(
         key=to_bytes(key),
         value=b"" if value is None else to_bytes(value),  # pyright: ignore[reportUnnecessaryComparison]
@@ -180,6 +182,7 @@ def put_request(
     )
 
 
+@warns_of_positional_end
 def delete_request(
     key: Bytes,
     end: Bytes | None = None,
@@ -188,6 +191,7 @@ def delete_request(
     from_key: bool = False,
     prev_kv: bool = False,
 ) -> rpc.DeleteRangeRequest:
+    """Select one key, or the keys in [key, end), or by `prefix` or `from_key`. Name `end`."""
     begin, stop = key_range(key, end, prefix=prefix, from_key=from_key)
     return rpc.DeleteRangeRequest(key=begin, range_end=stop, prev_kv=prev_kv)
 
@@ -223,9 +227,10 @@ def put(key: Bytes, value: Bytes = b"", **options: Unpack[PutOptions]) -> Operat
     return Operation(rpc.RequestOp(request_put=put_request(key, value, **options)))
 
 
+@warns_of_positional_end
 def delete(key: Bytes, end: Bytes | None = None, **options: Unpack[DeleteOptions]) -> Operation:
     """Build a deletion for a transaction. Takes the options of `delete_request`."""
-    return Operation(rpc.RequestOp(request_delete_range=delete_request(key, end, **options)))
+    return Operation(rpc.RequestOp(request_delete_range=delete_request(key, end=end, **options)))
 
 
 def txn(

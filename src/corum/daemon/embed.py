@@ -10,17 +10,27 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from corum.client import are_greenlets
 from corum.common import progress
+from corum.common.addresses import parse
 from corum.daemon.settings import lone_settings
 from corum.server.core.ports import NodeConfig
 from corum.wal import DataDir
 
 START_TIMEOUT_S: Final = 30.0
+OPTIONS: Final = {
+    "quota_bytes": "The database's size limit; 0: etcd's default of 2 GiB.",
+    "request_bytes_max": "The size of the largest request.",
+    "txn_ops_max": "The number of operations in a transaction.",
+    "watch_progress_ns": "The time between two progress responses of a quiet watch.",
+    "bcrypt_cost": "The cost of hashing a password; 4 is the fastest.",
+    "snapshot_count": "The number of writes between two snapshots of the log.",
+}
+"""The options that users need. The other fields of `NodeConfig` are accepted too."""
 
 
 class Member:
@@ -36,12 +46,13 @@ class Member:
         log: Callable[..., None] | None = None,
         **options: Any,
     ) -> None:
-        """Configure the member.
+        """Without `data_dir`, all data stays in memory.
 
-        Without `data_dir`, all data stays in memory. `log(level, message, **fields)` receives the
-        log lines. `options` are fields of `NodeConfig`, such as `quota_bytes` and
-        `request_bytes_max`.
+        `log(level, message, **fields)` receives the
+        log lines. `client_url` chooses the address; port 0 is any free one. Raises TypeError for
+        an unknown option.
         """
+        _check_names(options)
         peer = "http://localhost:2380" if peer_url.endswith(":0") else peer_url
         self._settings = lone_settings(
             NodeConfig(name=name, **options),
@@ -97,7 +108,22 @@ class Member:
     @property
     def endpoint(self) -> str:
         """Where clients connect: "127.0.0.1:port", or a unix socket's URL."""
+        if self._runtime is None:
+            raise AttributeError("the member is not running: call start(), or use it in a `with`")
         return self._runtime.addresses[0]
+
+    @property
+    def host(self) -> str:
+        return parse(self.endpoint).host
+
+    @property
+    def port(self) -> int:
+        return parse(self.endpoint).port
+
+    @property
+    def url(self) -> str:
+        """The endpoint with its scheme: "http://127.0.0.1:port"."""
+        return self.endpoint if "://" in self.endpoint else f"http://{self.endpoint}"
 
     def stop(self) -> None:
         """Shut down gracefully and wait. Idempotent; `start` restarts with any data on disk.
@@ -118,6 +144,18 @@ class Member:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+
+
+def _check_names(options: Mapping[str, object]) -> None:
+    unknown = sorted(options.keys() - NodeConfig.__annotations__.keys())
+    if not unknown:
+        return
+    known = ", ".join(("data_dir", "name", "client_url", "peer_url", "log", *OPTIONS))
+    if {"host", "port", "url", "endpoint"}.isdisjoint(unknown):
+        advice = "For etcd's flags, use corum.LocalCluster(1, flags=[...])."
+    else:
+        advice = 'To choose the address, write client_url="http://127.0.0.1:2379".'
+    raise TypeError(f"Member has no option {unknown[0]!r}. Its options are {known}. {advice}")
 
 
 def _quiet(level: str, message: str, **fields: object) -> None:

@@ -55,7 +55,7 @@ class Get(Operation):
 
 class Delete(Operation):
     def __init__(self, key: Bytes, range_end: Bytes | None = None, prev_kv: bool = False) -> None:
-        super().__init__(requests.delete(key, range_end, prev_kv=prev_kv).message)
+        super().__init__(requests.delete(key, end=range_end, prev_kv=prev_kv).message)
 
 
 class Txn(Operation):

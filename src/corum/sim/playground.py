@@ -24,6 +24,7 @@ from corum.api.grpc.methods import METHODS
 from corum.client import requests, results
 from corum.client.errors import ClientError, DeadlineExceeded, from_status
 from corum.client.options import seconds as to_seconds
+from corum.client.range_ends import warns_of_positional_end
 from corum.client.watch_state import WatchState
 from corum.common.values import NS_PER_S, Seconds
 from corum.pb import rpc
@@ -224,10 +225,11 @@ class SimulatedEtcd:
         request = requests.put_request(key, value, **options)
         return results.PutResult(self._call("KV/Put", request, rpc.PutResponse()))
 
+    @warns_of_positional_end
     def delete(
         self, key: Bytes, end: Bytes | None = None, **options: Unpack[DeleteOptions]
     ) -> results.DeleteResult:
-        request = requests.delete_request(key, end, **options)
+        request = requests.delete_request(key, end=end, **options)
         response = self._call("KV/DeleteRange", request, rpc.DeleteRangeResponse())
         return results.delete_result(response)
 

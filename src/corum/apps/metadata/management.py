@@ -75,7 +75,7 @@ class Writer:
         if path:
             await self._write(what, [delete(path), delete(f"{path}/", prefix=True)])
         else:  # delete all keys except Metad's internal ones
-            await self._write(what, [delete("/", OWN), delete(f"{OWN[:-1]}0", "0")])
+            await self._write(what, [delete("/", end=OWN), delete(f"{OWN[:-1]}0", end="0")])
 
     async def put_rules(self, rules: Mapping[str, Sequence[PathRule]]) -> None:
         """Replace the rules of each given host."""

@@ -20,6 +20,7 @@ from corum.client.errors import (
     Unavailable,
 )
 from corum.client.options import DEFAULT
+from corum.client.range_ends import warns_of_positional_end
 from corum.client.watch_state import WatchState
 from corum.common.values import Seconds
 from corum.errors import TOO_MANY_OPS
@@ -317,6 +318,7 @@ class AsyncKeys(AsyncLeaseCalls):
         old = done.previous.lease if done.previous else 0
         await expiry.moved(self.session, requests.to_bytes(key), old, own, deadline)
 
+    @warns_of_positional_end
     async def delete(
         self,
         key: Bytes,
@@ -327,8 +329,12 @@ class AsyncKeys(AsyncLeaseCalls):
         prev_kv: bool = False,
         timeout_s: Seconds | None = DEFAULT,
     ) -> DeleteResult:
+        """Delete a key, the keys in [key, end), or those selected by `prefix` or `from_key`.
+
+        An `end` that is given by position causes a warning, because it looks like a second key.
+        """
         request = requests.delete_request(
-            key, end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
+            key, end=end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
         )
         deadline = self._deadline(timeout_s)
         answer = await self.session.call(methods.DELETE_RANGE, request, timeout_s=timeout_s)

@@ -1,7 +1,8 @@
 """One watch: an iterator of responses that resumes after broken streams.
 
-It shares its session's stream (`watches`) and buffers events until they are read. If the buffer
-fills, the watch leaves the stream. It rejoins at its next revision once the buffer is drained.
+It shares its session's stream (`watch_multiplexer`) and buffers events until they are read. If the
+buffer fills, the watch leaves the stream. It rejoins at its next revision once the buffer is
+drained.
 """
 
 from __future__ import annotations

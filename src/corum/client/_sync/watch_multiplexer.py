@@ -40,7 +40,7 @@ ANSWER_MAX_S = 2.0  # or a third of the client's timeout, if that is less
 
 
 class Watching(Protocol):
-    """One watch on the stream, see `watching`."""
+    """One watch on the stream, see `watch_resumption`."""
 
     state: WatchState
     closed: bool
