@@ -103,7 +103,7 @@ def test_a_release_outlasts_a_broken_connection_before_the_program_exits(
         raise Unavailable("connection reset by peer")
 
     patch_io.setattr("corum.client._sync.tenure.GRACE_S", WAIT_S)
-    patch_io.setattr("corum.client._sync.tenure.Background", lambda _: None)  # it has no time
+    patch_io.setattr("corum.client._sync.clock.Clock.repeat", lambda *_: None)  # it has no time
     with Client(client.endpoints, timeout_s=WAIT_S) as script, script.lock(name):
         script.revoke = broken
     assert keys(client, name) == []

@@ -144,9 +144,9 @@ class Writes:
 
 
 class Program(RuleBasedStateMachine):
-    def __init__(self, operator: corum.Client, pauses: Pauses) -> None:
+    def __init__(self, operator: corum.Client) -> None:
         super().__init__()
-        self.pauses = pauses
+        self.pauses = Pauses()
         self.operator, self.name = operator, f"liveness/{next(_names)}/"
         self.stack, self.numbers = contextlib.ExitStack(), itertools.count()
         self.other_leases = set(operator.leases())
@@ -164,7 +164,9 @@ class Program(RuleBasedStateMachine):
         self.monitor = enter(recipes.Monitor(self.client, f"{self.name}heartbeat"))
 
     def new_client(self) -> corum.Client:
-        return self.stack.enter_context(corum.Client(self.operator.endpoints, timeout_s=WAIT_S))
+        client = self.stack.enter_context(corum.Client(self.operator.endpoints, timeout_s=WAIT_S))
+        client.session.clock = self.pauses
+        return client
 
     def teardown(self) -> None:
         for owner in self.owners:
@@ -257,7 +259,7 @@ class Program(RuleBasedStateMachine):
             return
         owner = self.owners[pick % len(self.owners)]
         recipe, name = owner.recipe, self.name + owner.recipe
-        with corum.Client(self.operator.endpoints, timeout_s=WAIT_S) as client:
+        with self.new_client() as client:
             session = Session(client, TTL_S).open()
             if recipe in ONE_KEY or recipe == "registered":
                 ONE_KEY.get(recipe, ONE_KEY["registration"])(session, name, 0)
@@ -355,11 +357,7 @@ class Program(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-def test_a_healthy_cluster_has_no_stranded_key_and_no_missed_event(
-    client: corum.Client, patch_io: pytest.MonkeyPatch
-) -> None:
-    pauses = Pauses()
-    pauses.install(patch_io)
+def test_a_healthy_cluster_has_no_stranded_key_and_no_missed_event(client: corum.Client) -> None:
     run_state_machine_as_test(
-        lambda: Program(client, pauses), settings=settings(max_examples=25, stateful_step_count=20)
+        lambda: Program(client), settings=settings(max_examples=25, stateful_step_count=20)
     )

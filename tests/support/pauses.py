@@ -5,29 +5,23 @@ lasts until more time is allowed. Each thread has a time of its own, so a slow m
 result.
 """
 
-import importlib
 import threading
 from collections.abc import Callable
-from typing import Any
 
-import pytest
+from corum.client._sync.clock import Clock
 
 from corum.client._sync.runtime import Background, Notifier
 from support.waiting import until
 
-MODULES = (
-    "corum.client._sync.tenure",
-    "corum.recipes._sync.presence",
-    "corum.recipes._sync.standing",
-)
 
+class Pauses(Clock):
+    """Make it a client's `session.clock` before the first lock or recipe."""
 
-class Pauses:
     def __init__(self) -> None:
         self._now_s = self._end_s = 0.0
         self._thread = threading.local()
         self._waiting: dict[threading.Event, float] = {}  # with the end of each pause
-        self._sweeps: set[object] = set()
+        self._repeating: set[object] = set()
 
     def allow(self, seconds: float, *, after_s: float = 0) -> None:
         """Let `after_s` pass at once, and then let the background pause for `seconds` in all."""
@@ -40,27 +34,37 @@ class Pauses:
         until(
             lambda: (
                 sum(due_s > self._end_s for due_s in self._waiting.copy().values())
-                >= len(self._sweeps)
+                >= len(self._repeating)
             )
         )
 
-    def install(self, patch: pytest.MonkeyPatch) -> None:
+    def start(self, work: Callable[[], None]) -> Background:
+        began_s = self._now_s
+
+        def timed() -> None:
+            self._thread.time_s = began_s
+            work()
+
+        return super().start(timed)
+
+    def repeat(self, step: Callable[[], bool], changed: Notifier, every_s: float) -> Background:
+        def counted() -> bool:
+            goes_on = False
+            try:
+                goes_on = step()
+            finally:
+                if not goes_on:
+                    self._repeating.discard(counted)
+            return goes_on
+
+        self._repeating.add(counted)
+        return super().repeat(counted, changed, every_s)
+
+    def sleep(self, seconds: float) -> None:
+        self._pause(seconds, lambda: False)
+
+    def notifier(self) -> Notifier:
         pauses = self
-
-        class Marked(Background):
-            def __init__(self, run: Callable[[], None]) -> None:
-                began_s = pauses._now_s
-                if getattr(run, "__name__", "") == "_sweep":
-                    pauses._sweeps.add(self)
-
-                def marked() -> None:
-                    pauses._thread.time_s = began_s
-                    try:
-                        run()
-                    finally:
-                        pauses._sweeps.discard(self)
-
-                super().__init__(marked)
 
         class Paused(Notifier):
             def notify(self) -> None:
@@ -73,15 +77,7 @@ class Pauses:
                 elif pauses._pause(timeout_s, lambda: self.version > seen):
                     raise TimeoutError
 
-        stand_ins: dict[str, Any] = {
-            "Background": Marked,
-            "Notifier": Paused,
-            "monotonic": self._time_s,
-            "sleep": lambda seconds: self._pause(seconds, lambda: False),
-        }
-        for module in map(importlib.import_module, MODULES):
-            for name in stand_ins.keys() & vars(module).keys():
-                patch.setattr(module, name, stand_ins[name])
+        return Paused()
 
     def _time_s(self) -> float:
         return max(getattr(self._thread, "time_s", 0), self._now_s)

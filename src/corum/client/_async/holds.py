@@ -312,6 +312,7 @@ class AsyncHold:
             max_create_revision=self.token - 1,
         )
         done = await retrying(
+            client,
             lambda: client.txn([self.condition()], [older], timeout_s=deadline.call_s(client)),
             deadline,
         )

@@ -11,6 +11,7 @@ import sys
 from time import monotonic_ns
 
 from corum.client import forks, methods, retry
+from corum.client._async.clock import Clock
 from corum.client._async.health import Attempt, Health
 from corum.client._async.login import Login, metadata_of
 from corum.client._async.probe import HAS_LEADER, Probe
@@ -74,6 +75,7 @@ class Session:
         `settings` replace those that each new channel would derive from `options`.
         """
         self.options = options
+        self.clock = Clock()
         self._retry_s = retry_s
         self._settings = settings
         self._endpoints: list[str | None] = list(options.endpoints)  # None: removed

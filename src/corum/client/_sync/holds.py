@@ -313,6 +313,7 @@ class Hold:
             max_create_revision=self.token - 1,
         )
         done = retrying(
+            client,
             lambda: client.txn([self.condition()], [older], timeout_s=deadline.call_s(client)),
             deadline,
         )

@@ -12,6 +12,7 @@ import sys
 from time import monotonic_ns
 
 from corum.client import forks, methods, retry
+from corum.client._sync.clock import Clock
 from corum.client._sync.health import Attempt, Health
 from corum.client._sync.login import Login, metadata_of
 from corum.client._sync.probe import HAS_LEADER, Probe
@@ -75,6 +76,7 @@ class Session:
         `settings` replace those that each new channel would derive from `options`.
         """
         self.options = options
+        self.clock = Clock()
         self._retry_s = retry_s
         self._settings = settings
         self._endpoints: list[str | None] = list(options.endpoints)  # None: removed

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakSet, WeakValueDictionary
 
 from corum.client import errors
-from corum.client._sync.runtime import Background, Guard, Notifier, graced, sleep
+from corum.client._sync.runtime import Guard, graced
 from corum.client.deadline import GRACE_S, Deadline
 from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
@@ -69,7 +69,8 @@ class Tenure:
     def __init__(self, client: Keys, lease: Lease) -> None:
         self.client = client
         self.lease = lease
-        self._changed = Notifier()
+        self.clock = client.session.clock
+        self._changed = self.clock.notifier()
         self._guard = Guard()  # protects the fields below
         self._has_ended = False
         self._watches: WeakSet[Watch] = WeakSet()
@@ -89,7 +90,9 @@ class Tenure:
     @classmethod
     def begin(cls, client: Keys, ttl_s: Seconds, deadline: Deadline) -> Tenure:
         """Grant a lease. One whose answer is lost, or whose caller is cancelled, expires unused."""
-        lease = retrying(lambda: client.lease(ttl_s, timeout_s=deadline.call_s(client)), deadline)
+        lease = retrying(
+            client, lambda: client.lease(ttl_s, timeout_s=deadline.call_s(client)), deadline
+        )
         return cls(client, lease)
 
     @property
@@ -221,7 +224,7 @@ class Tenure:
                 self._remember(self._doubtful, (key, repair))
                 raise
 
-        return retrying(attempt, deadline)
+        return retrying(self.client, attempt, deadline)
 
     def undo(self, key: bytes, repair: Repair, *, is_hurried: bool = False) -> None:
         """Run `repair` now or, if that fails, as soon as it works.
@@ -241,7 +244,7 @@ class Tenure:
         def attempts() -> None:
             # A broken connection is retried here: a program that exits next has no background.
             with suppress(ClientError):
-                retrying(attempt, Deadline(0 if is_hurried else GRACE_S))
+                retrying(self.client, attempt, Deadline(0 if is_hurried else GRACE_S))
 
         if self._has_no_keys:
             return
@@ -280,26 +283,24 @@ class Tenure:
             was_sweeping, self._is_sweeping = self._is_sweeping, True
         self._changed.notify()
         if not (was_sweeping or self.client.session.is_closed):
-            Background(self._sweep)
+            self.clock.repeat(self._sweep, self._changed, SWEEP_S)
 
-    def _sweep(self) -> None:
-        while True:
-            seen = self._changed.version
-            with self._guard:
-                is_moot = self._has_no_keys or self.client.session.is_closed
-                if is_moot or not (self._owed or self._doubtful):
-                    self._is_sweeping = False
-                    return
-            try:
-                self._repair_owed()
-                self._repair_doubtful(DEFAULT, looks=self.is_over)
-            except _REFUSALS:
-                if self.is_over:  # nothing can be done, and the lease expires
-                    self._owed, self._doubtful = {}, {}
-            except ClientError:
-                pass  # the next sweep tries again
-            with suppress(TimeoutError):
-                self._changed.wait(seen, SWEEP_S)
+    def _sweep(self) -> bool:
+        """Try the open repairs once. Returns False if there are none."""
+        with self._guard:
+            is_moot = self._has_no_keys or self.client.session.is_closed
+            if is_moot or not (self._owed or self._doubtful):
+                self._is_sweeping = False
+                return False
+        try:
+            self._repair_owed()
+            self._repair_doubtful(DEFAULT, looks=self.is_over)
+        except _REFUSALS:
+            if self.is_over:  # nothing can be done, and the lease expires
+                self._owed, self._doubtful = {}, {}
+        except ClientError:
+            pass  # the next sweep tries again
+        return True
 
     def _repair_owed(self) -> None:
         for repair in list(self._owed):
@@ -345,13 +346,13 @@ class Tenures:
             tenure.end()
         if unsettled := [tenure for tenure in tenures if not tenure.is_settled]:
             with suppress(RuntimeError):  # no thread can start while the interpreter exits
-                Background(partial(self._settle, unsettled)).wait(CLOSING_S)
+                unsettled[0].clock.start(partial(self._settle, unsettled)).wait(CLOSING_S)
 
     def _settle(self, tenures: list[Tenure]) -> None:
         # In an outage the keys expire. RuntimeError: the client's event loop has ended.
         with suppress(ClientError, RuntimeError):
             for tenure in tenures:
-                retrying(tenure.settle, Deadline(CLOSING_S))
+                retrying(tenure.client, tenure.settle, Deadline(CLOSING_S))
 
 
 def events_of(watch: Watch, deadline: Deadline) -> tuple[Event, ...]:
@@ -363,7 +364,7 @@ def events_of(watch: Watch, deadline: Deadline) -> tuple[Event, ...]:
     return events
 
 
-def retrying(work: Callable[[], T], deadline: Deadline | None = None) -> T:
+def retrying(client: Keys, work: Callable[[], T], deadline: Deadline | None = None) -> T:
     """Run `work`, retrying while no member can serve it; it must be idempotent.
 
     Timeouts are retried while `deadline` lasts, or once for each member if it never ends. Give none
@@ -382,5 +383,5 @@ def retrying(work: Callable[[], T], deadline: Deadline | None = None) -> T:
                 is_last = timeouts > error._other_endpoints if left_s is None else left_s <= GRACE_S
                 if deadline is None or is_last:
                     raise
-            sleep(REPEAT_WAIT_S)
+            client.session.clock.sleep(REPEAT_WAIT_S)
     return work()

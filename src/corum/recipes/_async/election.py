@@ -62,7 +62,8 @@ class AsyncElection:
         """Publish a new value without a new election. Raises NotHeld if not the leader."""
         hold = self._elected()
         change = put(hold.key, value, lease=hold.lease)
-        if not await retrying(lambda: self.session.client.txn([hold.condition()], [change])):
+        client = self.session.client
+        if not await retrying(client, lambda: client.txn([hold.condition()], [change])):
             await hold.lose()
             raise NotHeld("not the leader any more")
 

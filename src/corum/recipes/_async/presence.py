@@ -7,7 +7,7 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from corum.client._async.runtime import Background, Guard, graced, sleep
+from corum.client._async.runtime import Guard, graced
 from corum.client._async.tenure import events_of
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import (
@@ -165,7 +165,7 @@ class _LeasedKey:
         with self._guard:
             was_kept, self._is_kept = self._is_kept, True
         if not was_kept:
-            Background(self._keep)
+            self.tenure.clock.start(self._keep)
 
     async def _keep(self) -> None:
         while True:
@@ -181,7 +181,7 @@ class _LeasedKey:
                 return
             except ClientError:
                 if not self.tenure.is_over:
-                    await sleep(RETRY_S)
+                    await self.tenure.clock.sleep(RETRY_S)
 
     async def _restore_or_wait(self) -> None:
         found = await self.tenure.client.range(self._key, count_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from corum.client._async.runtime import Background, Guard, Notifier
+from corum.client._async.runtime import Background, Guard
 from corum.client._async.tenure import TTL_S
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError
@@ -55,7 +55,7 @@ class AsyncStanding(Generic[T]):
         self._lost: AsyncSession | None = None  # the one that was last held in, if it is lost
         self._held: T | None = None
         self._closed = False
-        self._changed = Notifier()
+        self._changed = client.session.clock.notifier()
         self._background: Background | None = None
 
     async def open(self) -> AsyncStanding[T]:
@@ -64,7 +64,7 @@ class AsyncStanding(Generic[T]):
             return self
         self._session = await AsyncSession(self.client, self._ttl_s).open()
         self._held, self._closed = None, False
-        self._background = Background(self._run)
+        self._background = self.client.session.clock.start(self._run)
         return self
 
     async def __aenter__(self) -> AsyncStanding[T]:

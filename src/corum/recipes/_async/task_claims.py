@@ -236,7 +236,9 @@ class AsyncClaim:
         After a ClientError the claim counts as held, and the call can be repeated.
         """
         fence = self.fence
-        was_held = await retrying(lambda: self._end(fence, changes, b"done", DEFAULT), deadline)
+        was_held = await retrying(
+            self.client, lambda: self._end(fence, changes, b"done", DEFAULT), deadline
+        )
         self.fence = 0
         self.close()
         return was_held

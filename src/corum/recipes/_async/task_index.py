@@ -48,7 +48,7 @@ def only(found: RangeResult) -> KeyValue | None:
 async def send(client: AsyncClient, changes: Sequence[Operation], deadline: Deadline) -> TxnResult:
     """Run a transaction that is safe to repeat, passing over silent members."""
     return await retrying(
-        lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
+        client, lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
     )
 
 

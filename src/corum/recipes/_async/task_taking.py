@@ -88,7 +88,7 @@ class AsyncTaking:
                 return
         front = await index.front(self._is_wanted, deadline)
         self._rank, self._wake_s = 0 if is_last else front.rank(self._claim.worker), inf
-        if await retrying(lambda: self._tidy(front), deadline):
+        if await retrying(index.client, lambda: self._tidy(front), deadline):
             return
         free = front.free
         if len(free) > self._rank or (free and self._is_turn("claim", free[0])):
@@ -96,7 +96,9 @@ class AsyncTaking:
             skipped = self._rank // CANDIDATES_MAX * CANDIDATES_MAX  # for workers of better ranks
             if not await self._acquire(front, free[skipped : skipped + wanted] or free[:wanted]):
                 index.is_misleading = True
-        elif free or not await retrying(lambda: self._search(front, is_last=is_last), deadline):
+        elif free or not await retrying(
+            index.client, lambda: self._search(front, is_last=is_last), deadline
+        ):
             if is_last:
                 raise deadline.passed()
             await self._wait(front)

@@ -312,7 +312,7 @@ class AsyncTasks(Generic[C, R]):
         self, write: Callable[[int], Awaitable[bool]], deadline: Deadline
     ) -> bool:
         while True:
-            lease = await retrying(self._result_lease, deadline)
+            lease = await retrying(self.client, self._result_lease, deadline)
             try:
                 return await write(lease)
             except LEASE_NOT_FOUND:

@@ -63,7 +63,8 @@ class Election:
         """Publish a new value without a new election. Raises NotHeld if not the leader."""
         hold = self._elected()
         change = put(hold.key, value, lease=hold.lease)
-        if not retrying(lambda: self.session.client.txn([hold.condition()], [change])):
+        client = self.session.client
+        if not retrying(client, lambda: client.txn([hold.condition()], [change])):
             hold.lose()
             raise NotHeld("not the leader any more")
 

@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from corum.client._sync.runtime import Background, Guard, graced, sleep
+from corum.client._sync.runtime import Guard, graced
 from corum.client._sync.tenure import events_of
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import (
@@ -166,7 +166,7 @@ class _LeasedKey:
         with self._guard:
             was_kept, self._is_kept = self._is_kept, True
         if not was_kept:
-            Background(self._keep)
+            self.tenure.clock.start(self._keep)
 
     def _keep(self) -> None:
         while True:
@@ -182,7 +182,7 @@ class _LeasedKey:
                 return
             except ClientError:
                 if not self.tenure.is_over:
-                    sleep(RETRY_S)
+                    self.tenure.clock.sleep(RETRY_S)
 
     def _restore_or_wait(self) -> None:
         found = self.tenure.client.range(self._key, count_only=True)

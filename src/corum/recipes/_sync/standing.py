@@ -6,7 +6,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from corum.client._sync.runtime import Background, Guard, Notifier
+from corum.client._sync.runtime import Background, Guard
 from corum.client._sync.tenure import TTL_S
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError
@@ -56,7 +56,7 @@ class Standing(Generic[T]):
         self._lost: Session | None = None  # the one that was last held in, if it is lost
         self._held: T | None = None
         self._closed = False
-        self._changed = Notifier()
+        self._changed = client.session.clock.notifier()
         self._background: Background | None = None
 
     def open(self) -> Standing[T]:
@@ -65,7 +65,7 @@ class Standing(Generic[T]):
             return self
         self._session = Session(self.client, self._ttl_s).open()
         self._held, self._closed = None, False
-        self._background = Background(self._run)
+        self._background = self.client.session.clock.start(self._run)
         return self
 
     def __enter__(self) -> Standing[T]:

@@ -237,7 +237,9 @@ class Claim:
         After a ClientError the claim counts as held, and the call can be repeated.
         """
         fence = self.fence
-        was_held = retrying(lambda: self._end(fence, changes, b"done", DEFAULT), deadline)
+        was_held = retrying(
+            self.client, lambda: self._end(fence, changes, b"done", DEFAULT), deadline
+        )
         self.fence = 0
         self.close()
         return was_held

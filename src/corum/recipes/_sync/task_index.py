@@ -48,7 +48,9 @@ def only(found: RangeResult) -> KeyValue | None:
 
 def send(client: Client, changes: Sequence[Operation], deadline: Deadline) -> TxnResult:
     """Run a transaction that is safe to repeat, passing over silent members."""
-    return retrying(lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline)
+    return retrying(
+        client, lambda: client.txn([], changes, timeout_s=deadline.call_s(client)), deadline
+    )
 
 
 class TaskIndex:

@@ -89,7 +89,7 @@ class Taking:
                 return
         front = index.front(self._is_wanted, deadline)
         self._rank, self._wake_s = 0 if is_last else front.rank(self._claim.worker), inf
-        if retrying(lambda: self._tidy(front), deadline):
+        if retrying(index.client, lambda: self._tidy(front), deadline):
             return
         free = front.free
         if len(free) > self._rank or (free and self._is_turn("claim", free[0])):
@@ -97,7 +97,9 @@ class Taking:
             skipped = self._rank // CANDIDATES_MAX * CANDIDATES_MAX  # for workers of better ranks
             if not self._acquire(front, free[skipped : skipped + wanted] or free[:wanted]):
                 index.is_misleading = True
-        elif free or not retrying(lambda: self._search(front, is_last=is_last), deadline):
+        elif free or not retrying(
+            index.client, lambda: self._search(front, is_last=is_last), deadline
+        ):
             if is_last:
                 raise deadline.passed()
             self._wait(front)

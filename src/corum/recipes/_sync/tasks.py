@@ -309,7 +309,7 @@ class Tasks(Generic[C, R]):
 
     def _with_result_lease(self, write: Callable[[int], bool], deadline: Deadline) -> bool:
         while True:
-            lease = retrying(self._result_lease, deadline)
+            lease = retrying(self.client, self._result_lease, deadline)
             try:
                 return write(lease)
             except LEASE_NOT_FOUND:
