@@ -87,6 +87,7 @@ nav:
       - Flags of etcd: docs/reference/flags.md
       - docs/reference/errors.md
       - docs/reference/metrics.md
+      - docs/reference/traces.md
       - docs/reference/python.md
       - docs/reference/backup-format.md
   - Contribute:

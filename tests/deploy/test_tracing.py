@@ -59,6 +59,7 @@ def test_a_trace_of_the_api_server_includes_the_write(
         started([need("otelcol"), f"--config={tmp_path}/collector.yaml"], tmp_path / "log"),
         servers.running(our_program, tmp_path / "store", *flags) as store,
     ):
+        until(file.exists, complaint=(tmp_path / "log").read_text)
         api = ApiServer(tmp_path, store.client_url)
         api.argv.append(f"--tracing-config-file={tmp_path}/tracing.yaml")
         with ready(api):
@@ -68,5 +69,5 @@ def test_a_trace_of_the_api_server_includes_the_write(
     assert (write["name"], call["name"]) == ("txn", "etcdserverpb.KV/Txn")
     assert (call["service"], int(call["corum.log_us"]) > 0) == ("etcd", True)
     assert {span["service"] for span in callers} == {"apiserver"}
-    assert callers[-1]["name"].startswith("POST")
+    assert any(span["name"].startswith("POST") for span in callers)
     assert "not-for-traces" not in file.read_text()

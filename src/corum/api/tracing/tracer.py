@@ -116,9 +116,10 @@ class Tracer:
             self._begin_operation(traced, message)
 
     def _begin_operation(self, traced: _Call, message: bytes) -> Operation | None:
-        operation, span = operation_of(traced.method, message), None
+        operation = operation_of(traced.method, message)
         if operation is None:
             return None
+        span: Span | None = None
         if self._reserve():
             parent = Parent(traced.span.trace_id, traced.span.span_id, traced.span.trace_state)
             start_ns = self._clock.clock_ns() + traced.offset_ns
