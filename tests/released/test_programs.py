@@ -25,6 +25,14 @@ READING_THE_MANUAL = ("docs", "examples")
 EDITS = (
     # Its containers must also see this checkout, to which the release's `src` is a link.
     ("moving/test_containers.py", " {REPOSITORY} ", f" {{REPOSITORY}} {REPOSITORY} "),
+    # internal: patches of modules that were renamed, or whose pauses are in the client's clock
+    ("client/test_hanging_members.py", "_sync.watches.", "_sync.watch_multiplexer."),
+    ("client/test_hanging_members.py", "_async.watches.", "_async.watch_multiplexer."),
+    ("recipes/test_holds.py", "tenure.Background", "clock.Background"),
+    ("support/pauses.py", "_sync.tenure", "_sync.clock"),
+    ("support/pauses.py", '"_sweep"', '"run"'),
+    # corrected: its example of a flag without effect now has one
+    ("moving/test_swap.py", '"distributed-tracing"),', '""),'),
 )
 """Each replaces one text in a file, so that the rest of a long test still runs."""
 
