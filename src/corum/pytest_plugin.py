@@ -38,7 +38,7 @@ WIDER_SCOPE = (
 
 
 class Etcd:
-    """The address of a test's etcd: `endpoint`, or its parts. `member` is None if it is external."""
+    """The address of a test's etcd: `endpoint`, or its parts. An external one has no `member`."""
 
     def __init__(self, endpoint: str, member: Member | None = None) -> None:
         self.endpoint = endpoint

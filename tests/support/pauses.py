@@ -9,7 +9,6 @@ import threading
 from collections.abc import Callable
 
 from corum.client._sync.clock import Clock
-
 from corum.client._sync.runtime import Background, Notifier
 from support.waiting import until
 

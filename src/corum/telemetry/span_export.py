@@ -94,7 +94,8 @@ class SpanExporter:
         self._is_closing.set()
         self._has_batch.set()
         self._thread.join(CLOSE_S)
-        self._transport.close()
+        self._transport.close()  # ends a call that hangs
+        self._thread.join(CLOSE_S)
 
     def _run(self) -> None:
         while not self._is_closing.is_set():
