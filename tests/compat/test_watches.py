@@ -1,12 +1,12 @@
 """Both servers give each watcher the same responses to the same requests.
 
-Servers may batch events differently, so each watcher's events are concatenated. Their order and
-content, and the watcher's control responses, must be equal. No event may follow a header that has
-claimed its revision.
+Each response must be equal, with its header and its events. Only fragments are joined, because the
+servers cut them at different sizes. No event may follow a header that has claimed its revision.
 """
 
 import queue
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
@@ -89,8 +89,8 @@ CASES: dict[str, Case] = {
 
 
 def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
-    """The answers to each watcher: notices with their positions, and all events joined."""
-    by_watch: dict[int, Any] = defaultdict(lambda: {"notices": [], "events": []})
+    """Each watcher's answers: notices with their positions, events, and ends of responses."""
+    by_watch: dict[int, Any] = defaultdict(lambda: {"notices": [], "events": [], "ends": []})
     seen = {"notices": 0, "events": 0, "asked": 0}
     claimed: dict[int, int] = defaultdict(int)
 
@@ -104,10 +104,12 @@ def run(client: Client, stream: Stream, case: Case) -> dict[int, Any]:
         if answer.events:
             assert claimed[answer.watch_id] < answer.events[0].kv.mod_revision
             assert answer.events[-1].kv.mod_revision <= answer.header.revision
+            seen["events"] += len(answer.events)
+            got = by_watch[answer.watch_id]
+            got["events"] += [masked(event) for event in answer.events]
             if not answer.fragment:
                 claimed[answer.watch_id] = answer.header.revision
-            seen["events"] += len(answer.events)
-            by_watch[answer.watch_id]["events"] += [masked(event) for event in answer.events]
+                got["ends"].append((len(got["events"]), answer.header.revision))
         else:
             seen["notices"] += 1
             notice = masked(answer)
@@ -149,6 +151,25 @@ def compared(pair: Pair, case: Case) -> None:
 @pytest.mark.parametrize("name", CASES)
 def test_watch_responses_match_go_etcd(pair: Pair, name: str) -> None:
     compared(pair, CASES[name])
+
+
+def test_concurrent_writes_come_one_by_one_and_in_order(pair: Pair) -> None:
+    """The writes are fewer than the 128 responses that etcd queues for a stream."""
+    writes = [put(key) for key in "ab" * 60]
+
+    def revisions(client: Client) -> Any:
+        with client.watch() as stream, ThreadPoolExecutor(10) as writers:
+            for key in "ab":
+                stream.send(watch(key))
+                assert stream.receive().created
+            list(writers.map(client.ask, writes))
+            answers = []
+            while sum(len(answer.events) for answer in answers) < len(writes):
+                answers.append(stream.receive())
+        return [(a.header.revision, [e.kv.mod_revision for e in a.events]) for a in answers]
+
+    go, ours = pair.each(revisions)
+    assert ours == go
 
 
 def now(pair: Pair) -> int:

@@ -84,6 +84,9 @@ class Thresholds:
     """Bytes sent to all streams in one catch-up step."""
     notify_bytes: int = 64 * MIB
     """Bytes sent in one notification. The remaining watchers catch up in steps."""
+    queued_revisions: int = 128
+    """A watcher that has fallen behind by up to this many revisions still gets a response for each.
+    etcd queues as many responses for a stream (chanBufLen) before it merges any."""
     response_bytes: int = MIB
     """Several revisions share a response up to about this size (clients often accept 4 MiB)."""
     compaction_delay_ns: int = 3 * NS_PER_S
@@ -132,7 +135,7 @@ SMALL: Final = Thresholds(
     slice_changes=3,
     slice_stream_bytes=40,
     slice_bytes=80,
-    notify_bytes=150,
+    notify_bytes=1_000,
     response_bytes=60,
     log_bytes_max=5_000,
     catch_up_bytes_max=5_000,

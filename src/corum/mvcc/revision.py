@@ -7,6 +7,7 @@ a tombstone. `pb.codec.key_values` encodes the values.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import repeat
 from struct import Struct
 from typing import Final
@@ -20,6 +21,17 @@ MAIN: Final = Struct(">Q")
 
 Change = tuple[int, bytes, bytes | None]
 """One write: main revision, key, stored KeyValue bytes (None: the key was deleted)."""
+
+
+def split_by_revision(changes: Sequence[Change]) -> list[list[Change]]:
+    """Return the changes of each main revision. They must be in the order of their revisions."""
+    parts: list[list[Change]] = []
+    for change in changes:
+        if parts and parts[-1][0][0] == change[0]:
+            parts[-1].append(change)
+        else:
+            parts.append([change])
+    return parts
 
 
 def stored_key(main: int, sub: int) -> bytes:

@@ -161,6 +161,24 @@ def test_a_watcher_from_the_past_has_its_own_upstream_until_it_catches_up(rig: S
     assert rig.events(11) == [(3, b"a"), (4, b"a"), (5, b"a")]
 
 
+def test_revisions_written_while_the_upstream_watch_opens_share_no_response(
+    rig: SharingRig,
+) -> None:
+    for call, start in ((10, 0), (11, 3)):
+        wanted = rpc.WatchCreateRequest(key=b"a", start_revision=start)
+        request = rig.sharing.request(call, rpc.WatchRequest(create_request=wanted))
+        rig.sharing.checked(request, header(1), 1)
+    for _ in range(3):
+        rig.store.transact((b"a", b""), (b"a", None))
+    rig.settle()
+    rig.create(12, b"a", start_revision=2)
+    got = {
+        call: [(each.revision, len(each.events)) for each in responses if each.events]
+        for call, responses in rig.got.items()
+    }
+    assert got == {10: [(2, 2), (3, 2), (4, 2)], 11: [(3, 2), (4, 2)], 12: [(4, 6)]}
+
+
 def test_a_future_watcher_gets_no_earlier_events(rig: SharingRig) -> None:
     rig.create(10, b"a")
     rig.create(11, b"a", start_revision=4)

@@ -24,7 +24,7 @@ const etcdBatchRevisions = 1000
 var sentinelKey = []byte("~settle")
 
 // stream is one Watch stream of one server, with what has come for each watch id since the
-// last settlement. Batching is timing, so events are kept one by one.
+// last settlement. How history is batched is timing, so events are kept one by one.
 type stream struct {
 	side     *Side
 	cancel   context.CancelFunc
@@ -173,6 +173,7 @@ func (st *stream) take(r *pb.WatchResponse) {
 }
 
 // checkHeader logs events that are newer than their header, or that an earlier header has claimed.
+// A watcher that began at the present must get each revision alone, under that revision.
 func (st *stream) checkHeader(r *pb.WatchResponse) {
 	if len(r.Events) == 0 {
 		return
@@ -181,6 +182,9 @@ func (st *stream) checkHeader(r *pb.WatchResponse) {
 	first, last := r.Events[0].Kv.ModRevision, r.Events[len(r.Events)-1].Kv.ModRevision
 	if first <= st.claimed[id] || last > header {
 		st.log[id] = append(st.log[id], fmt.Sprintf("revisions %d to %d under header %d, after header %d", first, last, header, st.claimed[id]))
+	}
+	if req := st.live[id]; req != nil && req.StartRevision == 0 && first != header {
+		st.log[id] = append(st.log[id], fmt.Sprintf("revisions %d to %d under header %d, for a watcher that keeps up", first, last, header))
 	}
 	if r.Fragment {
 		return

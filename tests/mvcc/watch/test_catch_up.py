@@ -82,7 +82,7 @@ def test_only_a_watcher_that_fell_behind_reads_compacted_history_that_is_retaine
     scene.watch(2, 3)
     assert [scene.hub.needs_history(revision) for revision in (2, 3)] == [False, True]
     scene.hub.unblocked(1)
-    assert sorted(scene.all_responses()) == [(1, [3, 4]), (2, "compacted")]
+    assert sorted(scene.all_responses()) == [(1, [3]), (1, [4]), (2, "compacted")]
 
 
 # ---- short steps

@@ -150,13 +150,13 @@ def test_a_watch_waits_for_its_future_start_revision(hub: WatchHub, store: FakeS
     assert [event.mod for event in answer.events] == [4]
 
 
-def test_a_future_start_inside_a_batch_loses_no_event(hub: WatchHub, store: FakeStore) -> None:
-    """A batch that runs past the start revision leaves the rest to a slice, and loses nothing."""
+def test_a_future_start_inside_a_batch_keeps_up(hub: WatchHub, store: FakeStore) -> None:
+    """A program that lists at the leader and watches at a follower starts in its future."""
     hub.create(1, b"a", start_revision=3)
     changes = [change for _ in range(3) for change in store.transact((b"a", b"v"))]
-    assert hub.notify(store.revision, changes) == []
-    (answer,) = answers(hub.sync_slice())
-    assert [event.mod for event in answer.events] == [3, 4]
+    replies = answers(hub.notify(store.revision, changes))
+    assert [[event.mod for event in reply.events] for reply in replies] == [[3], [4]]
+    assert not hub.has_work
 
 
 def test_one_revision_is_one_response_per_watcher(hub: WatchHub, store: FakeStore) -> None:
@@ -284,8 +284,7 @@ def test_a_blocked_stream_buffers_nothing_and_catches_up(hub: WatchHub, store: F
     assert hub.sync_slice() == []
     assert not hub.has_work
     hub.unblocked(1)
-    (answer,) = answers(hub.sync_slice())
-    assert [event.mod for event in answer.events] == [2, 3, 4]
+    assert [event.mod for reply in answers(hub.sync_slice()) for event in reply.events] == [2, 3, 4]
     assert hub.slow_count == 0
 
 
@@ -319,15 +318,14 @@ def test_a_notification_sends_a_bounded_number_of_bytes(store: FakeStore) -> Non
     assert notified == set(range(30))
 
 
-def test_long_batches_are_cut_between_revisions(store: FakeStore) -> None:
+def test_long_history_is_cut_between_revisions(store: FakeStore) -> None:
     """Many revisions share a response up to the limit, never half a revision."""
     hub = WatchHub(store, header, thresholds=Thresholds(response_bytes=500))
     hub.open(1, 0, MINUTE)
-    hub.create(1, b"a", b"b")
-    changes = []
     for _ in range(6):
-        changes += store.transact((b"a1", b"x" * 150), (b"a2", b"x" * 150))
-    replies = answers(hub.notify(store.revision, changes))
+        store.transact((b"a1", b"x" * 150), (b"a2", b"x" * 150))
+    hub.create(1, b"a", b"b", start_revision=2)
+    replies = answers(hub.sync_slice())
     assert [[event.mod for event in reply.events] for reply in replies] == [
         [2, 2, 3, 3],
         [4, 4, 5, 5],
@@ -428,4 +426,4 @@ def test_new_events_come_under_their_own_revision_and_rise_on_a_stream(
     hub.create(1, b"b")
     changes = [store.transact((key, b""))[0] for key in (b"a", b"b", b"a", b"other")]
     responses = answers(hub.notify(store.revision, changes))
-    assert [(each.watch_id, each.revision) for each in responses] == [(1, 3), (0, 4)]
+    assert [(each.watch_id, each.revision) for each in responses] == [(0, 2), (1, 3), (0, 4)]

@@ -77,11 +77,11 @@ def test_a_blocked_stream_gets_nothing_and_later_exactly_what_it_missed(options:
 
 
 @any_options
-@pytest.mark.parametrize(("limit", "served"), [(1, 1), (14, 1), (15, 2), (28, 2), (29, 3)])
+@pytest.mark.parametrize(("limit", "served"), [(1, 1), (269, 1), (270, 2), (538, 2), (539, 3)])
 def test_a_notification_stops_at_its_limit_and_the_rest_catch_up(
     options: dict, limit: int, served: int
 ) -> None:
-    """Each response counts its event of 13 bytes, and one more."""
+    """Each response counts its event of 13 bytes, and 256 more."""
     scene = Scene(notify_bytes=limit)
     for stream, end in enumerate((b"", b"l", b"l", b"l")):
         scene.watch(stream, range_end=end, **options)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
@@ -48,6 +50,7 @@ class Expected:
         self.flags = flags
         self.got: list[tuple[int, bytes, bool]] = []
         self.fragmenting = False
+        self.began_at_present = False
 
     def wants(self, main: int, key: bytes, stored: bytes | None) -> bool:
         if main < self.start or self.flags["no_put" if stored is not None else "no_delete"]:
@@ -105,6 +108,9 @@ class Watching(RuleBasedStateMachine):
         events = [(e.mod, e.key, e.deleted) for e in response.events]
         if watcher.got and not watcher.fragmenting:
             assert events[0][0] > watcher.got[-1][0], "a revision was split or repeated"
+        if watcher.began_at_present and events[0][0] != events[-1][0]:
+            revisions = {main for main, _, _ in watcher.all(self.store)}
+            assert len(revisions) > self.thresholds.queued_revisions, "it cannot be far behind"
         assert response.fragment <= watcher.flags["fragment"]
         watcher.fragmenting = response.fragment
         watcher.got += events
@@ -142,7 +148,9 @@ class Watching(RuleBasedStateMachine):
         for writes in batch:
             changes += self.store.transact(*writes)
         if not self.hub.idle:
-            self.take(self.hub.notify(self.store.revision, changes))
+            responses = self.take(self.hub.notify(self.store.revision, changes))
+            revisions = [event.mod for _, response in responses for event in response.events]
+            assert revisions == sorted(revisions)
 
     @rule(
         first=st.sampled_from(KEYS), end=st.none() | st.sampled_from(KEYS), steps=st.integers(0, 9)
@@ -185,6 +193,7 @@ class Watching(RuleBasedStateMachine):
         assert (stream, answer.watch_id) not in self.watchers
         made = Expected(*bounds, start or self.hub.revision + 1, flags)
         made.asked = start
+        made.began_at_present = made.start == self.hub.revision + 1
         self.watchers[stream, answer.watch_id] = made
 
     @precondition(lambda self: self.watchers or self.lost)
@@ -260,7 +269,9 @@ class Watching(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize(
-    ("limits", "unread"), [(SMALL, 0), (SMALL, 10), (DEFAULT, 0)], ids=["small", "unread", "real"]
+    ("limits", "unread"),
+    [(SMALL, 0), (replace(SMALL, queued_revisions=1), 10), (DEFAULT, 0)],
+    ids=["small", "unread", "real"],
 )
 def test_watches_are_ordered_unique_atomic_and_reliable(limits: Thresholds, unread: int) -> None:
     """The test runs with tiny limits, also beside unread streams, and with the real ones."""

@@ -5,7 +5,7 @@ import pytest
 from corum.backend.thresholds import Thresholds
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.server.policies import KV
-from corum.server.writes.changes import MANY_MESSAGES, NOTIFY_PAUSE_MAX_NS
+from corum.server.writes.changes import MANY_STREAMS, NOTIFY_PAUSE_MAX_NS
 from server.services.members import queue
 from support.lone_member import Member
 
@@ -18,9 +18,9 @@ def watching(ranges: list[tuple[bytes, bytes]]) -> Member:
     member = Member(thresholds=Thresholds(chunk_keys=2, apply_slice_keys=2, large_deletion_keys=2))
     member.ask(KV + "Txn", success=[{"request_put": {"key": b"k%02d" % n}} for n in range(20)])
     hub = member.node.stores.watch
-    hub.open(STREAM, 0, 600 * NS_PER_S)
-    for key, end in ranges:
-        hub.create(STREAM, key, end)
+    for number, (key, end) in enumerate(ranges):
+        hub.open(STREAM + number, 0, 600 * NS_PER_S)
+        hub.create(STREAM + number, key, end, watch_id=number)
     return member
 
 
@@ -29,8 +29,8 @@ def revisions(member: Member, watch: int = 0) -> list[int]:
     return [event.kv.mod_revision for response in responses for event in response.events]
 
 
-@pytest.mark.parametrize("watchers", [MANY_MESSAGES, 3_000])
-def test_many_messages_pause_the_watchers_briefly_and_the_listeners_never(watchers: int) -> None:
+@pytest.mark.parametrize("watchers", [MANY_STREAMS, 3_000])
+def test_many_streams_pause_the_watchers_briefly_and_the_listeners_never(watchers: int) -> None:
     member, heard = watching([(b"k00", b"")] * watchers), []
     member.ask(KV + "Put", key=b"k00")
     member.node.applier.changes.listen(b"k00", 3, heard.append)
@@ -49,7 +49,7 @@ def test_a_listener_hears_of_a_change_that_watchers_got_in_the_middle_of_its_bat
 
 
 def test_a_long_revision_comes_after_all_earlier_changes_even_during_a_pause() -> None:
-    member = watching([(b"k00", b"")] * MANY_MESSAGES)
+    member = watching([(b"k00", b"")] * MANY_STREAMS)
     for _ in range(2):
         member.ask(KV + "Put", key=b"k00")
     member.ask(KV + "DeleteRange", key=b"k", range_end=b"l")

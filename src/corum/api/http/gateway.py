@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from functools import cache
+from functools import cache, lru_cache
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from corum import errors
 from corum.api.http import json_messages
 from corum.api.http.rules import JSON, Answer, text_answer
 from corum.common.steps import Steps
-from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.common.values import KIB, NS_PER_MS, NS_PER_S
 from corum.common.versions import Emulated
 from corum.pb import lenient
 from corum.pb.methods import Method, methods
@@ -27,6 +27,8 @@ from corum.server.core.callers import AUTHORIZATION, METADATA_KEYS, ORIGIN, orig
 
 SUCCESS_HEADERS: Final = (JSON, ("grpc-metadata-content-type", "application/grpc"))
 """Headers of an answer that holds a message, or begins a stream of them."""
+RECENT_BYTES_MAX: Final = 64 * KIB
+"""The JSON of a longer stream message is not kept for other streams."""
 
 _KV, _LEASE, _CLUSTER = "/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/etcdserverpb.Cluster/"
 _MAINTENANCE, _AUTH = "/etcdserverpb.Maintenance/", "/etcdserverpb.Auth/"
@@ -216,8 +218,15 @@ def encode_parts(method: Method, parts: Iterable[bytes]) -> Steps[bytes]:
 
 
 def encode_result(method: Method, message: bytes) -> bytes:
-    """Encode a stream message as one line of JSON."""
+    """Encode a stream message as one line of JSON. Watchers of one range share the work."""
+    return (_recent_line if len(message) <= RECENT_BYTES_MAX else _line)(method, message)
+
+
+def _line(method: Method, message: bytes) -> bytes:
     return b'{"result":%b}\n' % encode(method, message)
+
+
+_recent_line: Final = lru_cache(maxsize=8)(_line)
 
 
 @cache

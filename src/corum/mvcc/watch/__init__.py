@@ -6,7 +6,13 @@ pairs, to be sent in order.
 
 A synced watcher gets its events from `WatchHub.notify`. Any other remembers only the next revision
 that it needs, and reads it from the store later. Nothing is queued per watcher, so a client that
-reads slowly costs no memory here. A watcher catches up in one of three ways, in bounded steps:
+reads slowly costs no memory here.
+
+Many programs read only the first event of a response. So, as in etcd, revisions share a response
+only for a watcher that starts in the past, or that has fallen further behind than etcd's queue of a
+stream is long (`Thresholds.queued_revisions`).
+
+A watcher catches up in one of three ways, in bounded steps:
 
 - **By turns** (`turns`), the general way. A step reads the next changes for one client, and also
   serves other watchers that need the same ones. etcd has one set of unsynced watchers and reads

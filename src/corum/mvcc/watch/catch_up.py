@@ -21,10 +21,25 @@ from corum.mvcc.watch.states import GATHERING, SWEPT
 from corum.mvcc.watch.streams import Group, RevisionQueue, Stream, Watcher
 from corum.mvcc.watch.sweeps import Sweep
 from corum.mvcc.watch.watchers import Watchers
-from corum.mvcc.watch.wire import FORM, size_of
+from corum.mvcc.watch.wire import FORM, EventBatch, size_of
 
 UNREAD_STREAMS_MAX: Final = 4
 """A client with more unread streams catches up in short steps."""
+
+
+class _Step:
+    """The changes up to revision `high` that one step has read, and the responses made of them."""
+
+    def __init__(self, changes: Sequence[Change], high: int, batch: EventBatch) -> None:
+        self.changes = changes
+        self.high = high
+        self.batch = batch
+        self.responses: dict[int, Output] = {}
+        """By the revision in their headers, in whose order they are sent."""
+        self.encoded: dict[tuple[Group, int, int, int, int, bool], list[tuple[int, bytes]]] = {}
+        """(revision, response), shared by equal watchers."""
+        self.sent_bytes: dict[Stream, int] = {}
+        self.total_bytes = 0
 
 
 class CatchUp:
@@ -187,50 +202,60 @@ class CatchUp:
         scratch = RangeIndex()
         ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
         matched = scratch.match(changes)
-        batch = self._responses.batch(changes)
-        encoded: dict[tuple[Group, int, int, int, int], Output] = {}  # equal watchers share bytes
-        sent: dict[Stream, int] = {}
-        total = 0
+        step = _Step(changes, high, self._responses.batch(changes))
+        notices: Output = []
         for watcher, group in ranged:
-            stream = watcher.stream
             hits, reached = matched.get(group), high
             if hits and changes[hits[-1]][0] >= watcher.next:
-                short_bytes = self._short_step_bytes(stream)
-                bytes_max = short_bytes or self._thresholds.slice_stream_bytes
-                if total >= self._thresholds.slice_bytes or sent.get(stream, 0) >= bytes_max:
-                    self._watchers.defer(watcher)
-                    continue
-                start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
-                form = watcher.bits & FORM
                 try:
-                    stop = batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
-                    if stop < len(hits):
-                        reached = changes[hits[stop]][0] - 1
-                    same = (group, start, stop, form, watcher.id)
-                    bodies = (
-                        [] if same in encoded else batch.bodies(hits[start:stop], form, reached)
-                    )
+                    reached = self._send_events(step, watcher, group, hits)
                 except BackendCorrupt:  # a previous value
                     self._watchers.defer(watcher)  # only a queued watcher can be taken out
-                    self._responses.cancel_damaged(watcher, out)
+                    self._responses.cancel_damaged(watcher, notices)
                     continue
-                responses = encoded.get(same)
-                if responses is None:
-                    responses = encoded[same] = []
-                    self._responses.deliver([watcher], bodies, responses)
-                if responses:
-                    out += [(stream.id, response) for _, response in responses]
-                    size = sum(len(response) for _, response in responses)
-                    sent[stream] = sent.get(stream, 0) + size
-                    stream.taken_bytes = stream.taken_bytes + size if short_bytes else 0
-                    total += size
-                    watcher.quiet = False
-                    self._responses.events_total += stop - start
+                if not reached:
+                    self._watchers.defer(watcher)
+                    continue
             if watcher.state == SWEPT:
                 if reached == high:
                     continue
                 self._watchers.sweeps.remove(watcher)
-            self._advance(watcher, reached, out)
+            self._advance(watcher, reached, notices)
+        for revision in sorted(step.responses):
+            out += step.responses[revision]
+        out += notices
+
+    def _send_events(self, step: _Step, watcher: Watcher, group: Group, hits: list[int]) -> int:
+        """Add a watcher's responses to `step`. Return the revision reached; 0 if `step` is full."""
+        stream, changes, thresholds = watcher.stream, step.changes, self._thresholds
+        short_bytes = self._short_step_bytes(stream)
+        sent_bytes = step.sent_bytes.get(stream, 0)
+        if step.total_bytes >= thresholds.slice_bytes:
+            return 0
+        if sent_bytes >= (short_bytes or thresholds.slice_stream_bytes):
+            return 0
+        start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
+        form = watcher.bits & FORM
+        stop = step.batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
+        reached = changes[hits[stop]][0] - 1 if stop < len(hits) else step.high
+        same = (group, start, stop, form, watcher.id, watcher.was_synced)
+        encoded = step.encoded.get(same)
+        if encoded is None:
+            unmerged_max = thresholds.queued_revisions if watcher.was_synced else 0
+            bodies = step.batch.catch_up_bodies(hits[start:stop], form, reached, unmerged_max)
+            encoded = [(body.revision, self._responses.address(body, watcher)) for body in bodies]
+            step.encoded[same] = encoded
+        if encoded:
+            size = 0
+            for revision, response in encoded:
+                step.responses.setdefault(revision, []).append((stream.id, response))
+                size += len(response)
+            step.sent_bytes[stream] = sent_bytes + size
+            step.total_bytes += size
+            stream.taken_bytes = stream.taken_bytes + size if short_bytes else 0
+            watcher.quiet = False
+            self._responses.events_total += stop - start
+        return reached
 
     def _short_step_bytes(self, stream: Stream) -> int:
         """Return the size of the stream's catch-up step, or 0 for a full one.

@@ -8,7 +8,7 @@ from typing import Final
 
 from corum.backend import BackendCorrupt
 from corum.backend.thresholds import DEFAULT, Thresholds
-from corum.mvcc.revision import Change
+from corum.mvcc.revision import Change, split_by_revision
 from corum.mvcc.watch.catch_up import CatchUp
 from corum.mvcc.watch.responses import Output, Responses
 from corum.mvcc.watch.states import BEHIND, GATHERING, SYNCED, UNSYNCED
@@ -30,6 +30,9 @@ from corum.pb.codec import watches
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
+RESPONSE_OVERHEAD_BYTES: Final = 256
+"""About the memory that a queued response takes beyond its events. It counts towards
+`notify_bytes`, which therefore also bounds the number of responses in one `notify`."""
 
 
 class WatchHub:
@@ -230,35 +233,34 @@ class WatchHub:
     def notify(self, revision: int, changes: Sequence[Change]) -> Output:
         """Notify synced watchers of `changes`, which advanced the store to `revision`.
 
-        One call for everything that was applied at once is cheapest: watchers get one response.
+        As in etcd, a watcher gets one response for each revision, and all watchers get a revision
+        before any gets the next.
         """
         out: Output = []
         watchers = self._watchers
-        if changes and changes[0][0] <= watchers.revision:  # `_follow` has skipped these
-            changes = [change for change in changes if change[0] > watchers.revision]
-        if changes and len(watchers.synced):
-            assert changes[-1][0] <= revision, f"change {changes[-1][0]} > revision {revision}"
-            matched = watchers.synced.match(changes)
-            if matched:
-                self._bytes_left = self._thresholds.notify_bytes
-                self._notify_groups(matched, self._responses.batch(changes), out)
-        watchers.revision = max(revision, watchers.revision)
-        if len(watchers.future):
-            watchers.wake_future()
+        self._bytes_left = self._thresholds.notify_bytes
+        for of_one in split_by_revision(changes):
+            changed = of_one[0][0]
+            assert changed <= revision, f"change {changed} > revision {revision}"
+            if changed > watchers.revision:  # otherwise `_follow` has skipped it
+                watchers.advance(changed - 1)
+                if matched := watchers.synced.match(of_one):
+                    self._notify_groups(matched, self._responses.batch(of_one), out)
+        watchers.advance(revision)
         return out
 
     def leave_behind(self, revision: int, concerns: Callable[[bytes, bytes | None], bool]) -> None:
         """Like `notify` for one long revision, which the watchers read from the store in parts.
 
-        `concerns(key, end)` tells whether a watcher's range has any of its changes.
+        `concerns(key, end)` tells whether a watcher's range has any of its changes. The other
+        watchers of its stream wait with it, so that they get no later revision first.
         """
         watchers = self._watchers
-        concerned = [
-            watcher
-            for stream in self._streams.values()
-            for watcher in stream.watchers.values()
-            if watcher.state == SYNCED and concerns(watcher.key, watcher.end)
-        ]
+        concerned: list[Watcher] = []
+        for stream in self._streams.values():
+            synced = [watcher for watcher in stream.watchers.values() if watcher.state == SYNCED]
+            if any(concerns(watcher.key, watcher.end) for watcher in synced):
+                concerned += synced
         for watcher in concerned:
             watchers.fall_behind(watcher, revision)
         earlier = [one for one in self._left_behind if one.state in (UNSYNCED, GATHERING)]
@@ -319,12 +321,11 @@ class WatchHub:
         watchers = self._watchers
         since = watchers.revision + 1
         watchers.store = store
-        watchers.revision = max(store.revision, watchers.revision)
         for stream in self._streams.values():
             for watcher in stream.watchers.values():
-                if watcher.state == SYNCED and since <= watchers.revision:
+                if watcher.state == SYNCED and since <= store.revision:
                     watchers.fall_behind(watcher, since)
-        watchers.wake_future()
+        watchers.advance(store.revision)
 
     def _follow(self) -> None:
         """Skip to the store's revision if no synced or future watcher could miss an event."""
@@ -337,11 +338,7 @@ class WatchHub:
     def _notify_groups(
         self, matched: dict[Group, list[int]], batch: EventBatch, out: Output
     ) -> None:
-        # In the order of their last events, so that the headers on a stream rise as etcd's do.
-        matches = list(matched.items())
-        if len(matches) > 1:
-            matches.sort(key=_last_hit)
-        for group, hits in matches:
+        for group, hits in matched.items():
             if self._watchers.unread:
                 self._shed_blocked(group)
             if group.plain:
@@ -381,7 +378,7 @@ class WatchHub:
 
     def _shed_excess(self, watchers: list[Watcher], bodies: list[Body]) -> None:
         """Mark the remaining watchers as UNSYNCED once this `notify` has reached its byte limit."""
-        size = size_of(bodies) + 1
+        size = size_of(bodies) + RESPONSE_OVERHEAD_BYTES
         if size * len(watchers) <= self._bytes_left:
             self._bytes_left -= size * len(watchers)
             return
@@ -389,7 +386,3 @@ class WatchHub:
         self._bytes_left -= size * min(fitting, len(watchers))
         for watcher in watchers[fitting:]:
             self._watchers.fall_behind(watcher, self._watchers.revision + 1)
-
-
-def _last_hit(match: tuple[Group, list[int]]) -> int:
-    return match[1][-1]

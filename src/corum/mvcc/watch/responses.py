@@ -48,16 +48,17 @@ class Responses:
         previous = self._watchers.store.kv_at
         return EventBatch(changes, previous, self._fragment_bytes, self._thresholds)
 
+    def address(self, body: Body, watcher: Watcher) -> bytes:
+        """Return the response that carries `body` to `watcher`."""
+        return self._shared(joined(body.pieces, self._header(body.revision) + watcher.id_field))
+
     def deliver(self, watchers: list[Watcher], bodies: list[Body], out: Output) -> None:
         """Add `bodies` to `out` for each watcher. Watchers with the same id share a response."""
         for body in bodies:
-            head = self._header(body.revision)
             if len(watchers) == 1:
-                only = watchers[0]
-                whole = joined(body.pieces, head + only.id_field)
-                out.append((only.stream.id, self._shared(whole)))
+                out.append((watchers[0].stream.id, self.address(body, watchers[0])))
                 continue
-            parts = [head, b"", joined(body.pieces)]
+            parts = [self._header(body.revision), b"", joined(body.pieces)]
             made: dict[bytes, bytes] = {}
             for watcher in watchers:
                 response = made.get(watcher.id_field)

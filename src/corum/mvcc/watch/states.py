@@ -36,11 +36,11 @@ TRANSITIONS: Final[dict[int, dict[int, str]]] = {
     },
     FUTURE: {
         SYNCED: "its start revision is the next one",
-        UNSYNCED: "a batch of changes, or a snapshot, has passed its start revision",
+        UNSYNCED: "a snapshot has passed its start revision",
         GONE: CANCELED,
     },
     SYNCED: {
-        UNSYNCED: "its stream is blocked, the changes are too many, or a snapshot has arrived",
+        UNSYNCED: "its stream is blocked, the responses are too many or long, or a snapshot came",
         GONE: CANCELED,
     },
     UNSYNCED: {

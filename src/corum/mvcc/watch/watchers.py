@@ -77,8 +77,9 @@ class Watchers:
         else:
             self.unsynced.push(watcher)
 
-    def wake_future(self) -> None:
-        """Place the watchers whose start revision has come."""
+    def advance(self, revision: int) -> None:
+        """Count `revision` as notified, and place the watchers whose start revision has come."""
+        self.revision = max(revision, self.revision)
         while (watcher := self.future.first()) and watcher.next <= self.revision + 1:
             self.place(self.future.pop())
 

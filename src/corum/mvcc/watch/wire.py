@@ -64,7 +64,7 @@ def size_of(bodies: list[Body]) -> int:
 
 
 class EventBatch:
-    """The events of one notify or one catch-up step, each encoded at most once per kind."""
+    """The events of one revision or one catch-up step, each encoded at most once per kind."""
 
     __slots__ = (
         "_changes",
@@ -113,6 +113,17 @@ class EventBatch:
         for run in self._runs(hits, whole):
             bodies += self.bodies_of(run, form)
         return bodies
+
+    def catch_up_bodies(
+        self, hits: Sequence[int], form: int, reached: int, unmerged_max: int
+    ) -> list[Body]:
+        """Like `bodies`, but revisions share none unless there are more than `unmerged_max`."""
+        by_revision: dict[int, list[int]] = {}
+        for at in self._wanted(hits, form):
+            by_revision.setdefault(self._changes[at][0], []).append(at)
+            if len(by_revision) > unmerged_max:
+                return self.bodies(hits, form, reached)
+        return [body for of_one in by_revision.values() for body in self.bodies(of_one, form)]
 
     def cut(self, hits: Sequence[int], start: int, form: int, size_bytes: int) -> int:
         """Return the end of the whole revisions from `hits[start]` on that send `size_bytes`."""

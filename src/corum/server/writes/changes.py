@@ -15,10 +15,10 @@ from corum.server.core.key_waiters import KeyWaiter
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 
-MANY_MESSAGES: Final = 200
-"""A notification pass that sends at least this many messages is followed by a pause."""
+MANY_STREAMS: Final = 200
+"""A notification pass that sends to at least this many streams is followed by a pause."""
 READER_NS: Final = 10_000
-"""Time that a watching client needs for one message (measured with Go's client on a busy
+"""Time that a watching client needs to wake up and read (measured with Go's client on a busy
 machine)."""
 NOTIFY_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
 
@@ -87,19 +87,19 @@ class Changes:
     def notify_watchers(self) -> None:
         """Send all pending changes to watchers in one pass, which is cheaper than one each.
 
-        After many messages, the next pass waits about as long as clients need to read them. Each
-        then gets the accumulated changes in one message and can keep up. Call this before adding or
-        removing a watcher.
+        After a pass to many streams, the next one waits about as long as their clients need to
+        read. Each stream then gets the responses of several revisions in one write. Call this
+        before adding or removing a watcher.
         """
         if self.unsent:
             self._unreported += self.unsent[self._reported :]
             changes, self.unsent, self._reported = self.unsent, [], 0
             responses = self._watch.notify(self._store.revision, changes)
             self._out.messages += responses
-            if len(responses) >= MANY_MESSAGES:
-                self.notify_at_ns = self._state.now_ns + min(
-                    len(responses) * READER_NS, NOTIFY_PAUSE_MAX_NS
-                )
+            streams = len({stream for stream, _ in responses})
+            if streams >= MANY_STREAMS:
+                pause_ns = min(streams * READER_NS, NOTIFY_PAUSE_MAX_NS)
+                self.notify_at_ns = self._state.now_ns + pause_ns
 
     # ---- a revision with very many changes
 

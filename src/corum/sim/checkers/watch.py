@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from corum.backend.memory_backend import MemoryBackend
+from corum.backend.thresholds import DEFAULT
 from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.sim.checkers.kv_model import History, within
@@ -15,7 +16,11 @@ from corum.sim.workloads.watchers import Watch, WatchStream
 
 
 def check_watches(history: History, streams: Iterable[WatchStream]) -> None:
-    """Check that each watch received exactly the events of its range. Raises Violation."""
+    """Check that each watch received exactly the events of its range. Raises Violation.
+
+    A watch that began at the present and has had too few revisions to fall far behind must also
+    have got one response for each.
+    """
     for stream in streams:
         for watch in stream.watches.values():
             _check_watch(history, stream.name, watch)
@@ -33,6 +38,10 @@ def _check_watch(history: History, name: str, watch: Watch) -> None:
     if len(expected) != len(received):
         missing = expected[len(received) :] or received[len(expected) :]
         raise Violation(f"{name} {watch.request}: {len(expected)} != {len(received)}: {missing}")
+    if watch.merged_from:
+        due = {revision for revision, _, _ in expected if revision >= watch.merged_from}
+        if len(due) <= DEFAULT.queued_revisions:
+            raise Violation(f"{name} {watch.request}: revisions shared a response, but it kept up")
     for event in watch.received:
         before = history.at(event.kv.key, event.kv.mod_revision - 1)
         if event.HasField("prev_kv") and event.prev_kv != before:

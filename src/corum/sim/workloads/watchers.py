@@ -37,6 +37,10 @@ class Watch:
     """Half-open ranges of revisions that were missed because of a compaction."""
     partial: list[Any] = field(default_factory=list[Any])
     """The events of a fragmented response that is not complete yet."""
+    live_from: int = 0
+    """The first revision on this connection, if the watch began it at the member's present."""
+    merged_from: int = 0
+    """The latest `live_from` of a connection on which revisions shared a response."""
 
     def created_at(self, revision: int) -> None:
         """Record that the member created the watch at `revision`."""
@@ -44,6 +48,7 @@ class Watch:
         if self.next == 0:
             self.next = revision + 1
         self.first = self.first or self.next
+        self.live_from = self.next if self.next == revision + 1 else 0
 
     def events(self, events: Sequence[Any], header: int) -> None:
         """Check and record the events of a complete response."""
@@ -56,6 +61,8 @@ class Watch:
             revision = event.kv.mod_revision
         if revision > header:
             raise Violation(f"event of {revision} under a header of {header}")
+        if self.live_from and events[0].kv.mod_revision != revision:
+            self.merged_from = self.live_from
         self.received += events
         self.next = header + 1
 

@@ -39,6 +39,7 @@ from corum.pb.codec.watches import (
 )
 
 RESPONSE_BYTES: Final = DEFAULT.response_bytes
+QUEUED_REVISIONS: Final = DEFAULT.queued_revisions
 QUEUE_MAX: Final = 10_000
 """Maximum requests per stream queued behind a pending permission check."""
 
@@ -402,7 +403,8 @@ class Sharing:
         response."""
         last = response.events[-1].kv.mod_revision
         append = self.responses.append
-        parts = [(head, body)] if len(body) <= RESPONSE_BYTES else _cut(response, 0)
+        piece_bytes = self._piece_bytes(broadcast, response)
+        parts = [(head, body)] if len(body) <= piece_bytes else _cut(response, 0, piece_bytes)
         for part_head, part in parts:
             made: dict[bytes, bytes] = {}
             for watcher in broadcast.level:
@@ -414,9 +416,24 @@ class Sharing:
         self.events_shared += max(0, len(broadcast.level) - 1)
         for watcher in broadcast.ahead:
             if watcher.next <= last:
-                for part_head, part in _cut(response, watcher.next):
+                for part_head, part in _cut(response, watcher.next, piece_bytes):
                     append((watcher.stream.call, part_head + watcher.field + part))
         broadcast.advance(last)
+
+    def _piece_bytes(self, broadcast: Broadcast, response: Any) -> int:
+        """Return the size from which the next revision of `response` begins a new one.
+
+        The member merges the revisions that a main broadcast has missed while it was being opened.
+        Its clients have kept up, so they get one response for each revision.
+        """
+        events = response.events
+        if events[0].kv.mod_revision == events[-1].kv.mod_revision:
+            return RESPONSE_BYTES
+        group = self._groups.get(broadcast.spec)
+        is_main = group is not None and group.main is broadcast
+        if is_main and len({event.kv.mod_revision for event in events}) <= QUEUED_REVISIONS:
+            return 1
+        return RESPONSE_BYTES
 
     def _ended(self, broadcast: Broadcast, head: bytes, body: bytes, compacted: int) -> None:
         """Handle a watch that etcd ended: end the clients that cannot move to another broadcast."""
@@ -431,11 +448,11 @@ class Sharing:
             self.responses.append((watcher.stream.call, head + watcher.field + body))
 
 
-def _cut(response: Any, start: int) -> list[tuple[bytes, bytes]]:
-    """Encode the events from revision `start` on as (head, body) within a client's message limit.
+def _cut(response: Any, start: int, piece_bytes: int) -> list[tuple[bytes, bytes]]:
+    """Encode the events from revision `start` on as (head, body) of about `piece_bytes` each.
 
-    Go's etcd sends a lagging watcher up to 1,000 revisions in one message. No revision is split,
-    and each head has the revision that its piece reaches.
+    Go's etcd sends a lagging watcher up to 1,000 revisions in one message, which may exceed a
+    client's limit. No revision is split, and each head has the revision that its piece reaches.
     """
     headers = Headers(response.header.cluster_id, response.header.member_id)
     headers.set_term(response.header.raft_term)
@@ -445,7 +462,7 @@ def _cut(response: Any, start: int) -> list[tuple[bytes, bytes]]:
     for event in response.events:
         if event.kv.mod_revision < start:
             continue
-        if size >= RESPONSE_BYTES and event.kv.mod_revision != revision:
+        if size >= piece_bytes and event.kv.mod_revision != revision:
             pieces.append((headers.at(revision), b"".join(piece)))
             piece, size = [], 0
         revision = event.kv.mod_revision
