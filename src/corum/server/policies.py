@@ -70,10 +70,12 @@ def _alarm(authorizer: AnyAuthorizer, meta: Meta, request: rpc.AlarmRequest) -> 
     return authorizer.admin(meta)
 
 
-def _lease_writer(
-    authorizer: AnyAuthorizer,
-    meta: Meta,
-    request: rpc.LeaseRevokeRequest | rpc.LeaseKeepAliveRequest,
+def _lease_revoker(authorizer: AnyAuthorizer, meta: Meta, request: rpc.LeaseRevokeRequest) -> bytes:
+    return authorizer.revocation(meta, request.ID)
+
+
+def _lease_renewer(
+    authorizer: AnyAuthorizer, meta: Meta, request: rpc.LeaseKeepAliveRequest
 ) -> bytes:
     return authorizer.lease(meta, request.ID)
 
@@ -145,7 +147,7 @@ _WRITES: Final[list[tuple[Permission, list[str]]]] = [
     (_by_key, _paths(KV, "Put DeleteRange")),
     (_root, _paths(KV, "Compact")),
     (_user, _paths(LEASE, "LeaseGrant")),
-    (_lease_writer, _paths(LEASE, "LeaseRevoke")),
+    (_lease_revoker, _paths(LEASE, "LeaseRevoke")),
     (_anyone, _paths(AUTH, "Authenticate")),
     (_checked_when_applied, _paths(AUTH, "AuthStatus UserGet RoleGet")),
     (_root, _paths(AUTH, "AuthEnable AuthDisable UserAdd UserList UserDelete")),
@@ -156,7 +158,7 @@ _WRITES: Final[list[tuple[Permission, list[str]]]] = [
 _OTHERS: Final[list[tuple[Permission, list[str]]]] = [
     (_by_key, _paths(KV, "Range RangeStream Txn")),
     (_by_key, _paths(WATCH, "Watch")),
-    (_lease_writer, _paths(LEASE, "LeaseKeepAlive")),
+    (_lease_renewer, _paths(LEASE, "LeaseKeepAlive")),
     (_lease_reader, _paths(LEASE, "LeaseTimeToLive")),
     (_all_leases, _paths(LEASE, "LeaseLeases")),
     (_user, _paths(CLUSTER, "MemberList")),

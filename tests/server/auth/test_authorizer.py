@@ -16,6 +16,7 @@ from corum.raft import Entry
 from corum.server.auth.authorizer import OWNERS_SPARE, Authorizer, mark, own_mark
 from corum.server.core.callers import Meta
 from corum.server.core.entries import decode
+from corum.server.policies import LEASE, POLICIES
 from support.lone_node import as_applied
 from support.talk import delete, get, nested, put
 
@@ -195,12 +196,26 @@ def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
     users.apply(users.entry("lease_grant", grant, "thief"))
     users.store.user_add("thief", b"", no_password=True)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        users.authorizer.lease(meta("thief"), 9)
+        users.authorizer.revocation(meta("thief"), 9)
     users.apply(users.entry("lease_revoke", revoke, "thief"))
-    users.authorizer.lease(meta("u"), 9)
-    users.authorizer.lease(meta("root"), 9)
+    users.authorizer.revocation(meta("u"), 9)
+    users.authorizer.revocation(meta("root"), 9)
     users.authorizer.forget_owners()
-    users.authorizer.lease(meta("thief"), 9)
+    users.authorizer.revocation(meta("thief"), 9)
+
+
+def test_any_user_renews_an_empty_lease_as_in_etcd(users: Users) -> None:
+    """A program may get its lease from another, and renew it before it attaches a key."""
+    users.apply(users.entry("lease_grant", rpc.LeaseGrantRequest(ID=9, TTL=60), "root"))
+    users.lessor.grant(LeaseId(9), 60, 0)
+    renew = POLICIES[LEASE + "LeaseKeepAlive"].permission
+    revoke = POLICIES[LEASE + "LeaseRevoke"].permission
+    renew(users.authorizer, meta("u"), rpc.LeaseKeepAliveRequest(ID=9))
+    with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+        revoke(users.authorizer, meta("u"), rpc.LeaseRevokeRequest(ID=9))
+    users.lessor.attach(LeaseId(9), b"forbidden")
+    with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+        renew(users.authorizer, meta("u"), rpc.LeaseKeepAliveRequest(ID=9))
 
 
 def test_an_owner_does_not_matter_once_its_lease_has_keys_or_has_ended(users: Users) -> None:
@@ -208,12 +223,12 @@ def test_an_owner_does_not_matter_once_its_lease_has_keys_or_has_ended(users: Us
     users.apply(users.entry("lease_grant", rpc.LeaseGrantRequest(ID=9, TTL=60), "root"))
     users.lessor.grant(LeaseId(9), 60, 0)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        users.authorizer.lease(meta("u"), 9)
+        users.authorizer.revocation(meta("u"), 9)
     users.authorizer.lease(meta("u"), 9, write=False)
     users.lessor.attach(LeaseId(9), b"s2")
-    users.authorizer.lease(meta("u"), 9)
+    users.authorizer.revocation(meta("u"), 9)
     users.lessor.revoke(LeaseId(9))
-    users.authorizer.lease(meta("u"), 9)
+    users.authorizer.revocation(meta("u"), 9)
 
 
 def test_an_expiry_is_not_stopped_by_changed_permissions(users: Users) -> None:
@@ -327,6 +342,6 @@ def test_owners_outlast_many_ended_leases_but_not_their_own(users: Users) -> Non
     grant(21, None)
     for lease in (21, 100):  # granted again, without a known owner
         users.lessor.grant(LeaseId(lease), 60, 0)
-        users.authorizer.lease(meta("u"), lease)
+        users.authorizer.revocation(meta("u"), lease)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        users.authorizer.lease(meta("u"), 20)
+        users.authorizer.revocation(meta("u"), 20)

@@ -77,6 +77,10 @@ class OpenAuthorizer:
         """Require WRITE on every key attached to the lease, or READ if `write` is False."""
         return b""
 
+    def revocation(self, meta: Meta, lease: int) -> bytes:
+        """Like `lease`, but a lease without keys must be the caller's."""
+        return b""
+
     def all_leases(self, meta: Meta) -> None:
         """Require READ on every key that has a lease."""
 
@@ -191,7 +195,13 @@ class Authorizer:
         """See `OpenAuthorizer`."""
         who = self._somebody(meta)
         self._may_lease(who, lease, write)
-        owner = self._owners.get(LeaseId(lease)) if write else None
+        return mark(who)
+
+    def revocation(self, meta: Meta, lease: int) -> bytes:
+        """See `OpenAuthorizer`."""
+        who = self._somebody(meta)
+        self._may_lease(who, lease, write=True)
+        owner = self._owners.get(LeaseId(lease))
         if owner is not None and owner != who.user:
             self._may_empty_lease(who, LeaseId(lease))
         return mark(who)
