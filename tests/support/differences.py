@@ -26,8 +26,8 @@ def left_out(program: str) -> list[str]:
 
 
 def _rows(page: Path) -> Iterator[list[str]]:
-    """Rows of the page's table, without its head."""
-    lines = [line for line in page.read_text().splitlines() if line.startswith("|")]
-    for line in lines[2:]:
+    """Rows of the page's tables, without their heads."""
+    bodies = re.findall(r"^\|---.*\n((?:\|.*\n)+)", page.read_text(), re.MULTILINE)
+    for line in "".join(bodies).splitlines():
         cells = re.split(r"(?<!\\)\|", line.strip("|"))
         yield [cell.strip().strip("`").replace("\\|", "|") for cell in cells]
