@@ -9,8 +9,11 @@ from cryptography.hazmat.primitives.serialization import Encoding
 import corum
 from corum.client.errors import ClientError
 from corum.pb import rpc
+from corum.server.policies import KV
+from support import build
 from support.certificates import Authority
 from support.clusters import call
+from support.rpc import Client
 from support.servers import REPOSITORY, Program, Server, free_port, running
 from support.talk import Talk, nested, put
 from support.waiting import until
@@ -30,6 +33,17 @@ def test_each_fix_names_existing_tests_or_a_reason() -> None:
         or (name and not re.search(rf"^(def |async def )?{name}\b", path.read_text(), re.MULTILINE))
     ]
     assert missing == []
+
+
+@pytest.mark.process
+def test_an_explicitly_empty_range_end_means_one_key(our_server: Server) -> None:
+    only_a = b"\x0a\x01a\x12\x00"
+    with Client(our_server.endpoint) as client:
+        for key in "ab":
+            client.ask(build.put(key))
+        read = rpc.RangeResponse.FromString(client.raw(KV + "Range", only_a))
+        deletion = rpc.DeleteRangeResponse.FromString(client.raw(KV + "DeleteRange", only_a))
+    assert (read.count, deletion.deleted) == (1, 1)
 
 
 @pytest.mark.process

@@ -137,7 +137,7 @@ def test_probe_paths_are_recognized() -> None:
 def test_the_version_page_matches_etcd() -> None:
     """`storage` appears since etcd 3.6. Unknown versions have placeholder texts."""
     new = json.loads(status.version("GET", EMULATED["3.7"], "3.7.0", None).body)
-    assert new == {"etcdserver": "3.7.3", "etcdcluster": "3.7.0", "storage": "unknown"}
+    assert new == {"etcdserver": "3.7.5", "etcdcluster": "3.7.0", "storage": "unknown"}
     old = json.loads(status.version("GET", EMULATED["3.5"], None, None).body)
     assert old == {"etcdserver": "3.5.35", "etcdcluster": "not_decided"}
     assert status.version("POST", EMULATED["3.5"], None, None).status == 405

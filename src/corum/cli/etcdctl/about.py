@@ -7,7 +7,7 @@ import sys
 from corum.cli import flags as flagging
 from corum.cli.command import EXIT_ERROR, Invocation, print_error, usage_text
 
-VERSION = "3.7.3"  # the etcdctl version that these commands match
+VERSION = "3.7.5"  # the etcdctl version that these commands match
 API_VERSION = VERSION.rpartition(".")[0]
 
 
