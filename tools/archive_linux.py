@@ -84,7 +84,7 @@ def add_service(top: Path) -> None:
     shutil.copy(SOURCES / "install-service", top)
     folder = top / "service"
     folder.mkdir()
-    for name in ("claim-disk", "default", "logrotate"):
+    for name in ("claim-disk", "default"):
         shutil.copy(debian_package.SOURCES / name, folder)
     for unit in debian_package.SOURCES.glob("*.service"):
         text = unit.read_text().replace("/usr/bin/corum", f"{INSTALLED}/corum")

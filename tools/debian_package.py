@@ -102,7 +102,6 @@ def _add_files(root: Path) -> None:
         (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
         (SOURCES / "claim-disk", "usr/lib/corum/claim-disk"),
         (SOURCES / "default", "etc/default/etcd"),
-        (SOURCES / "logrotate", "etc/logrotate.d/corum"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),
         *((page, f"usr/share/doc/corum/{page.relative_to(ROOT)}") for page in pages),
     ):
@@ -126,7 +125,7 @@ def _add_control(root: Path, version: str, architecture: str) -> None:
     ):
         text = text.replace(f"@{name}@", value)
     (control / "control").write_text(text)
-    (control / "conffiles").write_text("/etc/default/etcd\n/etc/logrotate.d/corum\n")
+    (control / "conffiles").write_text("/etc/default/etcd\n")
     (control / "triggers").write_text("interest-noawait /usr/bin/python3\n")
     shared = (SOURCES / "shared.sh").read_text()
     for script in ("preinst", "postinst", "prerm", "postrm"):

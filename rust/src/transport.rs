@@ -1,6 +1,6 @@
 //! `Transport`: the class that Python holds, and the threads behind it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex};
@@ -25,6 +25,7 @@ use crate::runtime::loan::Answer;
 use crate::runtime::outbound::{Command, LARGE_BYTES};
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Settings;
+use crate::runtime::sightings::{Key, Row};
 use crate::runtime::stats::count;
 use crate::runtime::url::Url;
 use crate::server::listener::{self, Listener};
@@ -519,6 +520,32 @@ impl Transport {
             *stats.entry(name).or_default() += value;
         }
         stats
+    }
+
+    fn take_certificates<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyTuple>>> {
+        let tuple = |(key, row): (Arc<Key>, Row)| {
+            let one = &key.certificate;
+            let names = (&one.common_name, &one.serial, &one.issuer, &one.issuer_key);
+            let times = (row.first_s, row.connected_s, row.seen_s);
+            (names, (one.not_before, one.not_after), &key.host, row.open, times).into_pyobject(py)
+        };
+        self.shared.sightings.take().into_iter().map(tuple).collect()
+    }
+
+    fn reconnect_clients(&self, clients: HashSet<(String, String)>, at_once: bool) {
+        let clients = Arc::new(clients);
+        for shared in self.shared.all() {
+            let clients = Arc::clone(&clients);
+            shared.run(move |core| {
+                let is_meant = |key: &Key| {
+                    clients.contains(&(key.certificate.serial.clone(), key.host.clone()))
+                };
+                let conns: Vec<_> = core.conns.borrow().values().cloned().collect();
+                for conn in conns {
+                    conn.reconnect(core, &is_meant, at_once);
+                }
+            });
+        }
     }
 
     fn drain(&self, timeout_ms: u64) {

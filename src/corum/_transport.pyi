@@ -534,6 +534,26 @@ class Transport:
         Gauges: connections, calls, inbox_events, inbox_bytes, partial_bytes.
         """
 
+    def take_certificates(
+        self,
+    ) -> list[
+        tuple[tuple[str, str, str, str], tuple[int, int], str, int, tuple[float, float, float]]
+    ]:
+        """Return the verified certificates that clients have used since the last call.
+
+        Only gRPC and `limited` listeners count. A row is ((common name, serial number in hex,
+        issuer, authority key id in hex), (not before, not after), host, open connections, (first
+        connection, last connection, last moment with one)), in Unix seconds. Beyond 4,096 rows, the
+        host is "". There are at most 8,192.
+        """
+
+    def reconnect_clients(self, clients: set[tuple[str, str]], at_once: bool) -> None:
+        """End the connections of these (serial number, host), as `take_certificates` names them.
+
+        HTTP/2 gets GOAWAY, and HTTP/1 "Connection: close" with its next answer, so no call fails.
+        `at_once` closes the connections instead.
+        """
+
     def drain(self, timeout_ms: int) -> None:
         """Start a shutdown: listeners close, GOAWAY is sent, new calls get UNAVAILABLE or 503.
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import base64
+import gzip
 import http.client
 import json
 import os
 import re
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +24,7 @@ from corum.pb import rpc
 from corum.pb.methods import methods
 from corum.telemetry import audit_file
 from corum.telemetry.audit_file import AuditFile
+from corum.telemetry.audit_rotation import DAY_S, AuditRotation
 from support import servers
 from support.talk import Talk, delete, get, nested, put
 from support.waiting import until
@@ -173,6 +176,68 @@ def test_a_renamed_audit_file_is_reopened(tmp_path: Path) -> None:
     file.write([json.dumps({"n": 2})])
     file.close()
     assert (lines(aside), lines(path), file.lost) == ([{"n": 1}], [{"n": 2}], 0)
+
+
+def write_and_wait(file: AuditFile, path: Path, number: int) -> None:
+    file.write([json.dumps({"n": number})])
+    until(lambda: lines(path)[-1:] == [{"n": number}], tolerating=(FileNotFoundError,))
+
+
+def age(path: Path, days: int) -> None:
+    os.utime(path, (time.time() - days * DAY_S,) * 2)
+
+
+def test_a_full_audit_file_is_rotated_and_only_the_newest_are_kept(tmp_path: Path) -> None:
+    path, neighbour = tmp_path / "audit.log", tmp_path / "audit-mine.log"
+    neighbour.touch()
+    file = AuditFile(str(path), AuditRotation(str(path), 3, 1))
+    for number in range(6):
+        write_and_wait(file, path, number)
+        until(lambda: len(list(tmp_path.glob("audit-2*.log"))) <= 1)
+    file.close()
+    *older, newest = sorted(tmp_path.glob("audit-2*"))
+    assert [json.loads(gzip.decompress(one.read_bytes()))["n"] for one in older] == [2, 3]
+    assert (lines(newest), lines(path)) == ([{"n": 4}], [{"n": 5}])
+    assert all(one.stat().st_mode & 0o777 == 0o600 for one in (*older, newest, path))
+    assert neighbour.exists()
+
+
+@pytest.mark.parametrize(
+    ("copy", "copy_days", "size_bytes_max", "is_rotated"),
+    [
+        ("audit.log.bak", 1, 0, True),
+        ("audit.log.1", 7, 0, False),
+        ("audit.log-20261121.gz", 31, 0, False),
+        ("audit.log.1", 40, 0, True),
+        ("audit.log.1", 1, 5, False),
+        ("audit.log.1", 1, 1, True),
+    ],
+)
+def test_a_new_day_begins_a_new_audit_file_unless_logrotate_does(
+    tmp_path: Path, copy: str, copy_days: int, size_bytes_max: int, is_rotated: bool
+) -> None:
+    path = tmp_path / "audit.log"
+    path.write_text('{"n": 100}\n')
+    age(path, 1)
+    (tmp_path / copy).touch()
+    age(tmp_path / copy, copy_days)
+    file = AuditFile(str(path), AuditRotation(str(path), 30, size_bytes_max))
+    write_and_wait(file, path, 1)
+    file.close()
+    assert len(lines(path)) == (1 if is_rotated else 2)
+    assert len(list(tmp_path.glob("audit-2*"))) == is_rotated
+
+
+def test_a_rotation_into_another_folder_is_left_alone_too(tmp_path: Path) -> None:
+    path = tmp_path / "own" / "audit.log"
+    path.parent.mkdir()
+    file = AuditFile(str(path), AuditRotation(str(path), 30, 0))
+    path.rename(tmp_path / "shipped")
+    write_and_wait(file, path, 1)
+    age(path, 1)
+    write_and_wait(file, path, 2)
+    file.close()
+    assert len(lines(path)) == 2
 
 
 def test_a_slow_disk_drops_lines_instead_of_blocking(

@@ -30,6 +30,7 @@ use crate::runtime::outbound::{Command, Commands, OVERFULL};
 use crate::runtime::peer::PeerInfo;
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Rules;
+use crate::runtime::sightings::{Key, Sightings};
 use crate::runtime::stats::Stats;
 use crate::wire::grpc::code::DEADLINE_EXCEEDED;
 use crate::wire::h2::IdMap;
@@ -69,6 +70,8 @@ pub trait Connection {
     fn evict(&self, core: &Rc<Core>);
     /// Finish the open calls and accept no new ones.
     fn drain(&self, core: &Rc<Core>);
+    /// See `Transport.reconnect_clients`.
+    fn reconnect(&self, core: &Rc<Core>, is_meant: &dyn Fn(&Key) -> bool, at_once: bool);
     /// Whether a draining connection has answers that its client has not taken yet.
     fn is_sending(&self) -> bool;
     /// Release everything, so that the socket closes even if other references remain.
@@ -106,6 +109,7 @@ pub struct Shared {
     pub loan_slot: LoanSlot,
     pub direct: Direct,
     pub stats: Stats,
+    pub sightings: Arc<Sightings>,
     pub closed: AtomicBool,
     /// See `Transport.hold_grpc`.
     pub holds_grpc: AtomicBool,
@@ -119,6 +123,7 @@ impl Shared {
     /// Create the state of thread 0, with that of its client threads.
     pub fn new(rules: &Arc<Rules>) -> Arc<Shared> {
         let inbox = Arc::<Inbox>::default();
+        let sightings = Arc::<Sightings>::default();
         let make = |thread, client_threads| {
             Arc::new(Shared {
                 thread,
@@ -130,6 +135,7 @@ impl Shared {
                 loan_slot: LoanSlot::default(),
                 direct: Direct::default(),
                 stats: Stats::default(),
+                sightings: Arc::clone(&sightings),
                 closed: false.into(),
                 holds_grpc: false.into(),
                 sheds_grpc: false.into(),

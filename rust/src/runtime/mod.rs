@@ -20,6 +20,7 @@ pub mod peer;
 pub mod rate;
 pub mod receipt;
 pub mod settings;
+pub mod sightings;
 pub mod socket;
 pub mod stats;
 pub mod url;

@@ -6,17 +6,20 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyBytes;
 
+use crate::runtime::sightings::Sighting;
 use crate::x509::{Certificate, Names};
 
 /// A connection's `Peer`, and its Python object once an event has needed it.
 pub struct PeerInfo {
     pub peer: Peer,
+    pub sighting: Option<Sighting>,
     object: PyOnceLock<Py<Peer>>,
 }
 
 impl PeerInfo {
     pub fn new(address: String) -> Self {
-        PeerInfo { peer: Peer { address, ..Peer::default() }, object: PyOnceLock::new() }
+        let peer = Peer { address, ..Peer::default() };
+        PeerInfo { peer, sighting: None, object: PyOnceLock::new() }
     }
 
     /// The object holds a copy: a reference to `self` would be a cycle that Python cannot collect.
@@ -29,7 +32,7 @@ impl PeerInfo {
 #[pyclass(frozen, module = "corum._transport")]
 #[derive(Clone, Default)]
 pub struct Peer {
-    address: String,
+    pub address: String,
     pub tls: bool,
     pub server_name: Option<String>,
     pub certificate: Option<Vec<u8>>,

@@ -42,7 +42,11 @@ impl Protocol for Accepted {
         if may_hold && seen.len() <= HELD_BYTES_MAX && h2::awaits_server(&seen[compared..]) {
             return None;
         }
-        let peer = Arc::new(peer_info(io, std::mem::take(&mut self.address)));
+        let mut peer = peer_info(io, std::mem::take(&mut self.address));
+        if let Some(der) = peer.peer.certificate.as_ref().filter(|_| self.listener.is_for_clients) {
+            peer.sighting = core.shared.sightings.open(der, &peer.peer.address);
+        }
+        let peer = Arc::new(peer);
         let listener = Arc::clone(&self.listener);
         if is_h2 {
             let mut ctx = Ctx { core, me, out: &mut io.output };

@@ -17,6 +17,7 @@ use crate::runtime::outbound::Command;
 use crate::runtime::peer::PeerInfo;
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::{Rules, STREAMED_BYTES_MAX};
+use crate::runtime::sightings::Sighting;
 use crate::runtime::stats::count;
 use crate::wire::chunked::{self, Piece};
 use crate::wire::grpc::code::{CANCELLED, RESOURCE_EXHAUSTED};
@@ -83,6 +84,7 @@ pub struct Server {
     is_direct: bool, // see `direct`
     streaming: bool,
     keep_alive: bool,
+    is_retired: bool, // the next answer is the last
     head_begun: bool,
     receipt: Option<Receipt>,      // for the open call
     unsent_receipts: Vec<Receipt>, // for answers that are still in the output buffer
@@ -218,6 +220,16 @@ impl Protocol for Server {
         if self.call == 0 { Next::Close } else { Next::Go }
     }
 
+    fn sighting(&self) -> Option<&Sighting> {
+        self.peer.sighting.as_ref()
+    }
+
+    /// Closing an idle connection could fail a request that is on its way.
+    fn retire(&mut self, _: &mut Ctx<'_>) -> Next {
+        self.is_retired = true;
+        Next::Go
+    }
+
     fn gone(&mut self, core: &Core, _: u64) {
         self.give_up(core);
         self.unsent_receipts.clear();
@@ -272,6 +284,7 @@ impl Server {
             is_direct: false,
             streaming: false,
             keep_alive: true,
+            is_retired: false,
             head_begun: false,
             receipt: None,
             unsent_receipts: Vec::new(),
@@ -563,7 +576,7 @@ impl Server {
         let until_close = matches!(self.answer, Answer::Begun { chunked: false })
             && !has_length
             && http::may_have_body(status);
-        if until_close || !matches!(self.reading, Reading::Done) {
+        if until_close || self.is_retired || !matches!(self.reading, Reading::Done) {
             self.keep_alive = false;
         }
         // Writing to a Vec never fails.

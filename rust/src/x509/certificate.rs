@@ -175,7 +175,7 @@ fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
     short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-fn text(value: &Any<'_>) -> String {
+pub(super) fn text(value: &Any<'_>) -> String {
     match value.tag() {
         Tag::BmpString => {
             let units = value.data.chunks_exact(2).map(|u| u16::from_be_bytes([u[0], u[1]]));

@@ -11,6 +11,8 @@ pub mod hosts;
 mod names;
 mod policies;
 pub mod revocation;
+mod summary;
 
 pub use certificate::Certificate;
 pub use names::Names;
+pub use summary::Summary;

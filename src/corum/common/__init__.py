@@ -7,5 +7,6 @@ depend on the operating system.
 `verdict` judges a cluster, for doctor and the console. `remedies` has the commands that they and
 the logs advise. `steps` is work that can pause.
 `progress` reports long work, and `retry` waits for what is not possible yet.
-`probe_read` is the request with which clients probe a member.
+`probe_read` is the request with which clients probe a member. `presented` is the record of
+the certificates that clients use.
 """

@@ -266,6 +266,8 @@ class Config:
     force_new_cluster: bool = _unsafe(False, BOOL, "Remove all other members from the cluster, and continue as its only member with the existing data. It acts again only after a start without it.")
 
     audit_log: str = _own("", TEXT, "File to which a JSON line is appended for each change, login and refused request.")
+    audit_log_max_files: int = _own(0, UINT, "Rotate the audit log each day, and keep this many earlier files; 0: never rotate it. A home keeps 30.")
+    audit_log_max_bytes: int = _own(500 * 2**20, UINT, "With --audit-log-max-files, also rotate the audit log at this size; 0: at no size.")
     extra_metrics_file: str = _own("", TEXT, "File in Prometheus's text format whose lines are added to /metrics. A home uses it for its promises.")
     peer_local_address: str = _own("", TEXT, "IP address from which this member connects to the others. A home with a host name sets it.")
     enable_client_metrics: bool = _own(True, BOOL, "Serve /metrics and /debug/ on the client ports, not only on --listen-metrics-urls.")

@@ -7,7 +7,8 @@ and `embed` starts a member inside another program. The rest, by subject:
 - settings: `settings`, `tls`, `descriptors`
 - network: `sockets`, `listeners`, `peer_port`, `host_names`, `blocking_http`
 - threads and systemd: `jobs`, `scheduler`, `service_manager`
-- files: `storage` (opens and checks them), `boot`, `log_files`, `memory_log`, `received_databases`
+- files: `storage` (opens and checks them), `boot`, `log_files`, `memory_log`, `received_databases`,
+  `certificates_file`
 - the first start: `initial_members`, `joining`, `discovery`, `discovery_v3`, `dns_srv`
 - later starts: `start_checks`, `early_probes`, `forcing`
 - failures and damage: `faults`

@@ -21,7 +21,8 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import garbage, versions
-from corum.daemon import boot, descriptors, faults
+from corum.daemon import boot, certificates_file, descriptors, faults
+from corum.daemon.certificates_file import CertificatesFile
 from corum.daemon.early_probes import EarlyProbes
 from corum.daemon.free_space import Volume
 from corum.daemon.host import Host, Stored
@@ -85,6 +86,7 @@ class Runtime(Host[_transport.Transport]):
         self._logger, self._ready = logger, ready
         self._embedded = embedded
         self._databases: Received | None = None
+        self._certificates: CertificatesFile | None = None
         self._cleanup = ExitStack()
         try:
             self._sockets = sockets = Sockets(settings, self._cleanup, embedded=embedded)
@@ -191,7 +193,8 @@ class Runtime(Host[_transport.Transport]):
         return sockets.listen_to_peers() if self._peer_listeners is None else self._peer_listeners
 
     def _make_http(self, services: Services, calls: Calls) -> HttpRouter:
-        return HttpRouter(
+        path = self._data.member / certificates_file.NAME if self._data else None
+        router = HttpRouter(
             services,
             calls,
             self.transport,
@@ -199,15 +202,23 @@ class Runtime(Host[_transport.Transport]):
             rules_of(self._flags),
             self.metrics,
             self._metrics_listeners,
+            certificates_file.read(path),
         )
+        if path is not None and self.settings.client_tls:
+            self._certificates = CertificatesFile(path, router.certificates, self.jobs)
+            self._cleanup.callback(self._certificates.close)
+        return router
 
     def _make_audit(self, services: Services) -> Audit | None:
         if not self._flags.audit_log:
             return None
         from corum.api.audit import Audit
         from corum.telemetry.audit_file import AuditFile
+        from corum.telemetry.audit_rotation import AuditRotation
 
-        file = AuditFile(self._flags.audit_log)
+        path, files_max = self._flags.audit_log, self._flags.audit_log_max_files
+        rotation = AuditRotation(path, files_max, self._flags.audit_log_max_bytes)
+        file = AuditFile(path, rotation if files_max else None)
         self._cleanup.callback(file.close)
         return Audit(services, file)
 
@@ -263,6 +274,8 @@ class Runtime(Host[_transport.Transport]):
 
     def do_chores(self, now_ns: int) -> int:
         next_ns = super().do_chores(now_ns)
+        if self._certificates is not None and now_ns >= self._certificates.due_ns:
+            self._certificates.check(now_ns)
         if self._embedded:
             return next_ns
         if now_ns >= self._descriptors.due_ns:

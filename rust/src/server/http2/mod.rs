@@ -20,6 +20,7 @@ use crate::runtime::outbound::Command;
 use crate::runtime::peer::PeerInfo;
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::{MethodKind, Rules};
+use crate::runtime::sightings::Sighting;
 use crate::runtime::stats::count;
 use crate::system;
 use crate::wire::grpc::{self, Assembler, Message, Status};
@@ -595,6 +596,10 @@ impl Protocol for Server {
             self.h2.goaway(self.h2.last_peer_id(), h2::code::NO_ERROR, b"graceful_stop", ctx.out);
         }
         self.check_drained()
+    }
+
+    fn sighting(&self) -> Option<&Sighting> {
+        self.peer.sighting.as_ref()
     }
 
     fn gone(&mut self, core: &Core, _: u64) {

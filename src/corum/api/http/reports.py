@@ -1,4 +1,4 @@
-"""Serves /corum/history to all users, and the other paths below /corum to the role root."""
+"""Serves the paths below /corum: history and certificates to all users, the others to root."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
 from corum import errors
+from corum.api.http.certificates import ClientCertificates
 from corum.api.http.rules import JSON, NOSNIFF, Answer, HttpRequest, wrong_verb
+from corum.common.presented import PATH as CERTIFICATES
 from corum.mvcc.usage import Query
+from corum.server.admission import DENIALS
 from corum.server.core.callers import Meta, Postponed, http_meta
 from corum.server.policies import MAINTENANCE, POLICIES
 from corum.server.services.interface import Services
@@ -24,44 +27,51 @@ HISTORY: Final = "/corum/history"
 REPORTS: Final = (TOP, USAGE, HISTORY)
 USERS: Final = "/corum/users"
 """The users and roles as a snapshot has them, for backups. `?revision` leaves the rows out."""
-PATHS: Final = (*REPORTS, USERS)
+PATHS: Final = (*REPORTS, USERS, CERTIFICATES)
 DEPTH_MAX: Final = 8
 LIMIT_MAX: Final = 100
 _POLICY: Final = POLICIES[MAINTENANCE + "Snapshot"]
 """Top and usage reveal the names of all keys, so they have the requirements of a snapshot."""
-_HISTORY_POLICY: Final = POLICIES[MAINTENANCE + "Status"]
+_USER_POLICY: Final = POLICIES[MAINTENANCE + "Status"]
 _HEADERS: Final = (JSON, NOSNIFF, ("cache-control", "no-store"))
 
 
 class Reports:
     def __init__(
-        self, services: Services, answer: Callable[[int, Answer], None], audit: Audit | None
+        self,
+        services: Services,
+        answer: Callable[[int, Answer], None],
+        audit: Audit | None,
+        certificates: ClientCertificates,
     ) -> None:
+        self._certificates = certificates
         self._services = services
         self._answer = answer
         self._audit = audit
 
     def request(self, request: HttpRequest) -> None:
         call, headers = request.call, dict(request.headers)
-        if request.verb != "GET":
-            self._answer(call, wrong_verb("GET"))
+        verbs = ("GET", "POST") if request.path == CERTIFICATES else ("GET",)
+        if request.verb not in verbs:
+            self._answer(call, wrong_verb(*verbs))
             return
         meta = http_meta(headers.get("authorization", ""), request.peer, headers)
-        self._serve(call, request.path, request.query, meta, None)
+        self._serve(request, meta, None)
 
-    def _serve(
-        self, call: int, path: str, query: str, meta: Meta, overdue: errors.EtcdError | None
-    ) -> None:
+    def _serve(self, request: HttpRequest, meta: Meta, overdue: errors.EtcdError | None) -> None:
+        call, path, query = request.call, request.path, request.query
         if overdue is not None:
             self._finish(call, overdue)
             return
         services = self._services
-        policy = _HISTORY_POLICY if path == HISTORY else _POLICY
+        policy = _USER_POLICY if path in (HISTORY, CERTIFICATES) else _POLICY
         try:
             services.admission.admit(policy, b"", meta)
             services.admission.authorize(policy, None, meta)
             if path == HISTORY:
                 self._finish(call, services.history.report(is_whole=query != "now"))
+            elif path == CERTIFICATES:
+                self._serve_certificates(request, meta)
             elif path == TOP:
                 self._finish(call, services.monitoring.identity() | services.meter.report())
             elif path == USERS:
@@ -74,11 +84,29 @@ class Reports:
             else:
                 services.usage.measure(_parse(query), partial(self._finish, call))
         except Postponed as reason:
-            services.admission.wait(reason, partial(self._serve, call, path, query, meta))
+            services.admission.wait(reason, partial(self._serve, request, meta))
         except errors.EtcdError as error:
             if self._audit is not None:
-                self._audit.refused(f"GET {path}", meta, error)
+                self._audit.refused(f"{request.verb} {path}", meta, error)
             self._finish(call, error)
+
+    def _serve_certificates(self, request: HttpRequest, meta: Meta) -> None:
+        """Only root sees addresses, and can have clients reconnect. Raises EtcdError."""
+        try:
+            self._services.admission.authorize(_POLICY, None, meta)
+            is_root = True
+        except DENIALS:
+            if request.verb == "POST":
+                raise
+            is_root = False
+        if request.verb == "POST":
+            self._certificates.reconnect(request.body)
+            if self._audit is not None:
+                self._audit.granted(f"POST {request.path}", meta)
+            self._finish(request.call, {})
+        else:
+            body = self._certificates.report(with_addresses=is_root)
+            self._answer(request.call, Answer(200, _HEADERS, body))
 
     def _finish(self, call: int, result: object) -> None:
         status = 200

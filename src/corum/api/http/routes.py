@@ -14,6 +14,7 @@ from corum import errors
 from corum._transport import Peer, Transport
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, openapi, profiling, reports, status
+from corum.api.http.certificates import ClientCertificates
 from corum.api.http.gateway_calls import NAME_IGNORED, Gateway
 from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import (
@@ -39,7 +40,8 @@ from corum.api.v2.keys import Keys
 from corum.api.v2.security import PREFIX as SECURITY
 from corum.api.v2.security import Security
 from corum.common.browsers import is_browser
-from corum.common.values import KIB, value
+from corum.common.presented import Presented
+from corum.common.values import KIB, NS_PER_S, value
 from corum.common.versions import Emulated
 from corum.server import policies
 from corum.server.admission import Admission
@@ -115,8 +117,10 @@ class HttpRouter:
         rules: Rules,
         metrics: Metrics,
         metrics_listeners: frozenset[int] = frozenset(),
+        presented: Sequence[Presented] = (),
     ) -> None:
-        """`metrics_listeners` serve nothing but metrics and health."""
+        """`metrics_listeners` serve nothing but metrics and health. `presented` has the
+        certificates that clients have used before this start."""
         self._services = services
         self._admission: Admission = services.admission
         self._out: Outbox = services.out
@@ -139,7 +143,10 @@ class HttpRouter:
         self._keys = Keys(services, self, transport, self._access)
         self._admin = Admin(services, self)
         self._gateway = Gateway(services, calls, self, transport, emulated, rules.certificate_login)
-        self._reports = reports.Reports(services, self.answer, calls.audit)
+        self.certificates = ClientCertificates(
+            transport, lambda: services.clock.unix_time_ns() / NS_PER_S, presented
+        )
+        self._reports = reports.Reports(services, self.answer, calls.audit, self.certificates)
         self._meter: Meter = services.meter
         services.monitoring.set_constants(emulated, rules.features)
 
@@ -310,6 +317,7 @@ class HttpRouter:
             moved["grpc_received_bytes"] += self._calls.gateway_received_bytes
             moved["grpc_sent_bytes"] += self._calls.gateway_sent_bytes
             self._monitoring.refresh(self._calls.versions, moved)
+            self.certificates.export(self._metrics.server.client_certificate_expiry)
             accepted = dict(headers).get("accept-encoding", "")
             self.answer(call, status.metrics_page(self._metrics, process_metrics.lines, accepted))
         elif path == "/openapi.json" and self._rules.gateway:

@@ -37,6 +37,7 @@ LIFE_S: Final = 90 * DAY_S
 RENEW_AFTER_S: Final = 30 * DAY_S
 QUOTA_BYTES: Final = 8 * GIB
 LEARNERS_MAX: Final = 16
+AUDIT_FILES: Final = 30
 PEER_URL: Final = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 SIGNERS: Final[dict[str, Side]] = {"peer": "members", "client-port": "clients", "login": "clients"}
 """A machine's certificates, and the authority of each."""
@@ -288,6 +289,8 @@ def start_settings(home: Home, roster: Roster) -> dict[str, str]:
     if place.host != place.listen_host and (address := _own_address(place.host)):
         found["ETCD_PEER_LOCAL_ADDRESS"] = address
     found |= home.settings()
+    if found.get("ETCD_AUDIT_LOG") == home.file("audit.log"):  # another path is its owner's task
+        found.setdefault("ETCD_AUDIT_LOG_MAX_FILES", str(AUDIT_FILES))
     found["ETCD_INITIAL_CLUSTER"] = initial_cluster(roster, place)
     found["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     if found.get("ETCD_LISTEN_CLIENT_URLS") == place.client_url:  # neither edited nor 0.0.0.0
