@@ -14,6 +14,7 @@ RECENT_S: Final = 2 * DAY_S
 """A client that connects daily is never silent for this long."""
 MONTH_S: Final = 35 * DAY_S
 """A client that connects monthly is never silent for this long."""
+OVERDUE: Final = 1 / 6
 
 
 @value
@@ -40,8 +41,22 @@ class Presented:
     """The last moment with an open connection."""
 
     @property
-    def key(self) -> tuple[str, str, str]:
-        return self.issuer, self.serial, self.address
+    def certificate(self) -> str:
+        """Identifies it. The certificates of a program that renews itself share their serial."""
+        return f"{self.issuer} {self.user} {self.serial} {self.expires_s:.0f}"
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.certificate, self.address
+
+    @property
+    def life_s(self) -> float:
+        return self.expires_s - self.begins_s
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether its last handshake came later than any automatic renewal would have."""
+        return self.expires_s - self.connected_s < self.life_s * OVERDUE
 
     def joined(self, other: Presented) -> Presented:
         """Add another record of the same certificate."""
@@ -87,7 +102,7 @@ class Reconnection:
 
 def merged(rows: Iterable[Presented]) -> list[Presented]:
     """Join the rows of the same certificate and address."""
-    found: dict[tuple[str, str, str], Presented] = {}
+    found: dict[tuple[str, str], Presented] = {}
     for row in rows:
         found[row.key] = found[row.key].joined(row) if row.key in found else row
     return list(found.values())
@@ -101,7 +116,7 @@ def latest(rows: Iterable[Presented]) -> list[Presented]:
     """
     found: dict[tuple[str, str], Presented] = {}
     for row in sorted(rows, key=lambda row: row.connected_s):
-        found[row.user, row.address or f"#{row.serial}"] = row
+        found[row.user, row.address or row.certificate] = row
     return sorted(found.values(), key=lambda row: (row.user, row.expires_s, row.address))
 
 
@@ -113,13 +128,14 @@ def in_use(rows: Iterable[Presented], now_s: float) -> list[Presented]:
     rows = merged(rows)
     first_s: dict[tuple[str, str], float] = {}
     for row in rows:
-        first_s[row.user, row.serial] = min(row.first_s, first_s.get((row.user, row.serial), now_s))
+        key = row.user, row.certificate
+        first_s[key] = min(row.first_s, first_s.get(key, row.first_s))
     newest_s: dict[str, float] = {}
     for (user, _), time_s in first_s.items():
         newest_s[user] = max(time_s, newest_s.get(user, 0))
 
     def has_left(row: Presented) -> bool:
-        if row.connections or first_s[row.user, row.serial] >= newest_s[row.user]:
+        if row.connections or first_s[row.user, row.certificate] >= newest_s[row.user]:
             return False
         return row.seen_s < min(now_s, row.expires_s) - RECENT_S or now_s > row.expires_s + MONTH_S
 

@@ -6,7 +6,8 @@ flag and its variable are both set, corum warns and starts, whereas etcd 3.4 and
 start.
 
 Reading order: `model` (the table), `kinds`, `commandline`, `yamlfile`, `unknown_settings`, `rules`.
-`images` adds what other container images of etcd do.
+`images` adds what other container images of etcd do, and `agreed` lists the flags that all voters
+should have alike.
 """
 
 from __future__ import annotations

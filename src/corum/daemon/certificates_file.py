@@ -36,7 +36,7 @@ class CertificatesFile:
         self._path = path
         self._certificates = certificates
         self._jobs = jobs
-        self._saved: tuple[set[tuple[str, str, str]], float] = (set(), 0)
+        self._saved: tuple[set[tuple[str, str]], float] = (set(), 0)
         self._writing = threading.Lock()
         self.due_ns = 0
 

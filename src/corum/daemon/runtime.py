@@ -21,6 +21,7 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import garbage, versions
+from corum.config import agreed
 from corum.daemon import boot, certificates_file, descriptors, faults
 from corum.daemon.certificates_file import CertificatesFile
 from corum.daemon.early_probes import EarlyProbes
@@ -91,12 +92,8 @@ class Runtime(Host[_transport.Transport]):
         try:
             self._sockets = sockets = Sockets(settings, self._cleanup, embedded=embedded)
             self._descriptors = descriptors.Watch(sockets.transport, logger)
-            jobs, metrics = Jobs(sockets.transport, settings.node.name), Metrics()
+            jobs, metrics = Jobs(sockets.transport, settings.node.name), self._make_metrics()
             self._cleanup.callback(jobs.close)
-            if path := self._flags.extra_metrics_file:
-                extra = MetricsFile(path)
-                self._cleanup.callback(extra.close)
-                metrics.registry.collect(extra.lines)
             # Query the other members before listening. Any member that accepts a connection has
             # then finished its own queries, so members that start together cannot deadlock.
             is_restart = self._data is not None and self._data.has_wal()
@@ -127,6 +124,16 @@ class Runtime(Host[_transport.Transport]):
             raise
 
     # ---- opening
+
+    def _make_metrics(self) -> Metrics:
+        metrics = Metrics()
+        for flag, text in agreed.values_of(self._flags).items():
+            metrics.server.agreed_flags.labels(flag, text).set(1)
+        if path := self._flags.extra_metrics_file:
+            extra = MetricsFile(path)
+            self._cleanup.callback(extra.close)
+            metrics.registry.collect(extra.lines)
+        return metrics
 
     def _node_config(self) -> NodeConfig:
         """Complete the node's settings with what only this process knows."""

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Final, Protocol
 
 from corum.common.gotext import human_bytes
 from corum.common.values import TransportEvent
+
+PROBE_NAME: Final = "corum-doctor.invalid"
+"""The server name in a handshake that only reads a peer port's certificate."""
+_PROBE_REASONS: Final = ("provide a certificate", "unknown authority")
 
 
 class Logger(Protocol):
@@ -37,7 +41,7 @@ def log_failed_handshake(logger: Logger, port: str, event: TransportEvent) -> No
     fields = {"remote-addr": peer.address, "server-name": peer.server_name or "", "error": reason}
     if suppressed:
         fields["others-not-logged"] = suppressed
-    # A probe that only opens the port is no reason for a warning.
-    logger(
-        "debug" if reason == "EOF" else "warn", f"rejected connection on {port} endpoint", **fields
-    )
+    # A probe that only opens the port, or reads its certificate, is no reason for a warning.
+    is_doctor = (port, peer.server_name) == ("peer", PROBE_NAME) and reason.endswith(_PROBE_REASONS)
+    level = "debug" if reason == "EOF" or is_doctor else "warn"
+    logger(level, f"rejected connection on {port} endpoint", **fields)

@@ -150,6 +150,9 @@ class Server:
         self.spans_dropped = r.counter(
             "corum_spans_dropped_total", "Spans of traces that did not reach the collector."
         )
+        self.agreed_flags = r.gauges(
+            "corum_agreed_flag_info", "A flag that all voters should have alike.", "flag", "value"
+        )
         self.client_certificate_expiry = r.gauges(
             "corum_client_certificate_expiry_timestamp_seconds",
             "End of the certificate that a user has presented in the last hour; the first 100.",

@@ -15,11 +15,13 @@ from corum.apps.doctor.certificates import Expiry, Signature, read_file, signatu
 from corum.apps.doctor.data_rules import details
 from corum.apps.doctor.facts import UNKNOWN_LEADER, Answer, Backup, Cluster
 from corum.apps.doctor.findings import Shell
+from corum.apps.doctor.presented import Gathered
 from corum.apps.doctor.rules import examine, verdict
 from corum.client.member_pages import Page
 from corum.client.options import Options
 from corum.client.results import Header, Member, Status
 from corum.common.findings import Finding
+from corum.common.presented import DAY_S, Presented
 from corum.common.remedies import Kind
 from corum.common.values import GIB
 from corum.moving.cluster_checks import check_versions
@@ -508,3 +510,39 @@ def test_the_network_is_not_blamed_for_unapplied_entries(applied, blames_network
     found = findings(answer(1), answer(2), waiting)
     assert ("isolation" in [one.topic for one in found]) == blames_network
     assert ("while it catches up" in repr(found)) != blames_network
+
+
+@pytest.mark.parametrize(
+    ("life", "ends", "connected", "seen", "expected"),
+    [
+        (365, 40, -300, 0, []),
+        (365, 20, -300, 0, ["warning"]),
+        (365, 3, -300, 0, ["critical"]),
+        (365, -9, -300, -9, ["warning"]),
+        (365, 3, -300, -40, []),
+        (10, 10, 0, 0, ["warning"]),
+        (90, 20, -60, 0, ["note"]),
+        (1, 0.5, -0.4, 0, []),
+        (1, 0.1, 0, 0, ["warning"]),
+    ],
+)
+def test_a_clients_certificate_is_reported_when_it_ends_soon(
+    life: float, ends: float, connected: float, seen: float, expected: list[str]
+) -> None:
+    """Times are days from now."""
+    validity = (ends - life) * DAY_S, ends * DAY_S
+    times = connected * DAY_S, connected * DAY_S, seen * DAY_S
+    row = Presented("kube-apiserver", "1", "CN=ca", "", *validity, "10.0.0.7", seen == 0, *times)
+    members, answers = tuple(map(member, (1, 2, 3))), tuple(map(answer, (1, 2, 3)))
+    cluster = Cluster(members, answers, presented=Gathered((row,)))
+    found = examine(cluster, Shell({}, ()))
+    assert [finding.severity for finding in found] == expected
+    assert all("kube-apiserver at 10.0.0.7" in finding.fact for finding in found)
+
+
+def test_voters_that_differ_in_a_limit_are_named() -> None:
+    """A member that does not show a flag, as Go's, differs from nobody."""
+    shown = QUIET + 'corum_agreed_flag_info{{flag="max-txn-ops",value="{}"}} 1\n'
+    assert not findings(answer(1, shown.format(128)), answer(2, shown.format(128)), answer(3))
+    found = only(answer(1, shown.format(128)), answer(2, shown.format(500)), answer(3))
+    assert found.fact == "the voters differ in --max-txn-ops (m1: 128, m2: 500)"

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -42,14 +43,35 @@ def admit(machines: Machines, files: Path) -> list[str]:
     return [re.sub("|".join(real), lambda found: real[found[0]], text) for text in settings]
 
 
+def deliver(files: Path) -> None:
+    for name in ("ca.crt", "client.crt", "client.key"):
+        shutil.copyfile(files.with_name("new") / name, files / name)
+
+
+def renew(machines: Machines, files: Path, serves: Callable[[], None]) -> None:
+    """The old certificate is revoked once the program has the new one, without a restart."""
+    at = machines.at("m2")
+    revoke = "access", "remove", files.name, "--expiring", "--within=400", *at
+    ok("access", "add", files.name, "--days=500", "--output", files.with_name("new"), *at)
+    assert run(*revoke).exit_code == 3
+    serves()
+    deliver(files)
+    assert "Revoked 1" in ok(*revoke)
+    serves()
+
+
 @contextlib.contextmanager
 def rotating(machines: Machines, files: Path, serves: Callable[[], None]) -> Iterator[None]:
     """Replace both authorities. The block runs in the pause, when the program has new files."""
     at = machines.at("m2")
+    renew(machines, files, serves)
     ok("authority", "rotate", "members", *at)
     serves()
     assert run("authority", "rotate", "clients", *at).exit_code == 3
-    ok("access", "add", files.name, "--output", files, *at)
+    ok("access", "add", files.name, "--output", files.with_name("new"), *at)
+    paused = run("authority", "rotate", "clients", *at)
+    assert (paused.exit_code, f"{files.name} (127.0.0.1)" in paused.output) == (3, True)
+    deliver(files)
     yield
     ok("authority", "rotate", "clients", *at)
     serves()

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 TOP: Final = "/corum/top"
 USAGE: Final = "/corum/usage"
 HISTORY: Final = "/corum/history"
-REPORTS: Final = (TOP, USAGE, HISTORY)
+REPORTS: Final = (TOP, USAGE, HISTORY, CERTIFICATES)
 USERS: Final = "/corum/users"
 """The users and roles as a snapshot has them, for backups. `?revision` leaves the rows out."""
-PATHS: Final = (*REPORTS, USERS, CERTIFICATES)
+PATHS: Final = (*REPORTS, USERS)
 DEPTH_MAX: Final = 8
 LIMIT_MAX: Final = 100
 _POLICY: Final = POLICIES[MAINTENANCE + "Snapshot"]

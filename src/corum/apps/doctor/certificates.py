@@ -17,6 +17,7 @@ from corum.client.options import Tls
 from corum.client.sockets import handshake
 from corum.common.addresses import parse
 from corum.common.values import value
+from corum.telemetry.logger import PROBE_NAME
 
 DAY_S: Final = 86_400
 CHAIN_MAX: Final = 8
@@ -58,16 +59,20 @@ def has_expired(path: str | None) -> bool:
     return any(_days_left(one) <= 0 for one in read_file(path)[:1])
 
 
-def presented(url: str, tls: Tls | None) -> list[x509.Certificate]:
+def presented(use: Use, url: str, tls: Tls | None) -> list[x509.Certificate]:
     """Return the chain that a port presents, valid or not.
 
-    With TLS 1.3 this works even if the port then refuses this client, as peer ports do.
+    With TLS 1.3 this works even if the port then refuses this client, as peer ports do. The
+    server name keeps corum from logging that refusal.
     """
     with suppress(OSError, ValueError):
         if parse(url).scheme not in ("https", "unixs"):
             return []
         own = tls or Tls()
-        trusting = Tls(cert_file=own.cert_file, key_file=own.key_file, skip_verify=True)
+        name = PROBE_NAME if use == "peer port" else None
+        trusting = Tls(
+            cert_file=own.cert_file, key_file=own.key_file, server_name=name, skip_verify=True
+        )
         with handshake(url, trusting) as secure:
             return [x509.load_der_x509_certificate(der) for der in _chain(secure)]
     return []

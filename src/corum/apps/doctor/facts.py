@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from corum import Client
 from corum.apps.doctor import certificates, live_data
 from corum.apps.doctor.certificates import Expiry, Signature, Use
+from corum.apps.doctor.presented import Gathered, gather
 from corum.client import methods, results, with_token
 from corum.client.causes import NO_ANSWER
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
@@ -171,6 +172,7 @@ class Comparison:
 
 
 _NOT_COMPARED: Final = Comparison()
+_NOT_GATHERED: Final = Gathered()
 
 
 @value
@@ -185,6 +187,8 @@ class Cluster:
     largest_prefix: str = ""
     backup: Backup | None = None
     signatures: tuple[Signature, ...] = ()
+    presented: Gathered = _NOT_GATHERED
+    """The certificates of other clients. For a home, its promises gather them instead."""
     comparison: Comparison = _NOT_COMPARED
     kind: Kind = "by-hand"
     machines: Mapping[str, str] | None = None
@@ -263,7 +267,17 @@ def collect(
 ) -> Cluster:
     """Ask all members, read their certificates, and measure the keys if space is short."""
     cluster = ask_members(options, metrics_port)
-    return _with_sizes(_with_certificates(cluster, options.tls, peer_ca_file), options)
+    cluster = _with_presented(_with_certificates(cluster, options.tls, peer_ca_file), options)
+    return _with_sizes(cluster, options)
+
+
+def _with_presented(cluster: Cluster, options: Options) -> Cluster:
+    if cluster.kind == "home" or options.tls is None:
+        return cluster
+    found = gather(options, [answer.endpoint for answer, _ in cluster.statuses if not answer.error])
+    own = {f"{one.serial_number:x}" for one in certificates.read_file(options.tls.cert_file)[:1]}
+    rows = tuple(row for row in found.rows if row.serial not in own)
+    return replace(cluster, presented=replace(found, rows=rows))
 
 
 def ask_members(options: Options, metrics_port: int | None = None) -> Cluster:
@@ -435,7 +449,8 @@ def _with_certificates(cluster: Cluster, tls: Tls | None, peer_ca_file: str | No
         name = cluster.name(member.member_id)
         ports.extend(("peer port", name, url) for url in member.peer_urls)
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-        chains = pool.map(partial(certificates.presented, tls=tls), [url for _, _, url in ports])
+        uses, urls = [use for use, _, _ in ports], [url for _, _, url in ports]
+        chains = pool.map(partial(certificates.presented, tls=tls), uses, urls)
     mine = certificates.read_file(own.cert_file)
     found = certificates.expiries("client", own.cert_file or "", mine, trusted)
     for (use, name, _), chain in zip(ports, chains, strict=True):

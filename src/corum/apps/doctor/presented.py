@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from math import ceil
 from typing import Final
 
 import msgspec
@@ -18,12 +19,14 @@ import msgspec
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.options import Options
-from corum.common.presented import PATH, Presented, Reconnection, Record, merged
+from corum.common.plain_text import printable
+from corum.common.presented import DAY_S, PATH, Presented, Reconnection, Record, merged
 from corum.common.values import MIB, value
 
 ASKED_AT_ONCE: Final = 8
 RECORD_BYTES_MAX: Final = 16 * MIB
 TIMEOUT_S: Final = 5.0
+NAMED_MAX: Final = 5
 _NOT_FOUND: Final = 404
 
 
@@ -35,6 +38,7 @@ class Gathered:
     """The endpoints that have sent a record."""
     silent: tuple[str, ...] = ()
     """The endpoints that have not answered, or have refused. They may keep a record."""
+    now_s: float = 0
 
 
 def gather(options: Options, endpoints: Sequence[str] | None = None) -> Gathered:
@@ -49,7 +53,7 @@ def gather(options: Options, endpoints: Sequence[str] | None = None) -> Gathered
             recording.append(endpoint)
         elif not has_answered:
             silent.append(endpoint)
-    return Gathered(tuple(merged(rows)), tuple(recording), tuple(silent))
+    return Gathered(tuple(merged(rows)), tuple(recording), tuple(silent), time.time())
 
 
 def _ask(options: Options, endpoint: str) -> tuple[bool, list[Presented] | None]:
@@ -87,3 +91,24 @@ def reconnect(
         with suppress(ClientError):
             member = Http(options.replace(endpoints=endpoint))
             member.request("POST", PATH, body.decode(), timeout_s=TIMEOUT_S)
+
+
+def addresses_in_words(addresses: Iterable[str]) -> str:
+    known = sorted(set(addresses) - {""})
+    more = f" and {len(known) - NAMED_MAX} more" if len(known) > NAMED_MAX else ""
+    return printable(", ".join(known[:NAMED_MAX])) + more if known else "address unknown"
+
+
+def end_in_words(row: Presented, now_s: float) -> str:
+    days = (row.expires_s - now_s) / DAY_S
+    if days <= 0:
+        return "has expired"
+    return f"expires within {ceil(days)} days" if days > 1 else "expires within a day"
+
+
+def by_certificate(rows: Iterable[Presented]) -> list[list[Presented]]:
+    """Group the addresses of each certificate, the first to expire first."""
+    groups: dict[str, list[Presented]] = {}
+    for row in sorted(rows, key=lambda row: row.expires_s):
+        groups.setdefault(row.certificate, []).append(row)
+    return list(groups.values())

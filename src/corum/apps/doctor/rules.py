@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from corum.apps.doctor import client_rules as clients
 from corum.apps.doctor import data_rules as data
 from corum.apps.doctor import difference_rules, witness_rules
 from corum.apps.doctor import machine_rules as machines
@@ -20,7 +21,7 @@ from corum.common.verdict import Verdict, verdict_of
 ALWAYS: Final = (
     *(members.unreachable, quorum.timeouts, data.all_down, machines.certificates, machines.disks),
     *(machines.authorities, members.rivals, data.replaced, data.backup, data.backup_files),
-    *(data.scrubs, data.repairs),
+    *(data.scrubs, data.repairs, clients.presented),
 )
 FOR_ONE_CLUSTER: Final = (
     *(difference_rules.differences, difference_rules.not_compared),
@@ -28,7 +29,7 @@ FOR_ONE_CLUSTER: Final = (
     *(members.not_started, members.lagging, members.learner_places, witness_rules.agents),
     *(space.small_disks, machines.leader_changes, machines.network),
     *(machines.clocks, space.history, space.free_pages, members.versions, machines.descriptors),
-    *(machines.idle_flags, machines.blind),
+    *(machines.idle_flags, machines.blind, clients.settings),
 )
 """Rules skipped after a split brain, when their advice could be applied to the wrong cluster."""
 _WITHOUT_VERDICT: Final[set[Topic]] = {"split", "login", "timeout", "difference"}

@@ -22,14 +22,19 @@ from corum.common.plain_text import printable, table
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
+    from corum.common.presented import Presented
     from corum.home.admin.access import Entry
     from corum.home.admin.logins import Login
     from corum.home.admin.roster_client import Manager
     from corum.home.files.layout import Home
-    from corum.home.trust.roster import Side
+    from corum.home.trust.roster import Issued, Side
 
 DAY_S: Final = 86_400
 EXIT_PAUSED: Final = 3
+DELIVERY: Final = (
+    "Copy the new files to that machine, and restart a program that reads them only at its start. "
+    "Once it has connected with them, run this command again."
+)
 USAGE_PAGE: Final = "docs/operating/production.md#programs"
 
 _within_option = partial(
@@ -133,22 +138,35 @@ def add(
 )
 @home_option
 def list_programs(as_json: bool, shows_all: bool, home: Home) -> None:
-    """Show everybody who can log in, their permissions, and when their certificates expire."""
+    """Show everybody who can log in, their permissions, and when their certificates expire.
+
+    A second table has the certificate that each program has last presented from each address.
+    """
+    from corum.apps.doctor.presented import gather
+    from corum.common.presented import in_use
     from corum.home.admin.access import entries
+    from corum.home.admin.roster_client import connection
 
     with managing(home) as manager:
         found = manager.repeat(partial(entries, manager))
         if as_json and not shows_all:  # scripts renew or remove whatever this array holds
             found = [entry for entry in found if entry.is_in_roster]
-        _print_entries(found, as_json, time.time())
+        gathered = gather(connection(home, manager.repeat(manager.roster)))
+        presented = in_use(gathered.rows, gathered.now_s)
+        _print_entries(found, presented, as_json, gathered.now_s)
+        if gathered.silent:
+            note(f"Note: no answer from {', '.join(gathered.silent)} on certificates in use.")
 
 
-def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
+def _print_entries(
+    found: list[Entry], presented: list[Presented], as_json: bool, now_s: float
+) -> None:
     if as_json:
         listed = [
             {"name": entry.name, "user": entry.user, "permissions": entry.permissions}
             | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in entry.expires_s]}
             | {"password": entry.has_password}
+            | {"presented": [_as_json(row) for row in presented if row.user == entry.user]}
             for entry in found
         ]
         click.echo(json.dumps(listed, indent=2))
@@ -165,6 +183,36 @@ def _print_entries(found: list[Entry], as_json: bool, now_s: float) -> None:
     click.echo(table(rows))
     if names := [entry.name for entry in found if entry.has_password]:
         click.echo(f"With a password, which works beside any valid certificate: {', '.join(names)}")
+    _print_presented(found, presented, now_s)
+
+
+def _print_presented(found: list[Entry], presented: list[Presented], now_s: float) -> None:
+    names = {entry.user: entry.name for entry in found}
+    rows = [
+        (
+            names[row.user],
+            printable(row.address) or "unknown",
+            f"{_moment(row.expires_s):%F}{' (expired)' if row.expires_s <= now_s else ''}",
+            "connected" if row.connections else f"{_moment(row.seen_s):%F %R} UTC",
+            printable(row.issuer),
+        )
+        for row in presented
+        if row.user in names
+    ]
+    if rows:
+        click.echo(
+            f"\n{table([('IN USE BY', 'ADDRESS', 'EXPIRES', 'LAST SEEN', 'ISSUER'), *rows])}"
+        )
+
+
+def _as_json(row: Presented) -> JsonObject:
+    return {
+        "address": row.address,
+        "issuer": row.issuer,
+        "expires": f"{_moment(row.expires_s):%FT%TZ}",
+        "last_seen": f"{_moment(row.seen_s):%FT%TZ}",
+        "connections": row.connections,
+    }
 
 
 def _moment(time_s: float) -> datetime:
@@ -193,19 +241,25 @@ def _needs_expiring(context: click.Context, option: click.Parameter, given: obje
     callback=_needs_expiring,
     help="with --expiring: the files that it uses; only their certificate counts as a successor",
 )
+@click.option("--force", is_flag=True, help="with --expiring: even if the program still uses them")
 @repeatable("succeed if there is no such program")
 @home_option
 def remove(
-    name: str, expiring: bool, within: int, keep: Path | None, plan: Plan, home: Home
+    name: str, expiring: bool, within: int, keep: Path | None, force: bool, plan: Plan, home: Home
 ) -> JsonObject:
     """End a program's access at once, also on its open connections.
 
     Its certificates stay invalid even if the name is added again.
+
+    With --expiring, it has the program's old connections opened again, and pauses with exit status
+    3 if the program still presents such a certificate.
     """
     from corum.home.admin import access as programs
     from corum.home.admin import logins
 
     def revoke() -> None:
+        if ending and not force:
+            _require_unused(manager, name, ending)
         if ending:
             manager.repeat(partial(manager.change, partial(programs.revoke, name, ending)))
         click.echo(f"Revoked {len(ending)} of the certificates of {name}.")
@@ -231,6 +285,15 @@ def remove(
             plan.add(end_access, *changes)
         plan.carry_out()
     return {"changed": bool(plan.changes), "name": name}
+
+
+def _require_unused(manager: Manager, name: str, ending: list[Issued]) -> None:
+    from corum.home.admin.holdouts import of_revocation
+
+    for holdout in manager.repeat(partial(of_revocation, manager, name, ending)):
+        note(f"Paused. {holdout} still presents an old certificate, and would be cut off.")
+        note(f"{DELIVERY} To revoke it all the same, add --force.")
+        raise click.exceptions.Exit(EXIT_PAUSED)
 
 
 def _other_login(manager: Manager, name: str) -> str | None:
@@ -285,14 +348,21 @@ def rotate(
     run it again.
 
     For `clients`, it pauses after step 1 with exit status 3, until everybody in `corum access list`
-    has new files.
+    has new files, and while a program still presents its old certificate.
     """
+    from corum.home.admin.holdouts import StillInUse
     from corum.home.admin.rotation import Rotation
 
     supplied = supplied_authority(ca, ca_key, "--ca")
     with managing(home) as manager:
         rotation = Rotation(manager, side, click.echo, timeout_s)
-        if waiting := rotation.run(supplied, force=force, without=without):
+        try:
+            waiting = rotation.run(supplied, force=force, without=without)
+        except StillInUse as using:
+            click.echo(f"Paused. These still present an old certificate: {using}.\n{DELIVERY}")
+            _explain_without([*without, *using.names])
+            raise click.exceptions.Exit(EXIT_PAUSED) from None
+        if waiting:
             _explain_pause(waiting, without)
             raise click.exceptions.Exit(EXIT_PAUSED)
         click.echo(f"The {side}' authority is replaced.")
@@ -313,8 +383,12 @@ def _explain_pause(waiting: list[Login], without: tuple[str, ...]) -> None:
             "Root itself gets no files. Give each program that logs in as root a name and files of "
             "its own, with --admin. Then, or if there is none, add --without root."
         )
+    _explain_without([*without, *names])
+
+
+def _explain_without(names: list[str]) -> None:
     click.echo("To go on without them, which invalidates the certificates that they have:")
-    flags = shlex.join(f"--without={name}" for name in (*without, *names))
+    flags = shlex.join(f"--without={name}" for name in names)
     click.echo(f"  corum authority rotate clients {flags}")
 
 

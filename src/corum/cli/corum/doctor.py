@@ -144,7 +144,19 @@ def doctor(
     backup = _read_backup(store, key_file) if store else None  # first: it must not be the newer
     with _usage_errors():
         cluster = replace(collect(connection, metrics_port, peer_cacert), backup=backup)
+    if home:
+        _exit_if_shut_out(cluster, connection, home, as_json)
     _examine(_compared(cluster, connection, hashes), shell, home, as_json)
+
+
+def _exit_if_shut_out(cluster: Cluster, connection: Options, home: Home, as_json: bool) -> None:
+    from corum.home.health import shut_out
+
+    with plain_errors():
+        found = shut_out.finding(home, cluster, connection)
+    if found:
+        _print_report(replace(cluster, members=()), [found], as_json)  # no verdict on the cluster
+        _exit([found])
 
 
 def _examine(cluster: Cluster, shell: Shell, home: Home | None, as_json: bool) -> NoReturn:

@@ -15,6 +15,7 @@ from corum.cli.corum.console import console
 from corum.cli.corum.dns import dns
 from corum.cli.corum.doctor import doctor
 from corum.cli.corum.edits import export, history, import_keys, rollback, undo
+from corum.cli.corum.etcdctl import etcdctl
 from corum.cli.corum.homes import init, invite, join, remove_member, use_store
 from corum.cli.corum.member import member
 from corum.cli.corum.metadata import metadata
@@ -117,7 +118,7 @@ SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
     "Create a cluster": (init, invite, join, witness, access, authority),
     "Run and repair members": (member, recover, discovery),
     "Examine a cluster": (doctor, console, top, usage, history),
-    "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),
+    "Save and change keys": (etcdctl, backup, undo, rollback, export, import_keys, copy_v2),
     "Serve keys to other programs": (confd, dns, metadata),
     "About corum": (version, completion),
 }
@@ -127,6 +128,7 @@ _ON_A_MEMBER: Final = "log in to a machine of the cluster and run it there"
 NEEDS_LINUX: Final[dict[click.Command, str]] = {
     **dict.fromkeys((init, join), _TRY_A_CLUSTER),
     **dict.fromkeys((invite, witness, access, authority, remove_member, use_store), _ON_A_MEMBER),
+    etcdctl: "run `etcdctl`",
 }
 """The commands of homes, each with what to do on another system."""
 NEEDS_POSIX: Final[dict[click.Command, str]] = {

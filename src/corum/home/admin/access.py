@@ -172,7 +172,7 @@ def add(
         serial, authority = certificates.first_of(chain).serial_number, trust.newest
         issued = Issued(serial, certificates.expiry_s(chain), certificates.fingerprint(authority))
         earlier = [one for one in program.issued if one.matters(secrets, time.time())]
-        program.issued = [*earlier, issued]
+        program.issued, program.issued_s = [*earlier, issued], time.time()
         return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
 
     texts = manager.change(issue)

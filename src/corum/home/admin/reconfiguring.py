@@ -72,6 +72,7 @@ def invite(
         others = [machine for machine in roster.machines if machine is not roster.at(place)]
         _mark(manager, roster, place, is_tiebreaker, others)
         invitation = admissions.invite(roster, secrets, place, time.time() + life_s)
+        invitation.settings = derived.agreed_settings(manager.home)
         _require_fit_with_witness(manager, roster, place)
         return invitation
 

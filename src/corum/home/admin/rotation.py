@@ -11,12 +11,15 @@ from functools import partial
 from typing import Final
 
 from corum import _transport
+from corum.apps.doctor.certificates import presented
 from corum.client.options import Tls
 from corum.client.sockets import handshake, reason
 from corum.common.addresses import parse
 from corum.common.retry import Blocked
 from corum.daemon.blocking_http import ask_all
-from corum.home.admin.admissions import member_at
+from corum.home.admin import holdouts
+from corum.home.admin.admissions import member_at, tend
+from corum.home.admin.holdouts import StillInUse
 from corum.home.admin.logins import ROOT, Login, without_new_files
 from corum.home.admin.roster_client import Manager, retry, temporary_login
 from corum.home.files import revocations
@@ -51,10 +54,13 @@ class Rotation:
         """Go on as far as possible. Return the programs that need new certificates first.
 
         The rotation does not wait for the programs that `without` names, and with `force` for none.
+        Raises StillInUse if a program has new files, but presents an old certificate.
         """
         manager = self._manager
         before = self._retry(manager.roster)
         if not before.trust[self._side].step:
+            if _has_expired(before.trust["clients"]):
+                self._retry(partial(_require_expiry_everywhere, before))
             self._retry(partial(self._require_all, before))
             new = supplied or Authority.create(self._side, time.time())
             self._retry(partial(manager.change, partial(self._begin, new)))
@@ -73,8 +79,13 @@ class Rotation:
                 # Without a move, the authority is to sign for nothing but corum.
                 skipped = without if roster.has_moved_in else (*without, ROOT)
                 waiting = [login for login in lacking if login.name not in skipped]
-                if waiting and not force:
-                    return waiting
+                if not force and not _has_expired(roster.trust["clients"]):
+                    if waiting:
+                        return waiting
+                    if using := self._retry(
+                        partial(holdouts.of_rotation, manager, roster, skipped)
+                    ):
+                        raise StillInUse(using)
                 if lacking:
                     names = ", ".join(login.name for login in lacking)
                     self._report(f"Going on without new files for {names}.")
@@ -113,10 +124,12 @@ class Rotation:
         roster.trust[self._side] = Trust(trust.current, secrets.keep(new), 1)
         roster.dismiss(roster.invited)  # they name the old authority
 
-    def _advance(self, step: int, roster: Roster, _: Secrets) -> None:
+    def _advance(self, step: int, roster: Roster, secrets: Secrets) -> None:
         trust = roster.trust[self._side]
         if trust.step == step == 1:
             roster.trust[self._side] = Trust(trust.other, trust.current, 2)
+            if _has_expired(trust):  # a replica could not fetch a later roster's certificates
+                tend(roster, secrets, (), (), time.time())
         elif trust.step == step == 2:
             trust.step = 3
             roster.past.retired.append(certificates.fingerprint(trust.other))
@@ -129,6 +142,8 @@ class Rotation:
         roster = manager.roster()
         trust, secrets = roster.trust[self._side], manager.secrets(roster)
         self._require_all(roster)
+        if _has_expired(trust):  # no machine can be reached with it, so none can be cut off
+            return
         members = manager.client.members()
         ca = certificates.anchors(trust.trusted if trust.step == 1 else [trust.current])
         for place in (machine.place for machine in roster.machines):
@@ -139,6 +154,24 @@ class Rotation:
                 raise Blocked(f"{place.name} does not answer with the new authority at {url}")
             if trust.step == 3 and _answers(url, ca, secrets.authority(trust.other)):
                 raise Blocked(f"{place.name} still accepts the old authority at {url}")
+
+
+def _has_expired(trust: Trust) -> bool:
+    return certificates.expiry_s(trust.current) <= time.time()
+
+
+def _require_expiry_everywhere(roster: Roster) -> None:
+    """Keep a machine whose clock is ahead from replacing a valid authority unchecked.
+
+    A machine that agrees presents a certificate of its `stand_in`. Raises Blocked.
+    """
+    old = certificates.first_of(roster.trust["clients"].current).subject
+    for place in (machine.place for machine in roster.machines):
+        if any(one.issuer == old for one in presented("client port", place.client_url, None)[:1]):
+            raise Blocked(
+                f"the clients' authority has expired by this machine's clock, but {place.name} "
+                "still uses it: compare the clocks, and upgrade corum there"
+            )
 
 
 def _answers(url: str, ca: str, authority: Authority) -> bool:

@@ -8,12 +8,14 @@ from __future__ import annotations
 import os
 import socket
 from base64 import b64decode
+from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
 from corum.common.values import GIB
-from corum.home.files import env_files, layout
+from corum.config import agreed
+from corum.home.files import env_files, layout, stand_in
 from corum.home.files.layout import Home, lines_of
 from corum.home.trust import certificates, keys
 from corum.home.trust.certificates import AUTHORITY_LIFE_S, DAY_S
@@ -176,14 +178,18 @@ def install(home: Home, roster: Roster, now_s: float) -> list[str]:
 
 def _install(home: Home, roster: Roster, now_s: float) -> list[str]:
     machine, secrets = own_machine(home, roster), own_secrets(home, roster)
+    is_expired = stand_in.is_needed(roster, now_s)
     for side in SIDES:
         trust = roster.trust[side]
-        home.write(f"tls/{side}-ca.crt", certificates.anchors(trust.trusted).encode())
+        if not (is_expired and side == "clients"):
+            home.write(f"tls/{side}-ca.crt", certificates.anchors(trust.trusted).encode())
         if secrets:
             home.write(f"tls/{side}-ca.key", secrets.authority(trust.current).key.encode())
     home.write(layout.REVOKED, b64decode(roster.revocation_list))
-    renewed: list[str] = []
+    renewed = stand_in.install(home, machine, now_s) if is_expired else []
     for name in SIGNERS:
+        if is_expired and name in stand_in.NAMES:
+            continue
         old = (home.read(f"tls/{name}.crt") or b"").decode(errors="replace")
         if not is_fresh(old, name, machine, roster, now_s):
             given = machine.certificates.get(name, old)
@@ -191,6 +197,8 @@ def _install(home: Home, roster: Roster, now_s: float) -> list[str]:
             home.write(f"tls/{name}.crt", new.encode())
             if new != old:
                 renewed.append(name)
+    if not is_expired:
+        stand_in.remove(home)
     home.write(layout.LOGIN, lines_of(login(home, roster)))
     if secrets and roster.store:
         _install_backup(home, roster, secrets)
@@ -272,6 +280,18 @@ def move_settings(home: Home, roster: Roster, place: Place) -> None:
         names = [name for name in new if name.endswith(("_NAME", "_URLS", "_CLUSTER"))]
         kept = env_files.without(os.fsdecode(home.read(layout.SETTINGS) or b""), names)
         home.write(layout.SETTINGS, lines_of({n: new[n] for n in names}) + os.fsencode(kept))
+
+
+def agreed_settings(home: Home) -> dict[str, str]:
+    """Return those of this machine's settings that a joining one should have too."""
+    return {name: text for name, text in home.settings().items() if name in agreed.VARIABLES}
+
+
+def add_settings(home: Home, wanted: Mapping[str, str]) -> None:
+    """Append the settings that `etcd.env` lacks. Raises Refused, OSError."""
+    own, text = home.variables(layout.SETTINGS), home.read(layout.SETTINGS) or b""
+    if lacking := {name: wanted[name] for name in wanted if name not in own}:
+        home.write(layout.SETTINGS, text.rstrip(b"\n") + b"\n" + lines_of(lacking))
 
 
 def start_settings(home: Home, roster: Roster) -> dict[str, str]:

@@ -137,17 +137,29 @@ def require_unused(home: Home) -> None:
         )
 
 
-def complete(home: Home, document: bytes, now_s: float, *, moves: bool = True) -> None:
-    """Write a home's files. Existing settings get the roster's name and address if it `moves`."""
+def complete(
+    home: Home,
+    document: bytes,
+    now_s: float,
+    *,
+    moves: bool = True,
+    agreed: Mapping[str, str] | None = None,
+) -> None:
+    """Write a home's files. Existing settings get the roster's name and address if it `moves`.
+
+    The `agreed` settings of the voters replace the defaults, but no line that the home has.
+    """
     with home.updating():
         home.write(layout.ROSTER, document)
     roster = derived.own_roster(home)
     derived.install(home, roster, now_s)
     place = derived.own_machine(home, roster).place
     if not home.has(layout.SETTINGS):
-        home.write(layout.SETTINGS, lines_of(derived.settings(home, roster, place)))
+        settings = {**derived.settings(home, roster, place), **(agreed or {})}
+        home.write(layout.SETTINGS, lines_of(settings))
     elif moves:
         derived.move_settings(home, roster, place)
+        derived.add_settings(home, agreed or {})
 
 
 def require_same_cluster(home: Home, cluster: str) -> None:
@@ -203,7 +215,7 @@ class Join:
         if self._host.has_data() and (self._before is None or self._before.user != machine.user):
             self._host.claim(machine.place)
             self._host.set_data_aside()
-        complete(home, document, self._host.now_s())
+        complete(home, document, self._host.now_s(), agreed=self._invitation.settings)
         self._host.start_service()
 
     def _admitted(self, roster: Roster) -> Machine | None:

@@ -16,6 +16,7 @@ from corum import Client
 from corum.apps.doctor.difference_rules import differences
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import CERTIFICATE_CRITICAL_DAYS, CERTIFICATE_WARNING_DAYS, Shell
+from corum.apps.doctor.presented import gather
 from corum.client.errors import ClientError
 from corum.client.member_pages import read_page
 from corum.client.sockets import connect_error
@@ -25,11 +26,12 @@ from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S, value
 from corum.home.admin import access, logins, saving
 from corum.home.admin.admissions import member_at
-from corum.home.admin.roster_client import Manager
+from corum.home.admin.roster_client import Manager, connection
 from corum.home.files import derived, env_files, layout
 from corum.home.files.ignored_settings import idle_lines
 from corum.home.files.layout import Home
 from corum.home.files.service import Service
+from corum.home.health import in_use
 from corum.home.trust import certificates
 from corum.home.trust.certificates import DAY_S
 from corum.home.trust.refusal import Refused
@@ -104,19 +106,21 @@ def evaluate(site: Site) -> list[Outcome]:
 def _authentication(site: Site) -> Iterator[Finding]:
     auth = site.cluster().auth
     if not auth.is_enabled():
-        add_root = [] if "root" in auth.users() else ["etcdctl user add root --no-password"]
+        add_root = [] if "root" in auth.users() else ["user add root --no-password"]
+        steps = *add_root, "user grant-role root root", "auth enable"
         yield Finding(
             "critical",
             "authentication",
             "",
             "authentication is off",
             "Every program with a certificate may read and write all keys.",
-            (_login(site), *add_root, "etcdctl user grant-role root root", "etcdctl auth enable"),
+            tuple(_etcdctl(site, words) for words in steps),
         )
 
 
-def _login(site: Site) -> str:
-    return f"set -a; . {shlex.quote(site.home.file(layout.LOGIN))}; set +a"
+def _etcdctl(site: Site, words: str) -> str:
+    home = "" if site.home.path == layout.DEFAULT else f" --home={shlex.quote(str(site.home.path))}"
+    return f"corum etcdctl{home} {words}"
 
 
 def _users(site: Site) -> Iterator[Finding]:
@@ -154,7 +158,7 @@ def _users(site: Site) -> Iterator[Finding]:
                 "",
                 f"the removed user {ended} exists again",
                 "Its certificates stay revoked, but any other with that name has its permissions.",
-                (_login(site), f"etcdctl user delete {ended}"),
+                (_etcdctl(site, f"user delete {ended}"),),
             )
 
 
@@ -182,7 +186,7 @@ def _permissions(client: Client, name: str, program: Program) -> Iterator[Findin
             f"the permissions of the program {name} have changed to: {printable(', '.join(found))}",
             cause,
             (
-                "# If it has got another role: etcdctl user revoke-role USER ROLE",
+                "# If it has got another role: corum etcdctl user revoke-role USER ROLE",
                 f"{add} --prefix PREFIX",
                 f"# To keep the change: {add}",
             ),
@@ -288,12 +292,15 @@ def _certificates(site: Site) -> Iterator[Finding]:
         if (days := (expiry.time_s - site.now_s) / DAY_S) < CERTIFICATE_WARNING_DAYS:
             yield _expiring(expiry, days)
     if site.client and site.own.has_voted:
-        yield from _without_files(Manager(site.home, site.client), roster)
+        everybody = logins.all_logins(Manager(site.home, site.client), roster)
+        presented = gather(connection(site.home, roster))
+        yield from in_use.findings(roster, everybody, presented.rows, site.now_s)
+        yield from _without_files(everybody, roster)
 
 
-def _without_files(manager: Manager, roster: Roster) -> Iterator[Finding]:
+def _without_files(everybody: list[logins.Login], roster: Roster) -> Iterator[Finding]:
     """Name the programs and users for which `corum access add` has made no certificate."""
-    found = [login for login in logins.all_logins(manager, roster) if login.user != logins.ROOT]
+    found = [login for login in everybody if login.user != logins.ROOT]
     if not (names := [login.name for login in found if not login.issued]):
         return
     meaning = "They can connect only with a password and another program's certificate."

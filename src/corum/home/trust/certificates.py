@@ -160,6 +160,12 @@ def fingerprint(chain: str) -> str:
     return first_of(chain).fingerprint(SHA256()).hex()[:16]
 
 
+def key_identifier(chain: str) -> str:
+    """Return the hex id by which an authority's certificates name its key, or ""."""
+    found = _extensions([first_of(chain)], x509.SubjectKeyIdentifier)
+    return found[0].digest.hex() if found else ""
+
+
 def expiry_s(chain: str) -> float:
     return _time_s(first_of(chain), "after")
 

@@ -44,6 +44,8 @@ class Invitation:
     ca: str
     certificate: str
     key: str = field(repr=False)
+    settings: dict[str, str] = field(default_factory=dict[str, str])
+    """The variables that should be those of the inviting voter. Earlier releases ignore them."""
 
     def encode(self) -> str:
         packed = zlib.compress(json.dumps(asdict(self)).encode())

@@ -172,6 +172,8 @@ class Program:
     """As `access add` left them. Release 0.5.0 ignores this field, and drops it when it signs."""
     enrolment: str = ""
     """A random word and the user, which alone may be added again, or in another history."""
+    issued_s: float = 0
+    """When `access add` made its newest certificate, or 0: earlier releases drop this field."""
 
 
 @dataclass

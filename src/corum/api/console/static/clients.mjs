@@ -1,6 +1,8 @@
-// The Clients page: the busiest clients of all members over the last minute.
+// The Clients page: the busiest clients of all members over the last minute, and their
+// certificates.
 
 import { report } from "./api.mjs";
+import { certificatesTable, presented } from "./certificates.mjs";
 import { members } from "./cluster.mjs";
 import { card, fieldOf, h, note, renew, repeat, svg, table } from "./dom.mjs";
 import { bytes, perSecond, whole } from "./numbers.mjs";
@@ -8,6 +10,7 @@ import { go, hrefOf } from "./route.mjs";
 import { sum } from "./treemap.mjs";
 
 const REFRESH_MS = 2_500;
+const CERTIFICATES_MS = 10_000;
 const TIMEOUT_MS = 5_000;
 const ROWS_MAX = 25;
 const CHARTED = 5;
@@ -21,7 +24,7 @@ const ORDERS = new Map([
 
 export function show(place, query, signal) {
   const order = ORDERS.has(query.get("sort")) ? query.get("sort") : "Requests";
-  const [problems, chart, list] = [h("div"), h("div"), h("div")];
+  const [problems, chart, list, certificates] = [h("div"), h("div"), h("div"), h("div")];
   const sorting = fieldOf({
     name: "sort",
     label: "Sort by",
@@ -34,7 +37,9 @@ export function show(place, query, signal) {
     problems,
     card("Requests per second", chart),
     card(null, h("div", { class: "bar" }, h("h2", null, "Last minute"), sorting), list),
+    card("Certificates", certificates),
   );
+  certificates.parentNode.hidden = true;
   const draw = async () => {
     const started = (await members({ signal })).filter((member) => member.root);
     const answers = await Promise.all(started.map((member) => reportOf(member, signal)));
@@ -45,7 +50,14 @@ export function show(place, query, signal) {
     chart.replaceChildren(...chartOf(reports));
     renew(list, tableOf(reports, ORDERS.get(order)));
   };
+  const drawCertificates = async () => {
+    const started = (await members({ signal })).filter((member) => member.root);
+    const rows = await presented(started, signal);
+    certificates.parentNode.hidden = !rows.length;
+    renew(certificates, certificatesTable(rows));
+  };
   repeat(draw, REFRESH_MS, signal);
+  repeat(drawCertificates, CERTIFICATES_MS, signal);
 }
 
 const reportOf = ({ name, root }, signal) =>

@@ -1,0 +1,162 @@
+"""Finds the programs that still use a certificate which a command is about to end.
+
+A program keeps its connections when it gets new files, so an open one proves nothing. The members
+therefore have such programs connect again: first without failing a call, and then, for those that
+only watch, by closing the connection. The next handshake shows which files the program has.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Final
+
+from corum.apps.doctor.presented import addresses_in_words, gather, reconnect
+from corum.client.options import Options
+from corum.common.plain_text import printable
+from corum.common.presented import RECENT_S, Presented, latest
+from corum.common.values import value
+from corum.home.admin import logins
+from corum.home.admin.roster_client import Manager, connection
+from corum.home.trust import certificates
+from corum.home.trust.roster import Issued, Program, Roster
+
+RETURN_S: Final = 12.0
+"""The time that programs get for each kind of reconnection. Patroni calls every 10 s."""
+POLL_S: Final = 0.5
+EXPIRY_MARGIN_S: Final = 300
+
+
+@value
+class Holdout:
+    name: str
+    """The name that `corum access` takes, or else the certificate's common name."""
+    addresses: list[str]
+
+    def __str__(self) -> str:
+        return f"{self.name} ({addresses_in_words(self.addresses)})"
+
+
+class StillInUse(Exception):
+    """The command has paused, because these programs would be cut off."""
+
+    def __init__(self, holdouts: Sequence[Holdout]) -> None:
+        super().__init__(", ".join(map(str, holdouts)))
+        self.names = [holdout.name for holdout in holdouts]
+
+
+def issued_as(row: Presented, issued: Iterable[Issued]) -> Issued | None:
+    return next((one for one in issued if f"{one.serial:x}" == row.serial), None)
+
+
+def renews_itself(row: Presented, program: Program) -> bool:
+    """The roster lists all such certificates in one entry, which outlasts them."""
+    found = issued_as(row, program.issued)
+    return found is not None and found.expires_s > row.expires_s
+
+
+def of_rotation(manager: Manager, roster: Roster, without: Collection[str]) -> list[Holdout]:
+    """Return those whom step 2 of a rotation of the clients' authority would cut off."""
+    old = roster.trust["clients"].current
+    names = {login.user: login.name for login in logins.all_logins(manager, roster)}
+    key, subject = certificates.key_identifier(old), f"CN={certificates.common_name(old)}"
+
+    def is_old(row: Presented) -> bool:
+        is_signed = row.issuer_key == key if key and row.issuer_key else subject in row.issuer
+        is_wanted = names.get(row.user, row.user) not in without
+        return is_signed and is_wanted and not row.user.startswith("corum-")
+
+    return _holdouts(_find(manager, roster, is_old), names)
+
+
+def of_revocation(manager: Manager, name: str, ending: Sequence[Issued]) -> list[Holdout]:
+    """Return the program if the revocation of `ending` would cut it off."""
+    roster = manager.roster()
+    found = _find(manager, roster, lambda row: issued_as(row, ending) is not None)
+    return _holdouts(found, {row.user: name for row in found})
+
+
+def _holdouts(rows: Sequence[Presented], names: dict[str, str]) -> list[Holdout]:
+    return [
+        Holdout(names.get(user, printable(user)), [row.address for row in rows if row.user == user])
+        for user in sorted({row.user for row in rows})
+    ]
+
+
+def _find(manager: Manager, roster: Roster, is_old: Callable[[Presented], bool]) -> list[Presented]:
+    """Return the old certificates that were presented after their successors were made."""
+    asked_s = time.time()
+
+    def is_ending(row: Presented) -> bool:
+        """A program whose certificate is invalid already must keep its connections."""
+        is_valid = row.expires_s > asked_s + EXPIRY_MARGIN_S and not issued_as(row, roster.revoked)
+        return is_valid and is_old(row)
+
+    programs = {program.user: program for program in roster.programs.values()}
+
+    def is_proven(row: Presented) -> bool:
+        program = programs.get(row.user)
+        if program is None or not program.issued_s or renews_itself(row, program):
+            return False
+        is_later = row.connected_s > program.issued_s and row.seen_s > asked_s - RECENT_S
+        return is_later and is_ending(row)
+
+    inquiry = _Inquiry(connection(manager.home, roster), is_ending, asked_s)
+    inquiry.run(manager.report)
+    # A program that connects for each call may have got its files a moment ago.
+    inquiry.await_returns(list(filter(is_proven, latest(inquiry.rows))))
+    now = [row for row in inquiry.rows if is_ending(row) and row.connected_s >= asked_s]
+    return now + list(filter(is_proven, latest(inquiry.rows)))
+
+
+class _Inquiry:
+    """Has the connections with an old certificate opened again, and follows the result."""
+
+    def __init__(
+        self, options: Options, is_old: Callable[[Presented], bool], asked_s: float
+    ) -> None:
+        self._options = options
+        self._is_old = is_old
+        self._asked_s = asked_s
+        self._first = gather(options)
+        self.rows = self._first.rows
+
+    def run(self, report: Callable[[str], None]) -> None:
+        if silent := ", ".join(self._first.silent):
+            report(f"Note: the programs that use {silent} are not checked, as it does not answer.")
+        asked = [row for row in self.rows if row.connections and self._is_old(row)]
+        if not asked:
+            return
+        report(f"Having {_in_words(asked)} connect again, to see which certificate it has now.")
+        self._reconnect(asked, at_once=False)
+        if staying := [row for row in asked if self._is_open(row) and not self._returns(row)]:
+            self._reconnect(staying, at_once=True)
+        if absent := [row for row in asked if not self._returns(row)]:
+            report(f"Warning: {_in_words(absent)} has not returned, and may lack the new files.")
+
+    def _reconnect(self, asked: Sequence[Presented], *, at_once: bool) -> None:
+        reconnect(self._options, self._first.recording, asked, at_once=at_once)
+        self.await_returns(asked)
+
+    def await_returns(self, asked: Sequence[Presented]) -> None:
+        endpoints, end_s = self._first.recording, time.monotonic() + RETURN_S
+        while not all(map(self._is_settled, asked)) and time.monotonic() < end_s:
+            time.sleep(POLL_S)
+            self.rows = gather(self._options, endpoints).rows
+
+    def _returns(self, asked: Presented) -> list[Presented]:
+        """Return the certificates that the same user has presented from that address since."""
+        same = [row for row in self.rows if (row.user, row.address) == (asked.user, asked.address)]
+        return [row for row in same if row.connected_s >= self._asked_s]
+
+    def _is_open(self, asked: Presented) -> bool:
+        return any(row.connections for row in self.rows if row.key == asked.key)
+
+    def _is_settled(self, asked: Presented) -> bool:
+        """Behind a balancer, one new certificate says nothing of the other open connections."""
+        returns = self._returns(asked)
+        return any(map(self._is_old, returns)) or (bool(returns) and not self._is_open(asked))
+
+
+def _in_words(rows: Sequence[Presented]) -> str:
+    return ", ".join(map(str, _holdouts(rows, {})))

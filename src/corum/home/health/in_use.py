@@ -1,0 +1,81 @@
+"""Compares the certificates that programs present with those that the roster lists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from corum.apps.doctor.findings import (
+    CERTIFICATE_CRITICAL_DAYS,
+    CERTIFICATE_WARNING_DAYS,
+)
+from corum.apps.doctor.presented import addresses_in_words, by_certificate, end_in_words
+from corum.common.findings import Finding, Severity
+from corum.common.presented import DAY_S, MONTH_S, RECENT_S, Presented, in_use
+from corum.home.admin.holdouts import issued_as, renews_itself
+from corum.home.admin.logins import ROOT, Login
+from corum.home.trust import certificates
+from corum.home.trust.roster import Program, Roster
+
+_MEANING: Final = "That was at its last connection. If it still has those files, it is cut off"
+
+
+def findings(
+    roster: Roster, logins: Sequence[Login], rows: Sequence[Presented], now_s: float
+) -> Iterator[Finding]:
+    """Name the programs whose certificate in use ends soon, or has ended."""
+    names = {login.user: login.name for login in logins}
+    for group in by_certificate(in_use(rows, now_s)):
+        row = max(group, key=lambda one: one.connected_s)
+        is_of_command = row.user == ROOT and row.expires_s < row.first_s + DAY_S
+        if row.user not in names or is_of_command:
+            continue
+        name = names[row.user]
+        program = roster.programs.get(name, Program(row.user, 0, []))
+        seen_s = max(one.seen_s for one in group)
+        where = addresses_in_words(one.address for one in group)
+        subject = f"the program {name} at {where} has presented a certificate that"
+        if row.expires_s > now_s and _is_refused(row, program, roster):
+            if seen_s > now_s - MONTH_S:
+                is_current = seen_s > max(program.issued_s, now_s - RECENT_S)
+                severity: Severity = "warning" if is_current else "note"
+                fact = f"{subject} the cluster no longer accepts"
+                yield Finding(severity, "certificate", "", fact, f"{_MEANING}.", _steps(name, True))
+        elif _is_due(row, program, now_s):
+            has_successor = any(issued.expires_s > row.expires_s for issued in program.issued)
+            is_near = row.expires_s < now_s + CERTIFICATE_CRITICAL_DAYS * DAY_S
+            is_proven = row.connected_s > program.issued_s and seen_s > now_s - RECENT_S
+            yield Finding(
+                "critical" if is_near and is_proven else "warning",
+                "certificate",
+                "",
+                f"{subject} {end_in_words(row, now_s)}",
+                f"{_MEANING}{' then' if row.expires_s > now_s else ''}.",
+                _steps(name, has_successor),
+            )
+
+
+def _is_refused(row: Presented, program: Program, roster: Roster) -> bool:
+    trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
+    issued = issued_as(row, program.issued)
+    is_retired = issued is not None and issued.authority not in trusted
+    return is_retired or issued_as(row, roster.revoked) is not None
+
+
+def _is_due(row: Presented, program: Program, now_s: float) -> bool:
+    if renews_itself(row, program):  # its connections outlast its certificates
+        return row.is_overdue
+    is_newest = issued_as(row, program.issued) is not None and all(
+        issued.expires_s <= row.expires_s for issued in program.issued
+    )
+    # The roster's own expiries report the newest one.
+    return row.expires_s < now_s + CERTIFICATE_WARNING_DAYS * DAY_S and not is_newest
+
+
+def _steps(name: str, has_successor: bool) -> tuple[str, ...]:
+    deliver = "# Copy its newest folder to that machine, and reload or restart the program."
+    if name == ROOT:
+        return ("# Give it a name and files of its own: corum access add NAME --admin",)
+    if has_successor:
+        return deliver, f"# If you no longer have that folder: corum access add {name}"
+    return f"corum access add {name}", deliver

@@ -1,0 +1,154 @@
+"""Commands and doctor judge a program by the certificate that it presents."""
+
+import json
+import shutil
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum.common.presented import DAY_S, Presented
+from corum.home.admin import holdouts
+from corum.home.admin.logins import Login
+from corum.home.founding.init_and_join import first_roster
+from corum.home.health import in_use
+from corum.home.trust import certificates
+from corum.home.trust.roster import Issued, Place, Program
+from support.homes import Machines, ok, run
+from support.waiting import WAIT_S, beside
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
+    with Machines(tmp_path_factory.mktemp("in-use")) as made:
+        made.found("m1")
+        made.settle("m1")
+        yield made
+
+
+@contextmanager
+def repeating(call: Callable[[], None]) -> Iterator[None]:
+    """Make a call again and again while the block runs. None may fail."""
+    stop = threading.Event()
+
+    def work() -> None:
+        while not stop.wait(0.1):
+            call()
+
+    done = beside(work)
+    try:
+        yield
+    finally:
+        stop.set()
+    done.result(WAIT_S)
+
+
+class Deployed:
+    """A program with a copy of the folder that `access add` writes."""
+
+    def __init__(self, machines: Machines, folder: Path, name: str, *flags: object) -> None:
+        self._at, self._name = machines.at("m1"), name
+        self._made, self._own = folder / name, folder / "deployed"
+        self.renew("--prefix=/app/", *flags)
+        self.deliver()
+        files = (self._own / file for file in ("ca.crt", "client.crt", "client.key"))
+        tls = corum.Tls(**dict(zip(("ca_file", "cert_file", "key_file"), files, strict=True)))
+        self.client = corum.Client(machines.url("m1"), tls=tls)
+
+    def renew(self, *flags: object) -> None:
+        ok("access", "add", self._name, "--output", self._made, *flags, *self._at)
+
+    def deliver(self) -> None:
+        shutil.copytree(self._made, self._own, dirs_exist_ok=True)
+
+    def write(self) -> None:
+        self.client.put("/app/k", "v")
+
+
+@pytest.mark.process
+def test_an_expiring_certificate_is_revoked_only_when_its_program_has_the_new_one(
+    machines: Machines, tmp_path: Path
+) -> None:
+    at, app = machines.at("m1"), Deployed(machines, tmp_path, "app", "--days=9")
+    revoke = "access", "remove", "app", "--expiring", *at
+    with app.client, repeating(app.write):
+        app.write()
+        app.renew()
+        paused = run(*revoke)
+        assert paused.exit_code == 3
+        assert "app (127.0.0.1) still presents" in paused.output
+        assert "app at 127.0.0.1 has presented" in run("doctor", *at).output
+        (listed,) = json.loads(ok("access", "list", "--json", *at))
+        assert [row["expires"] for row in listed["presented"]] == listed["expires"][:1]
+        app.deliver()  # its connection still has the old certificate
+        assert "Revoked 1" in ok(*revoke)
+        assert "app" not in run("doctor", *at).output
+        assert "127.0.0.1" in ok("access", "list", *at)
+    ok("access", "remove", "app", *at)
+
+
+@pytest.mark.process
+def test_a_rotation_waits_for_a_program_that_only_watches(
+    machines: Machines, tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr(holdouts, "RETURN_S", 3)
+    at, app = machines.at("m1"), Deployed(machines, tmp_path, "watcher")
+    rotate = "authority", "rotate", "clients", *at
+    with app.client, app.client.watch("/app/w") as watch:
+
+        def receive() -> None:
+            with pytest.raises(TimeoutError):
+                watch.receive(0.1)
+
+        with repeating(receive):
+            assert run(*rotate).exit_code == 3
+            app.renew()
+            paused = run(*rotate)
+            assert paused.exit_code == 3
+            assert "watcher (127.0.0.1)" in paused.output
+            app.deliver()
+            ok(*rotate)
+        app.client.put("/app/w", "v")
+        assert watch.receive(10)
+    ok("access", "remove", "watcher", *at)
+
+
+def severities(*, ends: float, connected: float, seen: float, listed: str) -> list[str]:
+    """Judge a certificate whose successor is five days old. Times are days from now."""
+    now_s = time.time()
+    roster, _ = first_roster(Place("m1", "127.0.0.1"), {}, {}, now_s)
+    authority = certificates.fingerprint(roster.trust["clients"].current)
+    ends_s, connected_s, seen_s = (now_s + days * DAY_S for days in (ends, connected, seen))
+    own, new = Issued(1, ends_s, authority), Issued(2, now_s + 360 * DAY_S, authority)
+    issued = {"issued": [own, new], "renewing": [replace(new, serial=1)]}.get(listed, [new])
+    roster.programs["app"] = Program("app", 1, issued, issued_s=now_s - 5 * DAY_S)
+    roster.revoked = [own] if listed == "revoked" else []
+    times = connected_s, connected_s, seen_s
+    row = Presented("app", "1", "", "", ends_s - 8 * DAY_S, ends_s, "10.0.0.7", 0, *times)
+    found = in_use.findings(roster, [Login("app", "app", issued, True)], [row], now_s)
+    return [finding.severity for finding in found]
+
+
+@pytest.mark.parametrize(
+    ("ends", "connected", "seen", "listed", "expected"),
+    [
+        (40, -9, 0, "issued", []),
+        (20, -9, 0, "issued", ["warning"]),
+        (3, -1, 0, "issued", ["critical"]),
+        (-1, -21, -21, "issued", ["warning"]),
+        (-200, -210, -200, "forgotten", ["warning"]),
+        (20, -9, 0, "revoked", ["warning"]),
+        (20, -9, -9, "revoked", ["note"]),
+        (-50, -56, 0, "renewing", []),
+        (0.5, -0.1, 0, "renewing", ["critical"]),
+    ],
+)
+def test_doctor_judges_the_certificate_of_the_last_connection(
+    ends: float, connected: float, seen: float, listed: str, expected: list[str]
+) -> None:
+    assert severities(ends=ends, connected=connected, seen=seen, listed=listed) == expected
