@@ -114,6 +114,7 @@ def test_the_console_shows_the_busiest_client(page: Page, cluster: Production) -
     page.sees(f"{RUNAWAY} (127.0.0.1)")
     busiest = page.tab.locator("tbody tr:has(a)").first.locator("td").all_inner_texts()
     assert busiest[:3] == [RUNAWAY, "127.0.0.1", PREFIX]
+    page.sees("CN=clients-ca")
     assert page.tab.locator("#page img").count() == 0
 
 

@@ -60,9 +60,15 @@ def of_rotation(manager: Manager, roster: Roster, without: Collection[str]) -> l
     old = roster.trust["clients"].current
     names = {login.user: login.name for login in logins.all_logins(manager, roster)}
     key, subject = certificates.key_identifier(old), f"CN={certificates.common_name(old)}"
+    new = certificates.fingerprint(roster.trust["clients"].newest)
+    issued = [one for program in roster.programs.values() for one in program.issued]
+    renewed = [one for one in issued if one.authority == new]
 
     def is_old(row: Presented) -> bool:
-        is_signed = row.issuer_key == key if key and row.issuer_key else subject in row.issuer
+        if key and row.issuer_key:
+            is_signed = row.issuer_key == key
+        else:  # the new authority may have the same name
+            is_signed = subject in row.issuer.split(", ") and not issued_as(row, renewed)
         is_wanted = names.get(row.user, row.user) not in without
         return is_signed and is_wanted and not row.user.startswith("corum-")
 
