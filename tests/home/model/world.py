@@ -21,7 +21,7 @@ import pytest
 from corum import errors
 from corum.client.errors import Unavailable, from_status
 from corum.home.admin import roster_client
-from corum.home.files import derived, layout, revocations
+from corum.home.files import derived, layout, revocations, stand_in
 from corum.home.files.layout import Home
 from corum.home.recovery import recovered_roster
 from corum.home.runtime import steward
@@ -297,6 +297,7 @@ def _cheap_cryptography(patch: pytest.MonkeyPatch) -> None:
         },
         certificates.Authority: {"create": create, "revoke": lambda *_: b""},
         derived: {"is_fresh": lambda *_: True},
+        stand_in: {"install": lambda *_: []},
     }
     for owner, functions in replacements.items():
         for name, function in functions.items():

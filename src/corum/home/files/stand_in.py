@@ -41,6 +41,10 @@ def install(home: Home, machine: Machine, now_s: float) -> list[str]:
     return renewed
 
 
+def is_installed(home: Home) -> bool:
+    return home.has(_FILE)
+
+
 def remove(home: Home) -> None:
     home.remove(_FILE)
 

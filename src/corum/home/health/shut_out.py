@@ -39,6 +39,8 @@ def finding(home: Home, cluster: Cluster, login: Options) -> Finding | None:
                 "corum authority rotate clients",
             ),
         )
+    if stand_in.is_installed(home):  # the clock was ahead, and the next start repairs the files
+        return None
     files = login.tls and (login.tls.ca_file, login.tls.cert_file)
     if files != (home.file("tls/clients-ca.crt"), home.file("tls/login.crt")):
         return None
