@@ -18,11 +18,12 @@ def test_a_full_database_takes_writes_again(site: Site) -> None:
     site.etcdctl("m1", "put old/k < large &> said; grep 'database space exceeded' said")
 
     assert "old/" in site.follow("capacity.md#A full database", 0)
-    revision = json.loads(site.run("m1", "etcdctl del --prefix old/ -w json"))["header"]["revision"]
+    deleted = site.run("m1", "corum etcdctl del --prefix old/ -w json")
+    revision = json.loads(deleted)["header"]["revision"]
     site.follow("capacity.md#A full database", 1, {"5120": revision})
-    site.wait("m1", 'test -z "$(etcdctl alarm list)"')
+    site.wait("m1", 'test -z "$(corum etcdctl alarm list)"')
     assert "Finished defragmenting" in site.follow("capacity.md#Defragmentation")
-    site.run("m1", "etcdctl put k < large")
+    site.run("m1", "corum etcdctl put k < large")
 
 
 @pytest.mark.long
