@@ -51,8 +51,8 @@ def issued_as(row: Presented, issued: Iterable[Issued]) -> Issued | None:
 
 def renews_itself(row: Presented, program: Program) -> bool:
     """The roster lists all such certificates in one entry, which outlasts them."""
-    found = issued_as(row, program.issued)
-    return found is not None and found.expires_s > row.expires_s
+    outlasting = [issued for issued in program.issued if issued.expires_s > row.expires_s]
+    return issued_as(row, outlasting) is not None
 
 
 def of_rotation(manager: Manager, roster: Roster, without: Collection[str]) -> list[Holdout]:
