@@ -96,6 +96,7 @@ class Server:
         )
         self.quota_backend_bytes = r.gauge(p + "quota_backend_bytes", "Database size limit.")
         self._about(r, p)
+        self._for_doctor(r)
 
     def _about(self, r: Registry, p: str) -> None:
         self.id = r.gauges(p + "id", "This member's id.", "server_id")
@@ -150,6 +151,8 @@ class Server:
         self.spans_dropped = r.counter(
             "corum_spans_dropped_total", "Spans of traces that did not reach the collector."
         )
+
+    def _for_doctor(self, r: Registry) -> None:
         self.agreed_flags = r.gauges(
             "corum_agreed_flag_info", "A flag that all voters should have alike.", "flag", "value"
         )
