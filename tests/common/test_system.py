@@ -112,6 +112,39 @@ def test_the_limit_of_a_control_group_counts_as_its_cores(
     assert own_process.usable_cpus() == cores
 
 
+@pytest.mark.skipif(not system.is_linux, reason="control groups")
+@pytest.mark.parametrize(("limit_mib", "available_mib"), [(None, 4_000), (500, 400), (90, 0)])
+@pytest.mark.parametrize("version", [1, 2])
+def test_the_limit_of_a_control_group_bounds_the_available_memory(
+    version: int,
+    limit_mib: int | None,
+    available_mib: int,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The group uses 300 MiB, of which 200 are cached files."""
+    if version == 1:
+        groups, kind, prefix, none = "4:memory:/pod/etcd\n", "cgroup", "total_", 1 << 63
+        limit, usage = "memory.limit_in_bytes", "memory.usage_in_bytes"
+    else:
+        groups, kind, prefix, none = "0::/pod/etcd\n", "cgroup2", "", "max"
+        limit, usage = "memory.max", "memory.current"
+    (folder := tmp_path / "pod").mkdir()
+    (folder / limit).write_text(f"{limit_mib << 20 if limit_mib else none}\n")
+    (folder / usage).write_text(f"{300 << 20}\n")
+    stat = (
+        f"{prefix}shmem 4096\n{prefix}active_file {50 << 20}\n{prefix}inactive_file {150 << 20}\n"
+    )
+    (folder / "memory.stat").write_text(stat)
+    files = {
+        "meminfo": f"MemFree: 1 kB\nMemAvailable: {4_000 << 10} kB\n",
+        "self/cgroup": groups,
+        "self/mountinfo": f"37 36 0:33 / {tmp_path} rw - {kind} cgroup rw\n",
+    }
+    monkeypatch.setattr(own_process, "read_proc", files.get)
+    assert own_process.available_memory_bytes() == available_mib << 20
+
+
 def test_a_full_sync_falls_back_only_where_it_is_unsupported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -20,6 +20,7 @@ from corum import _transport
 from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.backend.memory_backend import MemoryBackend
+from corum.backend.warming import Warming
 from corum.common import garbage, versions
 from corum.config import agreed
 from corum.daemon import boot, certificates_file, descriptors, faults
@@ -155,9 +156,10 @@ class Runtime(Host[_transport.Transport]):
             assert first is not None
             memory = MemoryBackend(thresholds=config.thresholds)
             return config, Stored(memory, MemoryLog(), boot.in_memory(first))
+        warming = Warming(lambda: metrics.disk.wal_write_bytes_total.value)
         with self._probes.answering():
             backend, booted, received = open_data(
-                data, settings, first, self._logger, self._cleanup
+                data, settings, first, self._logger, self._cleanup, warming
             )
         assert booted.wal is not None
         self._databases = received

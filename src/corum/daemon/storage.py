@@ -14,6 +14,7 @@ from corum.backend import BackendCorrupt, BackendError, schema
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import is_bbolt
+from corum.backend.warming import Warming
 from corum.daemon import boot
 from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import Received
@@ -32,7 +33,12 @@ from corum.wal.live_check import check_live
 
 
 def open_data(
-    data: DataDir, settings: Settings, first: FirstList | None, logger: Logger, cleanup: ExitStack
+    data: DataDir,
+    settings: Settings,
+    first: FirstList | None,
+    logger: Logger,
+    cleanup: ExitStack,
+    warming: Warming | None = None,
 ) -> tuple[LmdbBackend, boot.Booted, Received]:
     """Lock the directory, and open the backend and the log. `cleanup` closes the first two.
 
@@ -51,7 +57,7 @@ def open_data(
         received.take_over_etcd(logger)
     quota_bytes = settings.node.quota_bytes or QUOTA_DEFAULT
     backend = LmdbBackend(
-        data.backend, quota_bytes=quota_bytes, thresholds=settings.node.thresholds
+        data.backend, quota_bytes=quota_bytes, thresholds=settings.node.thresholds, warming=warming
     )
     backend.damage = damage
     cleanup.callback(backend.close)

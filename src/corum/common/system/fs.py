@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from corum.common import system
-from corum.common.values import MIB
+from corum.common.values import KIB, MIB
 
 if TYPE_CHECKING:
     from mmap import mmap
@@ -42,6 +42,7 @@ _REPLACED: Final = ".corum-replacing"
 """A start deletes such a file on every system, so no operator may choose this name by chance."""
 _INTERNAL_BYTES: Final = 16 * MIB
 """ext4 reports this much as free that not even root can use."""
+_REQUEST_BYTES: Final = 128 * KIB
 _FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length (0: all), pid
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
 
@@ -102,6 +103,29 @@ def drop_cache(fd: int) -> None:
     """Make the next reads of a file come from the disk. Does nothing except on Linux."""
     if sys.platform == "linux" and system.is_linux:
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def request_bytes(fd: int) -> int:
+    """Return the largest request that Linux sends to a file's disk, or a safe guess."""
+    if sys.platform == "linux" and system.is_linux:
+        device = os.fstat(fd).st_dev
+        folder = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")
+        for disk in (folder, folder / ".."):  # a partition has no queue
+            with suppress(OSError, ValueError):
+                return max(int((disk / "queue/max_sectors_kb").read_bytes()) * KIB, _REQUEST_BYTES)
+    return _REQUEST_BYTES
+
+
+def fill_cache(fd: int, offset: int, size: int, step_bytes: int) -> None:
+    """Read what the kernel has not cached of a range, and wait for it. Only Linux does so.
+
+    `step_bytes` is the file's `request_bytes`, because the kernel ignores the rest of an advice.
+    """
+    if sys.platform == "linux" and system.is_linux:
+        end = offset + size
+        for start in range(offset, end, step_bytes):
+            os.posix_fadvise(fd, start, end - start, os.POSIX_FADV_WILLNEED)
+        os.pread(fd, 1, end - 1)
 
 
 def release_pages(mapped: mmap) -> None:

@@ -26,6 +26,12 @@ _MS_BIND: Final = 0x1000
 _MS_REC: Final = 0x4000
 _MS_PRIVATE: Final = 0x4_0000
 _SMALLER_LIMITS: Final = (245_760, 122_880, 61_440, 24_576, 10_240)
+_MEMORY_FILES: Final = (
+    ("memory.max", "memory.current", ""),
+    ("memory.high", "memory.current", ""),
+    ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
+)
+"""A control group's limit, its usage, and the prefix of its statistics: for v2, then for v1."""
 
 
 def limit(name: Literal["NOFILE", "AS"]) -> int:
@@ -79,7 +85,7 @@ def usable_cpus() -> int:
     if sys.platform != "linux" or not system.is_linux:
         return os.cpu_count() or 1
     cores = len(os.sched_getaffinity(0))
-    for folder in _cpu_groups():
+    for folder in _control_groups("cpu"):
         for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):  # v2, v1
             with suppress(OSError, ValueError):
                 words = " ".join([(folder / name).read_text("ascii") for name in names]).split()
@@ -89,7 +95,27 @@ def usable_cpus() -> int:
     return cores
 
 
-def _cpu_groups() -> Iterator[Path]:
+def available_memory_bytes() -> int:
+    """Return the memory that is free or only a cache, within the limits of the control groups.
+
+    It is 0 except on Linux.
+    """
+    words = read_proc("meminfo").partition("MemAvailable:")[2].split()
+    available = int(words[0]) << 10 if words else 0
+    for folder in _control_groups("memory"):
+        for limit_name, usage_name, prefix in _MEMORY_FILES:
+            with suppress(OSError, ValueError):  # without a limit, "max"
+                limit_bytes = int((folder / limit_name).read_text("ascii"))
+                used_bytes = int((folder / usage_name).read_text("ascii"))
+                for line in (folder / "memory.stat").read_text("ascii").splitlines():
+                    name, _, size = line.partition(" ")
+                    if name in (f"{prefix}active_file", f"{prefix}inactive_file"):
+                        used_bytes -= int(size)
+                available = min(available, limit_bytes - used_bytes)
+    return max(available, 0)
+
+
+def _control_groups(controller: str) -> Iterator[Path]:
     """Yield the folders of this process's control groups and of their visible ancestors.
 
     A limit on any of them applies: systemd's `CPUQuota` may be that of the unit or of its slice.
@@ -98,7 +124,7 @@ def _cpu_groups() -> Iterator[Path]:
     groups: dict[str, Path] = {}
     for line in read_proc("self/cgroup").splitlines():
         controllers, _, path = line.partition(":")[2].partition(":")
-        if not controllers or "cpu" in controllers.split(","):
+        if not controllers or controller in controllers.split(","):
             groups["cgroup" if controllers else "cgroup2"] = Path(path)
     for line in read_proc("self/mountinfo").splitlines():
         mount, _, source = line.partition(" - ")
