@@ -24,7 +24,7 @@ from support.open_files import is_replaced_file_open
 def member(tmp_path: Path) -> Iterator[Lone]:
     thresholds = Thresholds(rewrite_bytes=10_000)
     with closing(LmdbBackend(tmp_path / "db", thresholds=thresholds, durable=False)) as backend:
-        member = Lone(backend=backend)
+        member = Lone(backend=backend, batch_interval_ns=100_000_000)
         for number in range(2_000):
             put(member.node.stores.kv, b"old %d" % number)
         member.turn(100)

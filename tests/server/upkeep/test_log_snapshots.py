@@ -180,7 +180,7 @@ def test_a_snapshot_is_installed_only_while_nothing_writes_the_database(job: str
     member = nodes[2]
     member.jobs.run = lambda: 0
     nodes.put(1) if job == "commit" else nodes.ask(2, MAINTENANCE + "Defragment")
-    nodes.run(300)
+    nodes.run(1_100)
     results = offer(nodes, 50)
     assert (results, "applied snapshot" in member.lines) == ([], False)
     del member.jobs.run
@@ -192,7 +192,7 @@ def test_commits_go_on_after_a_snapshot_that_raft_refuses() -> None:
     nodes = Nodes()
     assert isinstance(offer(nodes, 50, term=0)[0], RaftError)
     nodes.put(1)
-    nodes.run(300)
+    nodes.run(1_100)
     assert nodes[2].disk_index() == nodes[1].node.state.applied_index
 
 

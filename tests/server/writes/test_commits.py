@@ -12,7 +12,13 @@ from corum.backend.thresholds import Thresholds
 from corum.pb import rpc
 from corum.server.core.operations import PUT
 from corum.server.core.ports import NodeConfig
-from corum.server.writes.backend_commits import IDLE_NS, RETRY_NS, Commits
+from corum.server.writes.backend_commits import (
+    FEW_IDLE_NS,
+    FEW_INDEX_ROWS,
+    IDLE_NS,
+    RETRY_NS,
+    Commits,
+)
 from support.lone_node import HandJobs, Lone
 
 INTERVAL_NS = 100
@@ -78,16 +84,18 @@ def test_only_one_batch_is_in_flight(bench: Bench) -> None:
     assert bench.durable() == [b"a", b"b"]
 
 
-def test_index_rows_are_committed_when_idle(bench: Bench) -> None:
+@pytest.mark.parametrize(("rows", "idle_ns"), [(1, FEW_IDLE_NS), (FEW_INDEX_ROWS + 1, IDLE_NS)])
+def test_index_rows_are_committed_when_idle(bench: Bench, rows: int, idle_ns: int) -> None:
     """They may be deferred for batching, but not forever, because reads have to scan them."""
     bench.backend.defer_own = True
-    bench.backend.put(schema.CURRENT, b"k", b"record")
-    assert not bench.commits.due(INTERVAL_NS + IDLE_NS - 1)
-    assert bench.commits.due(INTERVAL_NS + IDLE_NS)
-    bench.commits.run(0, 0, INTERVAL_NS + IDLE_NS)
+    for number in range(rows):
+        bench.backend.put(schema.CURRENT, b"%d" % number, b"record")
+    assert not bench.commits.due(INTERVAL_NS + idle_ns - 1)
+    assert bench.commits.due(INTERVAL_NS + idle_ns)
+    bench.commits.run(0, 0, INTERVAL_NS + idle_ns)
     bench.jobs.run()
     assert bench.backend.own_pending == 0
-    assert not bench.commits.due(10 * IDLE_NS)
+    assert not bench.commits.due(10 * idle_ns)
 
 
 def test_a_commit_records_its_log_index(bench: Bench) -> None:
@@ -190,23 +198,50 @@ def commits_in_three_seconds(member: Lone, value_bytes: int) -> int:
     return member.node.commits.finished_total - before
 
 
-def test_steady_writes_are_committed_once_a_second_and_soon_after_the_last() -> None:
-    member = Lone()
-    assert commits_in_three_seconds(member, 10) in (3, 4)
-    member.propose(PUT, rpc.PutRequest(key=b"last"))
-    member.propose(PUT, rpc.PutRequest(key=b"last"))
-    assert member.disk_index() < member.node.state.applied_index
-    member.turn(100)
-    member.turn(100)
-    assert member.disk_index() == member.node.state.applied_index
+@pytest.mark.parametrize("gap_ticks", [1, 3, 7])
+def test_writes_are_committed_once_a_second_however_they_pause(gap_ticks: int) -> None:
+    member, applied = Lone(), list[int]()
+    member.turn(1_000)
+    member.turn(1_000)
+    before = member.node.commits.finished_total
+    for tick in range(100):
+        if tick % gap_ticks == 0:
+            member.propose(PUT, rpc.PutRequest(key=b"k"))
+        applied.append(member.node.state.applied_index)
+        member.turn(100)
+        if tick >= 9:
+            assert member.disk_index() >= applied[tick - 9], "the file lacks more than a second"
+    assert member.node.commits.finished_total - before <= 11
 
 
-def test_the_file_has_its_final_size_a_second_after_the_last_commit() -> None:
+@pytest.mark.parametrize("writes", [1, 3])
+def test_writes_after_a_quiet_second_are_committed_within_two_ticks(writes: int) -> None:
     member = Lone()
     commits_in_three_seconds(member, 10)
-    member.turn(100)
-    assert member.backend.own_pending > 0
+    for _ in range(3):
+        for _ in range(10):
+            member.turn(100)
+        before = member.node.commits.finished_total
+        for _ in range(writes):
+            member.propose(PUT, rpc.PutRequest(key=b"lone"))
+        member.turn(100)
+        member.turn(100)
+        assert member.disk_index() == member.node.state.applied_index
+        assert member.node.commits.finished_total == before + 1
+
+
+def test_a_rare_write_costs_one_commit_and_its_index_rows_follow_after_a_minute() -> None:
+    member = Lone()
+    commits_in_three_seconds(member, 10)
     member.turn(1_000)
+    before = member.node.commits.finished_total
+    for _ in range(4):
+        member.propose(PUT, rpc.PutRequest(key=b"k"))
+        for _ in range(25):
+            member.turn(100)
+    assert member.node.commits.finished_total == before + 4
+    assert member.backend.own_pending > 0
+    member.turn(60_000)
     assert member.backend.own_pending == 0
 
 

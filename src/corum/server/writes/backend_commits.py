@@ -1,9 +1,10 @@
 """Commits the backend's pending writes as one synced transaction, in a worker.
 
-The log has already made the writes durable, and a commit costs as much as dozens of puts. So while
-writes go on, one starts every second, or after 10,000 operations (`--backend-batch-limit`). It
-starts sooner at a tick that finds `EAGER_BYTES` pending or no new write, so that the file's size is
-recent and a copy of an idle member's file is complete. `--backend-batch-interval` replaces the
+The log has already made the writes durable, and a commit costs as much as dozens of puts. So one
+starts when the oldest write has waited almost a second, or after 10,000 operations
+(`--backend-batch-limit`). It starts sooner at a tick that finds `EAGER_BYTES` pending, so that the
+file's size is recent. Writes that follow a quiet second are committed at the first tick without
+one, so that a copy of an idle member's file is complete. `--backend-batch-interval` replaces the
 second and these two rules. On a nearly full disk, `NodeState.commit_rows_max` limits each commit.
 
 Only one commit runs at a time. Each batch carries the applied index and its term, so a restart
@@ -17,7 +18,7 @@ from typing import Final
 
 from corum.backend.backend import BackendFull, Batch
 from corum.backend.layers import pending_rows
-from corum.backend.schema import OWN_BUCKETS
+from corum.backend.schema import ETCD_BUCKETS, OWN_BUCKETS
 from corum.common.values import MIB, NS_PER_S
 from corum.server.core.context import NodeContext
 from corum.server.core.tasks import Task
@@ -26,11 +27,16 @@ BACKLOG_BATCHES: Final = 4
 BACKLOG_BYTES: Final = 64 * MIB
 """Proposals pause when more batches or bytes than this wait for a commit or a defragmentation."""
 INTERVAL_NS: Final = NS_PER_S
+WAIT_NS: Final = INTERVAL_NS * 9 // 10
+"""How long the first write after a commit waits for others. The rest is for the commit itself."""
 EAGER_BYTES: Final = MIB
 """Near the quota, its remainder replaces this."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
 """Idle time after which pending index rows are committed, so that reads need not merge them."""
+FEW_INDEX_ROWS: Final = 128
+FEW_IDLE_NS: Final = 60 * NS_PER_S
+"""Replaces `IDLE_NS` for so few rows, which cost reads little and would double the commits."""
 
 
 class Commits:
@@ -47,6 +53,7 @@ class Commits:
         self._state = context.state
         self._backend = context.backend
         self._index = {name: context.backend.bucket(name) for name in OWN_BUCKETS}
+        self._data = {name: context.backend.bucket(name) for name in ETCD_BUCKETS}
         self._jobs = context.ports.jobs
         self._is_eager = config.batch_interval_ns is None
         self._interval_ns = config.batch_interval_ns or (INTERVAL_NS if self._is_eager else 0)
@@ -54,11 +61,14 @@ class Commits:
         self._free_bytes = free_bytes
         self._ended = ended
         self._durations = context.ports.metrics.disk.backend_commit_duration_seconds
-        self._ticked_index = 0
-        """The applied index at the last tick."""
+        self._operations = self._ticked_operations = 0
+        """The pending operations at the last step, and at the last tick."""
+        self._written_ns = -INTERVAL_NS
+        self._follows_quiet = False
+        """Whether the pending writes began after a second without any."""
         self.task = Task(self._step, follows_entries=True)
         self._next_ns = 0
-        self._idle_at_ns = IDLE_NS
+        self._idle_since_ns = 0
         self._pending_bytes = 0
         """As of the last tick, or 0 if a batch was sealed since."""
         self.in_flight = False
@@ -88,12 +98,13 @@ class Commits:
 
     def tick(self, now_ns: int) -> None:
         """Measure the writes that wait, which is too slow to do in each turn."""
-        is_quiet = self._ticked_index == self._state.applied_index
-        self._ticked_index = self._state.applied_index
+        operations = self._backend.pending_operations
+        is_pause, self._ticked_operations = operations == self._ticked_operations, operations
         self._pending_bytes = self._backend.pending_bytes()
-        if self._is_eager and self._stuck is None and self._backend.pending_operations:
+        if self._is_eager and self._stuck is None and operations:
+            self._note_writes(now_ns)
             is_large = self._pending_bytes >= min(EAGER_BYTES, self._free_bytes())
-            if is_quiet or is_large:
+            if is_large or (is_pause and self._follows_quiet):
                 self._next_ns = min(self._next_ns, now_ns)
 
     def check_size(self) -> None:
@@ -101,17 +112,34 @@ class Commits:
         self.task.is_ready = True
 
     def _step(self, now_ns: int) -> None:
+        if self._is_eager and self._stuck is None:
+            self._note_writes(now_ns)
         if self.due(now_ns):
             self.run(*self._state.backend_position, now_ns)
+        elif self._operations and now_ns < self._next_ns:
+            self.task.due_ns = self._next_ns
         self.task.is_ready = self.paused
         is_writing = self.in_flight and not self.is_full and not self._state.replaying
         self._state.awaits_commit = is_writing and self._is_index_due
+
+    def _note_writes(self, now_ns: int) -> None:
+        operations = pending_rows(self._data, ETCD_BUCKETS)
+        if operations > self._operations:
+            if not self._operations:
+                self._follows_quiet = now_ns - self._written_ns >= INTERVAL_NS
+                self._next_ns = max(self._next_ns, now_ns + WAIT_NS)
+            self._written_ns = now_ns
+        self._operations = operations
 
     @property
     def _is_index_due(self) -> bool:
         """Whether more index rows might not fit on the disk."""
         # This runs in each turn with a write, and `Backend.own_pending` is not compiled.
         return pending_rows(self._index, OWN_BUCKETS) >= self._state.commit_rows_max
+
+    def _is_index_idle(self, now_ns: int) -> bool:
+        rows, idle_ns = pending_rows(self._index, OWN_BUCKETS), now_ns - self._idle_since_ns
+        return rows > 0 and idle_ns >= (IDLE_NS if rows > FEW_INDEX_ROWS else FEW_IDLE_NS)
 
     def due(self, now_ns: int) -> bool:
         """Whether the next batch should be committed now."""
@@ -120,8 +148,7 @@ class Commits:
         if self._stuck is not None:
             return now_ns >= self._next_ns
         pending = self._backend.pending_operations
-        is_idle = not pending and now_ns >= self._idle_at_ns
-        if self._is_index_due or (is_idle and self._backend.own_pending):
+        if self._is_index_due or (not pending and self._is_index_idle(now_ns)):
             self._backend.flush_own()
             return True
         return (
@@ -133,13 +160,13 @@ class Commits:
     def run(self, index: int, term: int, now_ns: int) -> None:
         """Seal the pending writes at `index`, and let a worker write them."""
         self._next_ns = now_ns + self._interval_ns
-        self._idle_at_ns = (now_ns if self._is_eager else self._next_ns) + IDLE_NS
+        self._idle_since_ns = now_ns if self._is_eager else self._next_ns
         if self._stuck is not None:
             self._write(self._stuck, self._stuck_waiting, now_ns)
             return
         waiting, self._waiting = self._waiting, []
         batch = self._backend.seal(index, term)
-        self._pending_bytes = 0
+        self._pending_bytes = self._operations = self._ticked_operations = 0
         if batch is None:
             _call(waiting)
         else:
