@@ -24,6 +24,7 @@ from corum.backend.lmdb_checksums import CATALOG, FREE_LIST, SUMS, Checksums
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.lmdb_writer import Writer, finish_copy
 from corum.common.steps import complete
+from corum.common.system import own_process
 from corum.pb.wire import bytes_field
 from support.lmdb_pages import PAGE
 from support.systems import needs_linux
@@ -371,6 +372,25 @@ def test_large_batches_that_rewrite_everything_need_room_for_one_copy(backend: L
         assert batch.write() is None
         backend.committed(batch)
     assert backend.size < 2.2 * backend.size_in_use
+
+
+@needs_linux
+def test_a_small_batch_writes_few_pages_and_seldom_extends_the_file(tmp_path: Path) -> None:
+    def written_pages() -> int:
+        return int(own_process.read_proc("thread-self/io").split("wchar:")[1].split()[0]) // PAGE
+
+    with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
+        for number in range(2_000):
+            backend.put(schema.KEY, schema.u64(number), bytes(PAGE // 2 + 1))
+        commit(backend, 1, 1)
+        before, lengths = written_pages(), set[int]()
+        for number in range(2_000, 2_040):
+            backend.put(schema.KEY, schema.u64(number), bytes(PAGE // 3))
+            commit(backend, number, 1)
+            lengths.add(backend.path.stat().st_size)
+        assert written_pages() - before < 40 * 14
+        assert len(lengths) <= 10
+    check_database(tmp_path / "db")
 
 
 def test_a_disk_that_fills_between_the_two_commits_loses_nothing(

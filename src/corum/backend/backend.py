@@ -219,8 +219,8 @@ class Backend(Protocol):
     """Whether small batches too fill the pages that the one before has freed, for one more sync."""
 
     defer_own: bool
-    """Whether `seal` may leave corum's own buckets (`schema.OWN_BUCKETS`) pending until they hold
-    `own_pending_max` entries. Only set it if the rows lost in a crash can be rebuilt."""
+    """Whether `seal` may leave corum's own buckets (`schema.OWN_BUCKETS`) pending, within the
+    limits of `Thresholds`. Only set it if the rows lost in a crash can be rebuilt."""
 
     def bucket(self, name: str, /) -> Bucket:
         """Return the bucket `name` of `schema.BUCKETS`."""

@@ -6,7 +6,7 @@ Subclasses provide the committed layer and write batches to it. This module does
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from io import BytesIO
 from typing import IO, Final
 
@@ -15,6 +15,7 @@ from corum.backend.backend import BackendCorrupt, Batch, DefragmentJob, Findings
 from corum.backend.layers import Base, Bucket, Data, Overlay, overlaid, pending_rows
 from corum.backend.thresholds import Thresholds
 from corum.backend.views import Views
+from corum.common.values import GIB
 
 OVERLAYS_MAX: Final = 4
 """The maximum number of uncommitted overlays. Each one slows reads down."""
@@ -26,6 +27,11 @@ _EMPTY_BYTES: Final = 16_384
 """bbolt's overhead for a row, and its smallest file."""
 _INDEX_ROW_BYTES: Final = 176  # with its share of a half-empty page
 _PAGE_BYTES: Final = 4_096
+_KEYS_PER_WAITING_ROW: Final = 2
+"""A growing index is then written about three times in all."""
+SPARE_MEMORY_BYTES: Final = GIB
+"""With less available, no more than `own_pending_max` rows wait. LMDB holds up to half as much in
+changed pages while it commits them."""
 
 
 class LayeredBackend(ABC):
@@ -34,7 +40,12 @@ class LayeredBackend(ABC):
     copies_as = ""
     buckets: dict[str, Bucket]
 
-    def __init__(self, thresholds: Thresholds) -> None:
+    def __init__(
+        self,
+        thresholds: Thresholds,
+        available_memory: Callable[[], int] = lambda: SPARE_MEMORY_BYTES,
+    ) -> None:
+        self._available_memory = available_memory
         self._views = Views(thresholds)
         self._findings = Findings()
         self.commit_ns = self.data_bytes = self.peak_bytes = 0
@@ -117,8 +128,7 @@ class LayeredBackend(ABC):
         index = (consistent_index, term)
         own_pending = self.own_pending
         self._unindexed_bytes += self.pending_bytes()
-        self._own_due |= self._unindexed_bytes >= self._thresholds.unindexed_bytes_max
-        due = self._own_due or not self.defer_own or own_pending >= self._thresholds.own_pending_max
+        due = self._own_due or not self.defer_own or self._has_own_waited(own_pending)
         own = due and (own_pending > 0 or bool(self._overlays))
         if index == self._committed_index and not (own or self.pending_operations):
             return None
@@ -137,6 +147,25 @@ class LayeredBackend(ABC):
         self._sealed_overlays, self._overlays = self._overlays, []
         self._in_flight = self._batch(sealed, self._sealed_overlays)
         return self._in_flight
+
+    def _has_own_waited(self, rows: int) -> bool:
+        """Whether the pending index rows have reached their limit.
+
+        Scattered rows rewrite most of the index, so a larger one waits for more of them. It does
+        not if memory is short, or if ranges read the rows: the loop would keep sorting them.
+        """
+        limits = self._thresholds
+        filled = max(
+            rows / limits.own_pending_max, self._unindexed_bytes / limits.unindexed_bytes_max
+        )
+        if filled < 1:
+            return False
+        wanted_rows = self.buckets[schema.CURRENT].entries() / _KEYS_PER_WAITING_ROW
+        return (
+            filled >= min(wanted_rows / limits.own_pending_max, limits.own_stretch_max)
+            or any(self.buckets[name].is_pending_sorted for name in schema.OWN_BUCKETS)
+            or self._available_memory() < SPARE_MEMORY_BYTES
+        )
 
     @abstractmethod
     def _batch(self, sealed: dict[str, Data], overlays: Sequence[Overlay]) -> Batch:

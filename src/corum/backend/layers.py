@@ -109,6 +109,10 @@ class SortedKeys:
         """Return the sorted keys for a copy of the dict, reusing the work done so far."""
         return SortedKeys(data, self._keys.copy())
 
+    @property
+    def is_used(self) -> bool:
+        return bool(self._keys)
+
     def refreshed(self) -> list[bytes]:
         keys, data = self._keys, self._data
         added = len(data) - len(keys)
@@ -393,6 +397,11 @@ class Bucket(Reader):
                 self._measured_bytes += len(value)
         self._measured_rows = len(pending)
         return self._measured_bytes
+
+    @property
+    def is_pending_sorted(self) -> bool:
+        """Whether a range has read the pending rows."""
+        return self._pending_keys.is_used
 
     def _begin_pending(self) -> None:
         self.pending = {}

@@ -25,6 +25,8 @@ class Thresholds:
 
     After a crash, the next start reads all of them again.
     """
+    own_stretch_max: int = 8
+    """In a large index, both limits grow with the number of keys, up to this many times."""
     rewrite_bytes: int = 4 * MIB
     """Bytes that a slice of a defragmentation copies when idle. The log's syncs wait for it."""
     rewrite_changes_max: int = 250_000

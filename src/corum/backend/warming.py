@@ -45,8 +45,10 @@ class Warming:
 
     def read(self, path: Path, is_over: Event) -> None:
         """Cache as much of the file as fits. An error ends it, and is left to the checked reads."""
-        with suppress(OSError), open(path, "rb", buffering=0, opener=fs.open_fd) as file:
-            fitting_bytes = own_process.available_memory_bytes() // _MEMORY_PARTS
+        fitting_bytes = own_process.available_memory_bytes() // _MEMORY_PARTS
+        if not fitting_bytes:
+            return
+        with suppress(OSError), path.open("rb", buffering=0) as file:
             end = min(os.fstat(file.fileno()).st_size, fitting_bytes)
             step_bytes = fs.request_bytes(file.fileno())
             at, position, busy_pieces = 0, self._log_position(), 0

@@ -15,6 +15,7 @@ from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import is_bbolt
 from corum.backend.warming import Warming
+from corum.common.system import own_process
 from corum.daemon import boot
 from corum.daemon.log_files import LogFiles
 from corum.daemon.received_databases import Received
@@ -57,7 +58,11 @@ def open_data(
         received.take_over_etcd(logger)
     quota_bytes = settings.node.quota_bytes or QUOTA_DEFAULT
     backend = LmdbBackend(
-        data.backend, quota_bytes=quota_bytes, thresholds=settings.node.thresholds, warming=warming
+        data.backend,
+        quota_bytes=quota_bytes,
+        thresholds=settings.node.thresholds,
+        warming=warming,
+        available_memory=own_process.available_memory_bytes,
     )
     backend.damage = damage
     cleanup.callback(backend.close)
