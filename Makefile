@@ -183,6 +183,7 @@ bench: dev .build/.go ## corum's package beside Go's etcd; BENCH="--quick" WHEEL
 	@$(BIN)/python benchmarks/package.py $(WHEEL)
 	@$(if $(BENCH),,.build/package/bin/python benchmarks/run.py --minutes)
 	@.build/package/bin/python benchmarks/run.py $(or $(BENCH),--add)
+	@$(if $(BENCH),,.build/package/bin/python benchmarks/disk.py)
 
 bench-fleets: dev native .build/.go ## the same with fleets of clients
 	@$(BIN)/python benchmarks/fleets.py $(BENCH)

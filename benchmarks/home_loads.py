@@ -19,9 +19,12 @@ SETTLE_S = 8.0
 
 
 @contextmanager
-def fresh(program: Program, scene: Scene, folder: Path) -> Iterator[Machines]:
+def fresh(
+    program: Program, scene: Scene, folder: Path, store: Path | None = None
+) -> Iterator[Machines]:
     """Set up and start the scene's machines. `program` is an installation's command `corum`."""
     (command,) = program.argv
+    store = store or folder / "store"
 
     def corum(machine: str, *words: object, text: str = "") -> str:
         argv = [command, *map(str, words), f"--home={folder / machine}"]
@@ -37,7 +40,7 @@ def fresh(program: Program, scene: Scene, folder: Path) -> Iterator[Machines]:
             for number in range(1, scene.members + 1):
                 name = f"m{number}"
                 if number == 1:
-                    corum(name, "init", *machines.place(name), "--backup", folder / "store")
+                    corum(name, "init", *machines.place(name), "--backup", store)
                 else:
                     corum(name, "join", "-", text=corum("m1", "invite", *machines.place(name)))
                 machines.start(name, command)

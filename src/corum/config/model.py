@@ -151,7 +151,7 @@ class Config:
     memory_mlock: bool = _member(False, BOOL, "Lock the process's memory, so that it is never swapped out.")
     quota_backend_bytes: int = _member(0, INT, "Database size in bytes from which writes are refused; 0: 2 GiB; negative: no limit, and no reserve on the disk.")
     backend_bbolt_freelist_type: str = _member.no_effect("map", choice("array", "map", otherwise="map"), "How bbolt keeps its list of free pages.")
-    backend_batch_interval: int = _member(0, DURATION, "Maximum time between two commits of the backend; 0: 1s, and sooner once writes pause or exceed 1 MiB.")
+    backend_batch_interval: int = _member(0, DURATION, "Maximum time between two commits of the backend; 0: 1s, and sooner for 1 MiB or after a quiet second.")
     backend_batch_limit: int = _member(0, INT, "Maximum number of operations between two commits of the backend; 0: 10000.")
     max_txn_ops: int = _member(128, UINT, "Maximum number of operations in a transaction.")
     max_request_bytes: int = _member(1_572_864, UINT, "Maximum size of a client's request in bytes.")
