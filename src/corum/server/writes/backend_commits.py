@@ -18,7 +18,7 @@ from typing import Final
 
 from corum.backend.backend import BackendFull, Batch
 from corum.backend.layers import pending_rows
-from corum.backend.schema import ETCD_BUCKETS, OWN_BUCKETS
+from corum.backend.schema import OWN_BUCKETS
 from corum.common.values import MIB, NS_PER_S
 from corum.server.core.context import NodeContext
 from corum.server.core.tasks import Task
@@ -53,7 +53,6 @@ class Commits:
         self._state = context.state
         self._backend = context.backend
         self._index = {name: context.backend.bucket(name) for name in OWN_BUCKETS}
-        self._data = {name: context.backend.bucket(name) for name in ETCD_BUCKETS}
         self._jobs = context.ports.jobs
         self._is_eager = config.batch_interval_ns is None
         self._interval_ns = config.batch_interval_ns or (INTERVAL_NS if self._is_eager else 0)
@@ -102,7 +101,7 @@ class Commits:
         is_pause, self._ticked_operations = operations == self._ticked_operations, operations
         self._pending_bytes = self._backend.pending_bytes()
         if self._is_eager and self._stuck is None and operations:
-            self._note_writes(now_ns)
+            self._note_writes(operations, now_ns)
             is_large = self._pending_bytes >= min(EAGER_BYTES, self._free_bytes())
             if is_large or (is_pause and self._follows_quiet):
                 self._next_ns = min(self._next_ns, now_ns)
@@ -112,8 +111,6 @@ class Commits:
         self.task.is_ready = True
 
     def _step(self, now_ns: int) -> None:
-        if self._is_eager and self._stuck is None:
-            self._note_writes(now_ns)
         if self.due(now_ns):
             self.run(*self._state.backend_position, now_ns)
         elif self._operations and now_ns < self._next_ns:
@@ -122,8 +119,7 @@ class Commits:
         is_writing = self.in_flight and not self.is_full and not self._state.replaying
         self._state.awaits_commit = is_writing and self._is_index_due
 
-    def _note_writes(self, now_ns: int) -> None:
-        operations = pending_rows(self._data, ETCD_BUCKETS)
+    def _note_writes(self, operations: int, now_ns: int) -> None:
         if operations > self._operations:
             if not self._operations:
                 self._follows_quiet = now_ns - self._written_ns >= INTERVAL_NS
@@ -143,11 +139,13 @@ class Commits:
 
     def due(self, now_ns: int) -> bool:
         """Whether the next batch should be committed now."""
+        pending = self._backend.pending_operations
+        if self._is_eager and self._stuck is None:
+            self._note_writes(pending, now_ns)
         if self.in_flight or self.paused:
             return False
         if self._stuck is not None:
             return now_ns >= self._next_ns
-        pending = self._backend.pending_operations
         if self._is_index_due or (not pending and self._is_index_idle(now_ns)):
             self._backend.flush_own()
             return True
