@@ -375,6 +375,7 @@ def test_large_batches_that_rewrite_everything_need_room_for_one_copy(backend: L
 
 
 @needs_linux
+@pytest.mark.slow
 def test_a_small_batch_writes_few_pages_and_seldom_extends_the_file(tmp_path: Path) -> None:
     def written_pages() -> int:
         return int(own_process.read_proc("thread-self/io").split("wchar:")[1].split()[0]) // PAGE

@@ -55,6 +55,7 @@ def rows_in_an_index_commit(
     raise AssertionError("the rows wait without end")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("keys", "rows"), [(1, 10), (100, 50), (5_000, 80)])
 def test_rows_wait_until_they_are_half_of_the_keys_within_bounds(
     backend: LmdbBackend, keys: int, rows: int
