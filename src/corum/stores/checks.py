@@ -11,7 +11,7 @@ from threading import Barrier
 from typing import Final
 
 from corum.common.values import KIB
-from corum.stores.errors import StoreError, Unsafe
+from corum.stores.errors import Damaged, StoreError, Unsafe
 from corum.stores.store import Store
 
 RACERS: Final = 8
@@ -27,7 +27,7 @@ def check(
     must_delete: bool = False,
     progress: Callable[[int], None] = lambda _: None,
 ) -> None:
-    """Check that a file is created only once. The trial's files have names that begin `prefix`.
+    """Check that a file is created only once, and can be read. The trial's names begin `prefix`.
 
     Each of the `races` also tries concurrent creations and a listing; `progress` gets their count.
     Raises Unsafe only if answers prove a fault, and another StoreError if a request fails.
@@ -35,9 +35,11 @@ def check(
     trial = f"{prefix}-{secrets.token_hex(8)}"
     single, raced = f"{trial}.first", [f"{trial}/{number:02}" for number in range(races)]
     try:
+        _require_missing(store, single)
         store.create(single, [b"1"])
         if store.create(single, [b"2"]):
             raise Unsafe("it ignores If-None-Match, so two clients could create the same object")
+        _require_content(store, single, b"1")
         for count, (before, name) in enumerate(zip(["", *raced], raced, strict=False), 1):
             _race(store, name)
             if list(store.names(trial, before)) != [name]:
@@ -71,8 +73,19 @@ def _race(store: Store, name: str) -> None:
         winners = [data for data in pool.map(create, range(RACERS)) if data]
     if len(winners) > 1:
         raise Unsafe(f"{len(winners)} clients could create the same object (If-None-Match)")
+    if winners:
+        _require_content(store, name, winners[0])
+
+
+def _require_missing(store: Store, name: str) -> None:
+    """A missing file ends the log. Some credentials get 403 for it instead of 404."""
+    with suppress(Damaged), store.open(name):
+        raise Unsafe("it has answered with an object that nobody has written")
+
+
+def _require_content(store: Store, name: str, data: bytes) -> None:
     with store.open(name) as file:
-        if winners and file.read() != winners[0]:
+        if file.read() != data:
             raise Unsafe("a creation that it refused has replaced the object")
 
 

@@ -51,6 +51,9 @@ def _client_options(kind: Kind) -> ClientConfig:
             raise StoreError(f"{name}={endpoint!r} is not a URL such as https://store.example.com")
         if endpoint and endpoint.startswith("http://"):
             options["allow_http"] = True
+    if proxy := os.environ.get(kind.proxy_url):  # these options replace the environment's
+        options["proxy_url"] = proxy
+        options["proxy_excludes"] = os.environ.get(kind.proxy_excludes, "")
     if bundle := os.environ.get(kind.ca_bundle):
         try:
             options["root_certificate"] = Path(bundle).read_bytes()
@@ -82,6 +85,8 @@ def _in_words(text: str, bucket: str) -> str:
     """Replace the server's XML error document by its code and message."""
     if found := re.search("<Code>(NoSuchBucket|ContainerNotFound)</Code>", text):
         return f"the bucket {bucket} does not exist ({found[1]}): create it"
+    if "unknown variant `external_account`" in text:
+        return "workload identity federation is not supported: use a service account's key"
     text = re.sub(r"(?<=[?&]sig=)[^\s&]+", "HIDDEN", text)  # Azure's token is part of the URL
     parts = re.findall(r"<(?:Code|Message|Region|Endpoint)>([^<]+)", text)
     words = html.unescape(": ".join(parts))

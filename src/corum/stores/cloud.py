@@ -31,6 +31,7 @@ _SMALL_CHUNKS_MAX: Final = 4
 _DELETERS: Final = 10
 _DELETION_BYTES: Final = 2 * KIB  # deleting an object takes about as long as sending this much
 _CONFLICT: Final = "409 Conflict"  # the library reports this status as "already exists"
+_THROTTLED: Final = "429 Too Many Requests"  # Google and Cloudflare: one write a second to a name
 _RESET: Final = re.compile(r"HttpError {\s*kind: (Interrupted|Unknown)")  # not Connect or Timeout
 _ENVIRONMENT: Final = Lock()
 _PAUSES_S: Final = (0.1, 0.3, 0.6)
@@ -40,6 +41,7 @@ class CloudStore:
     """A `Store` in a bucket. The server must support conditional writes."""
 
     overwrite_interval_s = 900.0  # a versioned bucket keeps each write
+    listed_name_bytes = 320  # in S3; Azure sends twice that
 
     def __init__(
         self, kind: Kind, url: str, variables: Mapping[str, str] | None, resend_s: float | None
@@ -70,16 +72,16 @@ class CloudStore:
 
     @contextmanager
     def _attempt(self, pauses_s: Iterator[float]) -> Generator[None]:
-        """Replace a conflict or a reset by the next pause, so that the caller's loop tries again.
+        """Replace a conflict, a 429 or a reset by a pause, so that the caller's loop tries again.
 
-        The library repeats after other passing errors itself.
+        The library repeats after other passing errors itself, but all within one second.
         """
         with self._translated():
             try:
                 yield
             except BaseError as error:
                 text = str(error)
-                may_pass = _CONFLICT in text or _RESET.search(text)
+                may_pass = _CONFLICT in text or _THROTTLED in text or _RESET.search(text)
                 if not may_pass or (pause_s := next(pauses_s, None)) is None:
                     raise
                 time.sleep(pause_s)
@@ -171,7 +173,9 @@ class CloudStore:
             return False
         except BaseError as error:
             if "NotImplemented" in str(error):
-                raise Unsafe("it refuses If-None-Match") from None
+                raise Unsafe(
+                    "it refuses If-None-Match", "Turn its conditional writes on, if it has any"
+                ) from None
             raise
         return True
 
@@ -179,13 +183,15 @@ class CloudStore:
         rest = iter(chunks)
         first = list(islice(rest, _SMALL_CHUNKS_MAX + 1))
         body = b"".join(first) if len(first) <= _SMALL_CHUNKS_MAX else chain(first, rest)
-        with self._translated():
-            self._upload(
-                lambda to: to.put(
-                    self._prefix + name, body, chunk_size=_PART_BYTES, max_concurrency=2
-                ),
-                is_repeatable=isinstance(body, bytes),
-            )
+        is_repeatable = isinstance(body, bytes)
+        pauses_s = iter(_PAUSES_S if is_repeatable else ())
+
+        def put(to: clients.Client) -> None:
+            to.put(self._prefix + name, body, chunk_size=_PART_BYTES, max_concurrency=2)
+
+        while True:
+            with self._attempt(pauses_s):
+                return self._upload(put, is_repeatable=is_repeatable)
 
     def names(self, folder: str, after: str = "") -> Iterator[str]:
         pauses_s = iter(_PAUSES_S)

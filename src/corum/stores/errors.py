@@ -16,16 +16,14 @@ class WrongKey(StoreError):
 class Damaged(StoreError):
     """A file of the store is missing or does not hold what was written."""
 
-    def __init__(self, name: str, problem: str = "is missing") -> None:
-        super().__init__(f"{name} {problem}")
-        self.name = name
+    def __init__(self, name: str, problem: str = "") -> None:
+        super().__init__(f"{name} {problem or 'is missing'}")
+        self.name, self.is_missing = name, not problem
 
 
 class Unsafe(StoreError):
     """The server's answers prove that it does not keep two writers apart."""
 
-    def __init__(self, fault: str) -> None:
-        super().__init__(
-            f"the store's server is not safe: {fault}. Upgrade the server, try a bucket that has "
-            "never had versioning, or use another store"
-        )
+    def __init__(self, fault: str, remedy: str = "") -> None:
+        remedy = remedy or "Upgrade the server, try a bucket that has never had versioning"
+        super().__init__(f"the store's server is not safe: {fault}. {remedy}, or use another store")

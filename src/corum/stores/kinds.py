@@ -29,6 +29,14 @@ class Kind:
     def ca_bundle(self) -> str:
         return f"{self.prefix}CA_BUNDLE"
 
+    @property
+    def proxy_url(self) -> str:
+        return f"{self.prefix}PROXY_URL"
+
+    @property
+    def proxy_excludes(self) -> str:
+        return f"{self.prefix}PROXY_EXCLUDES"
+
     def has(self, name: str) -> bool:
         return name.startswith((*self.endpoints, *self.logins, *self.others, self.ca_bundle))
 
@@ -68,6 +76,7 @@ GOOGLE: Final = Kind(
 KINDS: Final = (S3, AZURE, GOOGLE)
 URLS: Final = "s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX"
 AZURE_ACCOUNT: Final = "AZURE_STORAGE_ACCOUNT_NAME"
+_METADATA_HOSTS: Final = "169.254.0.0/16,metadata.google.internal"
 _PATHS: Final = (
     "_BUNDLE",
     "_FILE",
@@ -91,8 +100,24 @@ def is_setting(name: str) -> bool:
 
 def variables_for(location: str) -> dict[str, str]:
     """Return this process's settings for a store, in a form that serves another process."""
-    kind = kind_of(location)
-    return {name: _portable(name) for name in os.environ if kind and kind.has(name)}
+    if (kind := kind_of(location)) is None:
+        return {}
+    own = {name: _portable(name) for name in os.environ if kind.has(name)}
+    return own if kind.proxy_url in own else _shells_proxy(kind, endpoint_in(own)) | own
+
+
+def _shells_proxy(kind: Kind, endpoint: str) -> dict[str, str]:
+    """Return the proxy that the library would take from the environment, for this store alone."""
+
+    def setting(name: str) -> str:
+        return os.environ.get(name) or os.environ.get(name.lower(), "")
+
+    url = setting("HTTP_PROXY" if endpoint.startswith("http://") else "HTTPS_PROXY")
+    if not (url := url or setting("ALL_PROXY")) or setting("NO_PROXY") == "*":
+        return {}
+    # A machine's role comes from an address that only the machine itself reaches.
+    excluded = ",".join(filter(None, [setting("NO_PROXY"), _METADATA_HOSTS]))
+    return {kind.proxy_url: url, kind.proxy_excludes: excluded}
 
 
 def _portable(name: str) -> str:

@@ -25,6 +25,8 @@ class Store(Protocol):
 
     overwrite_interval_s: float
     """The time that should pass before the same file is written again."""
+    listed_name_bytes: int
+    """About how much a listing downloads for each name."""
 
     def open(self, name: str) -> AbstractContextManager[IO[bytes]]:
         """Open a file for reading. Raises Damaged if it is missing."""
@@ -92,6 +94,7 @@ class Directory(Store):
     """A store on a file system that has hard links."""
 
     overwrite_interval_s = 0.0
+    listed_name_bytes = 0
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -157,6 +160,7 @@ class Directory(Store):
                     fs.open_fd(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb"
                 ) as file:
                     self._delete_abandoned_parts(os.fstat(file.fileno()).st_mtime)
+                    fs.give_file_to_owner(self._root, file.fileno())  # the agent reads notes
                     file.writelines(chunks)
                     file.flush()
                     fs.sync(file.fileno())

@@ -17,6 +17,7 @@ from corum.apps.backup import points
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.recorder import Recorder
 from corum.common.values import MIB
+from corum.stores import checks, kinds
 from corum.stores.errors import StoreError, StoreUnavailable
 from corum.stores.store import Directory, open_store
 from support import buckets
@@ -209,6 +210,45 @@ def test_the_servers_errors_are_given_in_words(
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
         with pytest.raises(StoreUnavailable, match=r"^[^<]*SignatureDoesNotMatch: The [^<]*$"):
             open_store(STORE).create("a", [b""])
+
+
+def test_a_server_that_takes_one_write_a_second_to_a_name_passes_the_check(bucket: Bucket) -> None:
+    written_s: dict[str, float] = {}
+
+    def throttle(verb: str, name: str) -> int:
+        if verb == "PUT":
+            if time.monotonic() - written_s.get(name, -1) < 1:
+                return 429
+            written_s[name] = time.monotonic()
+        return 0
+
+    bucket.before, store = throttle, open_store(buckets.STORE)
+    checks.check(store, must_delete=True)
+    for data in (b"1", b"2"):
+        store.write("head", [data])
+    assert (bucket.folder / "head").read_bytes() == b"2"
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_the_check_refuses_credentials_that_may_not_read(exists: bool, bucket: Bucket) -> None:
+    bucket.before = lambda verb, name: 403 * (verb == "GET" and bucket.files.exists(name) == exists)
+    with pytest.raises(StoreUnavailable, match="403"):
+        checks.check(open_store(buckets.STORE))
+
+
+def test_the_shells_proxy_serves_a_process_that_lacks_it(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The bucket also answers a request with a whole URL, as a proxy does."""
+    with monkeypatch.context() as shell:
+        shell.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{free_port()}")
+        shell.setenv("http_proxy", bucket.environment["AWS_ENDPOINT_URL"])
+        variables = kinds.variables_for(STORE)
+        shell.setenv("NO_PROXY", "127.0.0.1")
+        direct = kinds.variables_for(STORE)
+    assert open_store(STORE, variables=variables).create("a", [b"1"])
+    with pytest.raises(StoreUnavailable, match="Connection refused"):
+        open_store(STORE, variables=direct).exists("a")
 
 
 def resetting(times: int) -> buckets.Fault:

@@ -328,6 +328,13 @@ def as_owner_of(path: Path) -> Generator[None]:
         os.setegid(group)
 
 
+def give_file_to_owner(of: Path, descriptor: int) -> None:
+    """Give a file that root has opened to the owner of `of`. A file server may refuse that."""
+    if sys.platform != "win32" and os.geteuid() == 0 and (owner := of.stat()).st_uid:
+        with suppress(PermissionError):
+            os.fchown(descriptor, owner.st_uid, owner.st_gid)
+
+
 def give_to_owner(of: Path, *paths: Path) -> None:
     """Give the files that root has made in `paths` to the owner of `of`, who runs the service."""
     owner = of.stat()
