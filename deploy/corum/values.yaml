@@ -76,6 +76,7 @@ priorityClassName: ""
 
 # For the members and the backup agent: a cloud role, or a private CA for the store.
 serviceAccountName: ""  # an existing ServiceAccount
+podLabels: {}
 podAnnotations: {}
 extraVolumes: []
 extraVolumeMounts: []

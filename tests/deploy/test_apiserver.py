@@ -15,7 +15,7 @@ EVERYTHING = (
     *("serviceMonitor.enabled=true", "backup.enabled=true", "backup.store=s3://bucket/prefix"),
     *("backup.envSecret=aws", "backup.keySecret=key", "backup.mountInMembers=true"),
     "image.pullSecrets={registry}",
-    *("serviceAccountName=default", "podAnnotations.role=backup"),
+    *("serviceAccountName=default", "podAnnotations.role=backup", "podLabels.team=a"),
     *("extraVolumes[0].name=ca", "extraVolumes[0].configMap.name=ca"),
     *("extraVolumeMounts[0].name=ca", "extraVolumeMounts[0].mountPath=/etc/ca"),
 )

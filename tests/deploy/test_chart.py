@@ -42,6 +42,14 @@ def test_bad_values_are_refused(value: str, complaint: str) -> None:
     assert complaint in done.stderr
 
 
+def test_all_pods_get_further_labels_but_keep_their_own() -> None:
+    before = pod_templates(render(*ALL_PODS))
+    labels = r"podLabels.team=a,podLabels.app\.kubernetes\.io/component=other"
+    for name, pod in pod_templates(render(*ALL_PODS, labels)).items():
+        further = {} if name.startswith("Job") else {"team": "a"}
+        assert pod["metadata"]["labels"] == before[name]["metadata"]["labels"] | further
+
+
 def test_scaling_restarts_no_member() -> None:
     before, after = (
         render("maxLearners=3"),

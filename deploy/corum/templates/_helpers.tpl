@@ -47,6 +47,12 @@ app.kubernetes.io/component: read-replica
 app.kubernetes.io/component: backup
 {{- end -}}
 
+{{/* The labels that the second argument names, and podLabels, which cannot replace them. */}}
+{{- define "corum.podLabels" -}}
+{{- $root := index . 0 }}
+{{- toYaml (merge (include (index . 1) $root | fromYaml) ($root.Values.podLabels | default dict)) }}
+{{- end -}}
+
 {{/* Settings of every pod. Service links could define ETCD_* variables.
 
 `helm upgrade --reuse-values` from an earlier chart leaves out the values that it lacked, so the

@@ -9,7 +9,7 @@
 {{- $hasStore := and (not $isReplica) (or $restore.enabled .Values.backup.mountInMembers) }}
 {{- $learners := int (.Values.maxLearners | default 1) -}}
 metadata:
-  labels: {{- include $labels . | nindent 4 }}
+  labels: {{- include "corum.podLabels" (list . $labels) | nindent 4 }}
   {{- with .Values.podAnnotations }}
   annotations: {{ toJson . }}
   {{- end }}

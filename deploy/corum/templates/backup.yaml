@@ -12,7 +12,7 @@ spec:
     matchLabels: {{- include "corum.backupLabels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "corum.backupLabels" . | nindent 8 }}
+      labels: {{- include "corum.podLabels" (list . "corum.backupLabels") | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
