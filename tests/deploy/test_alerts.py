@@ -50,6 +50,7 @@ HEALTHY = {
     "agent corum_backup_damaged": "0x20",
     "agent corum_backup_proof_overdue": "0x20",
     "agent corum_backup_history_lost": "0x20",
+    "agent corum_backup_copy_overdue": "0x20",
     "agent corum_backup_errors_total": "0 5x19",
     "agent corum_backup_data_replaced": "0x20",
 }
@@ -112,6 +113,7 @@ TROUBLES = [
     ({"agent corum_backup_damaged": "1x20"}, "BackupDamaged"),
     ({"agent corum_backup_proof_overdue": "1x20"}, "BackupUnproven"),
     ({"agent corum_backup_history_lost": "1x20"}, "BackupHistoryLost"),
+    ({"agent corum_backup_copy_overdue": "1x20"}, "BackupCopyOld"),
     ({"agent corum_backup_errors_total": "0+1x20"}, "BackupErrors"),
     ({"agent corum_backup_gaps_total": "0 1x19"}, "BackupGap"),
     ({"0 corum_disk_full": "1x20"}, "DiskFull"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import random
+import shutil
 import subprocess
 import sys
 import time
@@ -13,26 +14,33 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryFile
 
+import pytest
 from click.testing import CliRunner, Result
 
 import corum
 from corum.apps.backup import points
 from corum.apps.backup.agent import Agent
-from corum.apps.backup.log import Log
+from corum.apps.backup.log import HEAD, Log
 from corum.apps.backup.member import Member
+from corum.apps.backup.proof import PROOF, read_proof
 from corum.apps.backup.restore import restored
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import downloaded, open_database, save_snapshot
 from corum.apps.backup.verify import verify
+from corum.apps.doctor.data_rules import backup, backup_ages, backup_files
+from corum.apps.doctor.facts import Cluster
+from corum.apps.doctor.findings import Shell
+from corum.cli.corum.doctor import _read_backup
 from corum.cli.corum.program import program
 from corum.client.options import RECV_MAX_BYTES, Options
 from corum.client.results import KeyValue, key_value
 from corum.pb import kv, leasepb
-from corum.stores.store import open_store
+from corum.stores.store import Directory, open_store
 from support import buckets
 from support.waiting import WAIT_S, beside, until
 
 QUICK = Settings(interval_s=0.05, retry_s=0.05, heartbeat_s=0.2, request_s=0.5)
+DAMAGES = ("flip", "cut", "zero", "append", "swap", "delete", "delete a run", "lifecycle rule")
 
 
 def command(*words: object, stdin: str | bytes = "", status: int = 0) -> Result:
@@ -63,6 +71,43 @@ def flip_bit(path: Path, at: int = -1, bit: int = 0) -> None:
         file.write(data)
 
 
+def damage(store: Path, how: str, rng: random.Random) -> list[str]:
+    """Return the names of the files that were hit."""
+    log_files, snapshots = (list(Directory(store).names(one)) for one in ("log", "snapshots"))
+    groups = [log_files, log_files[-5:], snapshots, snapshots[-2:], [HEAD, PROOF]]
+    names = [rng.choice(rng.choices(groups, [3, 3, 2, 3, 1])[0])]
+    path, position = store / names[0], rng.randrange(len(log_files))
+    data = path.read_bytes()
+    at = rng.randrange(len(data) - 8)
+    if how == "flip":
+        flip_bit(path, at, rng.randrange(8))
+    elif how == "cut":
+        path.write_bytes(data[: rng.choice([0, at, len(data) - 1])])
+    elif how == "zero":
+        path.write_bytes(data[:at].ljust(len(data), b"\0"))
+    elif how == "append":
+        path.write_bytes(data + rng.randbytes(at + 1))
+    elif how == "swap":
+        shutil.copy(store / rng.choice([one for one in log_files if one != names[0]]), path)
+    else:
+        if how == "delete a run":
+            names = log_files[position : position + rng.randint(2, 8)]
+        elif how == "lifecycle rule":
+            older = [one for one in snapshots if one < f"snapshots/{position + 2:012}"]
+            names = log_files[: position + 1] + older
+        Directory(store).delete(names)
+    return names
+
+
+@contextlib.contextmanager
+def wrong_clock(offset_s: int) -> Iterator[None]:
+    """Shift this process's clock. Files keep getting the right time, as in a store elsewhere."""
+    real_ns = time.time_ns
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: real_ns() + offset_s * 10**9)
+        yield
+
+
 def add_snapshot(log: Log, endpoint: str, after_files: int = 0) -> None:
     """Add exactly one snapshot to the newest timeline, while no agent runs.
 
@@ -89,6 +134,16 @@ def wait_saved(log: Log, client: corum.Client) -> int:
         complaint=lambda: f"revision {revision} is not saved: {log.newest()}",
     )
     return revision
+
+
+def wait_proven(log: Log, after_ns: int = 0) -> None:
+    until(lambda: (proof := read_proof(log)) and proof.time_ns > after_ns)
+
+
+def doctor_says(store: Path, key_file: Path | None = None) -> str:
+    cluster, shell = Cluster((), (), backup=_read_backup(str(store), key_file)), Shell({}, ())
+    rules = backup, backup_files, backup_ages
+    return "\n".join(one.fact for rule in rules for one in rule(cluster, shell))
 
 
 def cluster_keys(client: corum.Client, revision: int = 0) -> list[KeyValue]:

@@ -271,6 +271,15 @@ groups:
           summary: "Backup {{ $labels.job }} has lost files within its retention."
           action: "`corum backup list` names them. Remove any rule or job that deletes the store's files."
 
+      - alert: EtcdBackupCopyOld
+        expr: max by (job, namespace) (corum_backup_copy_overdue) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The second copy of backup {{ $labels.job }} is old."
+          action: "`corum backup list` names it. Check the job that runs `corum backup copy`."
+
       - alert: EtcdBackupErrors
         expr: increase(corum_backup_errors_total[10m]) > 0
         for: 15m

@@ -19,10 +19,6 @@ from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.proof import PROOF, Condition, Proof, examine, read_proof, write_proof
 from corum.apps.backup.snapshot_request import REQUEST
 from corum.apps.backup.times import format_time
-from corum.apps.doctor.data_rules import backup, backup_files
-from corum.apps.doctor.facts import Cluster
-from corum.apps.doctor.findings import Shell
-from corum.cli.corum.doctor import _read_backup
 from corum.home.files import derived
 from corum.home.files.layout import Home
 from corum.home.health import promises
@@ -32,12 +28,16 @@ from corum.stores.frames import read_key
 from corum.stores.store import Directory
 from support import homes, servers
 from support.backups import (
+    DAMAGES,
     add_snapshot,
     agent_thread,
     cluster_keys,
     command,
+    damage,
+    doctor_says,
     flip_bit,
     restore,
+    wait_proven,
     wait_saved,
 )
 from support.servers import Server
@@ -46,20 +46,10 @@ from support.waiting import WAIT_S, until
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 KEY = b"k" * 32
-DAMAGES = ("flip", "cut", "zero", "append", "swap", "delete", "delete a run", "lifecycle rule")
 
 
 def condition(log: Log, depth: losses.Depth = losses.EVERYTHING) -> Condition:
     return examine(log, points.spans(log), read_proof(log), depth)
-
-
-def doctor_says(store: Path, key_file: Path | None = None) -> str:
-    cluster, shell = Cluster((), (), backup=_read_backup(str(store), key_file)), Shell({}, ())
-    return "\n".join(one.fact for rule in (backup, backup_files) for one in rule(cluster, shell))
-
-
-def wait_proven(log: Log, after_ns: int = 0) -> None:
-    until(lambda: (proof := read_proof(log)) and proof.time_ns > after_ns)
 
 
 @pytest.fixture(scope="module")
@@ -83,34 +73,6 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, Clie
                     wait_saved(log, client)
                 wait_proven(log)
         yield folder, client
-
-
-def damage(store: Path, how: str, rng: random.Random) -> list[str]:
-    """Return the names of the files that were hit."""
-    log_files, snapshots = (list(Directory(store).names(one)) for one in ("log", "snapshots"))
-    groups = [log_files, log_files[-5:], snapshots, snapshots[-2:], [HEAD, PROOF]]
-    names = [rng.choice(rng.choices(groups, [3, 3, 2, 3, 1])[0])]
-    path, position = store / names[0], rng.randrange(len(log_files))
-    data = path.read_bytes()
-    at = rng.randrange(len(data) - 8)
-    if how == "flip":
-        flip_bit(path, at, rng.randrange(8))
-    elif how == "cut":
-        path.write_bytes(data[: rng.choice([0, at, len(data) - 1])])
-    elif how == "zero":
-        path.write_bytes(data[:at].ljust(len(data), b"\0"))
-    elif how == "append":
-        path.write_bytes(data + rng.randbytes(at + 1))
-    elif how == "swap":
-        shutil.copy(store / rng.choice([one for one in log_files if one != names[0]]), path)
-    else:
-        if how == "delete a run":
-            names = log_files[position : position + rng.randint(2, 8)]
-        elif how == "lifecycle rule":
-            older = [one for one in snapshots if one < f"snapshots/{position + 2:012}"]
-            names = log_files[: position + 1] + older
-        Directory(store).delete(names)
-    return names
 
 
 @pytest.mark.parametrize(
@@ -266,6 +228,9 @@ def test_a_store_that_is_emptied_counts_as_a_gap_and_is_proven_again(
         store.mkdir()
         until(lambda: agent.metrics.gaps.value)
         wait_proven(log)
+    assert "found empty" in doctor_says(store)
+    assert "found empty" in command("backup", "verify", store).stderr
+    command("backup", "acknowledge", store)
     assert not doctor_says(store)
 
 

@@ -21,11 +21,12 @@ from corum.apps.backup.errors import (
     Superseded,
     WatchStalled,
 )
-from corum.apps.backup.log import Header, Log, Snapshot, Timeline, log_name
+from corum.apps.backup.log import EMPTIED, Header, Log, Snapshot, Timeline, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.recorder import Recorder
 from corum.apps.backup.settings import Settings
+from corum.apps.backup.standby import Predecessor, Standby
 from corum.apps.backup.timelines import Timelines
 from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
 from corum.client.options import RECV_MAX_BYTES, Options
@@ -42,7 +43,11 @@ _LOSS_PAUSE_MAX_S: Final = 300.0
 
 
 class Agent:
-    """Runs the backup. While `is_alone` says that no other agent can write, it never stands by."""
+    """Runs the backup. While `is_alone` says that no other agent can write, it never stands by.
+
+    With `has_saved`, an empty store counts as lost history. `on_saved` is called once the store is
+    known to hold a backup, so that the caller can remember that.
+    """
 
     def __init__(
         self,
@@ -51,6 +56,8 @@ class Agent:
         settings: Settings,
         *,
         is_alone: Callable[[], bool] = lambda: False,
+        has_saved: bool = False,
+        on_saved: Callable[[], None] = lambda: None,
     ) -> None:
         self.metrics = Metrics(settings.interval_s)
         self.stopped = Event()
@@ -60,6 +67,9 @@ class Agent:
         self._timelines = Timelines(log, options.endpoints, settings, self.stopped)
         self._broken: tuple[Timeline, str] | None = None
         self._is_alone = is_alone
+        self._has_saved, self._on_saved = has_saved, on_saved
+        self._awaited: Header | None = None
+        """The newest header when this agent last stopped standing by."""
         self._prover: Prover | None = None
         self._loss_pause_s = self._lost_at_s = 0.0
         self._last_stall = ""
@@ -86,7 +96,7 @@ class Agent:
                     self._record(member)
             except Superseded:
                 self._stand_by()
-                if self._is_alone() and not self.stopped.is_set():
+                if not self.stopped.is_set():
                     continue
             except (ClientError, MemberFailed, StoreUnavailable, Damaged, OSError) as error:
                 self._failed(endpoint, error)
@@ -95,6 +105,8 @@ class Agent:
 
     def _record(self, member: Member) -> None:
         saved, reason = self._continued_or_begun(member)
+        self._has_saved = True
+        self._on_saved()
         self._report_replacement(saved)
         # Request fragments only when needed: Go etcd takes quadratic time to split a response.
         fragments, self._needs_fragments = self._needs_fragments, False
@@ -107,6 +119,7 @@ class Agent:
                 self.metrics,
                 is_proven=bool(reason),
                 fragments=fragments,
+                predecessor=self._predecessor(),
             )
             self._has_recorded = self._is_own_store = True
             endpoint = member.options.endpoints[0]
@@ -128,6 +141,12 @@ class Agent:
                 self._broken = saved.timeline, "gap: the cluster did not send its changes"
             self._last_stall = str(error)
             raise
+
+    def _predecessor(self) -> Predecessor | None:
+        last = self.metrics.newest
+        if last and last != self._awaited and self._timelines.is_foreign(last):
+            return Predecessor(self._log, last, self._settings, self._is_alone)
+        return None
 
     def _read_back(self, saved: Header) -> Snapshot | None:
         if self._prover is None:
@@ -171,7 +190,7 @@ class Agent:
             first = self._timelines.begin(member, last, end + 1, reason)
             self.metrics.note(first)
             self.metrics.cluster_id = first.timeline.cluster_id
-            if last or self._has_recorded:  # without `last`, the store was emptied
+            if last or reason == EMPTIED:
                 self.metrics.gaps.add()
                 timeline = first.timeline
                 logs.get().warn(
@@ -198,7 +217,7 @@ class Agent:
 
     def _reason_for_new_timeline(self, saved: Header | None, end: int) -> str:
         if not end:
-            return "first backup"
+            return EMPTIED if self._has_saved else "first backup"
         try:
             self._log.check(log_name(end))
         except Damaged as error:
@@ -226,16 +245,7 @@ class Agent:
         self.metrics.standby.set(1)
         self._stop_reading_back()
         self._broken = None
-        seen, changed_s = self.metrics.newest, time.monotonic()
-        while time.monotonic() - changed_s < self._settings.silence_max_s:
-            if self.stopped.wait(self._settings.retry_s) or self._is_alone():
-                break
-            with suppress(StoreUnavailable):
-                # A store that was emptied looks silent, which also ends the wait.
-                newest = self._log.follow(seen) if seen else self._log.newest()
-                if newest and newest != seen:
-                    if not newest.agent or not seen or newest.timeline != seen.timeline:
-                        break
-                    seen, changed_s = newest, time.monotonic()
-                    self.metrics.note(newest)
+        standby = Standby(self._log, self.metrics.newest, self._settings)
+        standby.wait(self.stopped, self._is_alone, self.metrics.note)
+        self._awaited = standby.seen
         self.metrics.standby.set(0)

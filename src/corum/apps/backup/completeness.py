@@ -27,6 +27,10 @@ def summary(header: Header) -> str:
     return f"complete up to revision {header.revision} and {with_age(header.complete_ns)}"
 
 
+def of_copy(complete_ns: int) -> str:
+    return f"is complete up to {with_age(complete_ns)}" if complete_ns else "has not been made yet"
+
+
 def omissions(header: Header) -> list[str]:
     """Return a sentence for each thing that the cluster had and the backup is known to lack."""
     found: list[str] = []

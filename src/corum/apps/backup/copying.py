@@ -24,6 +24,7 @@ from corum.apps.backup import losses, points, retention
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import HEAD, Header, Log, Snapshot, log_name, read_ahead
 from corum.apps.backup.losses import Loss
+from corum.apps.backup.notes import read_notes
 from corum.apps.backup.points import Span
 from corum.apps.threads import in_thread
 from corum.common import progress
@@ -39,6 +40,8 @@ class Copied:
     files: int
     newest: Header
     problems: list[str]
+    lost_in_source: list[str]
+    """The names of the files that the source could not deliver."""
 
 
 def copy(
@@ -114,6 +117,7 @@ class _Copier:
         self._oldest = last.oldest if last else 0
         self._files = 0
         self._problems: list[str] = []
+        self._lost: list[str] = []
 
     def run(self, *, repairs: bool) -> Copied:
         before, oldest = self._last, self._oldest_needed()
@@ -134,7 +138,7 @@ class _Copier:
         is_whole = self._mend(last, before.sequence + 1 if before else 1, repairs=repairs)
         if oldest and oldest.sequence <= last.oldest and is_whole:
             retention.delete_before(self._target, oldest, last.kept)
-        return Copied(self._files, last, list(dict.fromkeys(self._problems)))
+        return Copied(self._files, last, list(dict.fromkeys(self._problems)), self._lost)
 
     def _copy_new_files(self) -> None:
         sequence = self._continue(self._last.sequence + 1) if self._last else self._first_wanted()
@@ -160,7 +164,7 @@ class _Copier:
         if not self._retention_ns:
             return newest.oldest
         cutoff_ns = _time_ns(self._source, newest) - self._retention_ns
-        old = self._source.search(newest.oldest, newest.sequence, lambda h: h.time_ns <= cutoff_ns)
+        old = points.last_until(self._source, newest, cutoff_ns)
         return old.snapshot.sequence if old else newest.oldest
 
     def _next_start(self, sequence: int) -> Header | None:
@@ -259,9 +263,10 @@ class _Copier:
                 found += filter(None, [read.result()])
                 progress.report("Reading the copy back", done, last.sequence - first_new)
         found += self._absent_kept_snapshots(last)
-        is_whole = True
-        for loss in losses.unexpired(target, spans, found):
-            if not self._put_back(loss, last) and (repairs or loss.affects(last)):
+        is_whole, found = True, losses.unexpired(target, spans, found)
+        wanted = read_notes(target).unacknowledged(spans, found) if found and repairs else []
+        for loss in found:
+            if not self._put_back(loss, last) and (loss in wanted or loss.affects(last)):
                 self._problems.append(f"in the target, {loss}, and the source cannot replace that")
                 is_whole = is_whole and not loss.affects(last)
         return is_whole
@@ -302,9 +307,7 @@ class _Copier:
         except StoreUnavailable:  # only a refusal shows that Object Lock demands checksums
             self._upload(name, read())
         # Another run may replace the file between two ranges of the first read.
-        if losses.unreadable(self._target, name) and (
-            loss := losses.unreadable(self._target, name)
-        ):
+        if loss := losses.confirmed(self._target, name):
             raise BackupError(f"the target does not keep what is written to it: {loss}")
         self._files += 1
 
@@ -332,4 +335,5 @@ class _Copier:
     def _skip(self, problem: Damaged | Loss | None) -> bool:
         if problem:
             self._problems.append(f"in the source, {problem}")
+            self._lost.append(problem.name)
         return problem is not None

@@ -36,7 +36,10 @@ _LOG_NAME: Final = re.compile(r"log/(\d{8})/(\1\d{4})\.corum-log")
 FOLDER_FILES: Final = 10_000
 _READ_AHEAD_FILES: Final = 24  # each holds up to 6 MiB
 _PAUSE_MAX_S: Final = 30
-_PROBES_MAX: Final = 3
+
+EMPTIED: Final = "the store was emptied"
+CLOCK_SET_BACK: Final = "gap: a clock was ahead"
+"""Two reasons for a timeline that readers know. Only after the second are its times earlier."""
 
 
 @value
@@ -208,12 +211,26 @@ class Log:
             return self.follow(seen)
         return self.newest()
 
-    def follow(self, seen: Header) -> Header | None:
-        """Like `newest_after` with one request less: it misses that the file of `seen` is gone."""
-        for last in range(seen.sequence, seen.sequence + _PROBES_MAX):
-            if not self.store.exists(log_name(last + 1)):
-                return self.at_or_before(last, seen.sequence + 1) or seen
-        return self.newest()
+    def follow(self, seen: Header, expected: int = 0) -> Header:
+        """Return the newest header, searching from where `expected` new files would end.
+
+        A right guess takes two requests. This misses that the file of `seen` is gone.
+        """
+        newest, low, high, step = seen, seen.sequence, 0, 1  # `low` exists, and `high` does not
+        probe = low + max(expected, 1)
+        while high != low + 1:
+            try:
+                newest, low = self.header(probe), probe
+            except Damaged as error:
+                low, high = (low, probe) if error.is_missing else (probe, high)
+            if not high:
+                probe = low + step
+            elif low == seen.sequence:
+                probe = max(high - step, low + 1)
+            else:
+                probe = (low + high) // 2
+            step *= 2
+        return self.at_or_before(low, newest.sequence + 1) or newest
 
     def head(self) -> Header:
         return Header.decode(b"".join(self.read(HEAD)))

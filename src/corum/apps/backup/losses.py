@@ -24,6 +24,8 @@ from corum.stores.errors import Damaged, StoreError, StoreUnavailable
 
 _NUMBER: Final = re.compile(r"\d{12}")
 _LISTINGS_AT_ONCE: Final = 8
+RECORDED_MAX: Final = 20
+"""The store's proof and its notes each hold this many of the newest losses."""
 
 
 @value
@@ -53,6 +55,10 @@ class Loss:
         """Whether a restore of this header's state reads the file."""
         return self.last >= newest.snapshot.replay_from
 
+    def is_kept_by(self, newest: Header) -> bool:
+        """Whether the file belongs to the end of a replaced timeline."""
+        return any(end.first <= self.last and self.first <= end.last for end in newest.kept)
+
     def __str__(self) -> str:
         return self.text
 
@@ -69,6 +75,7 @@ class Depth:
 EVERYTHING: Final = Depth(points.NO_LIMIT, points.NO_LIMIT)
 QUICK: Final = Depth(30_000, 40)
 EDGES: Final = Depth(100, 1)
+OLDEST: Final = Depth(1, 1)
 
 
 def unreadable(log: Log, name: str, timeline: Timeline | None = None) -> Loss | None:
@@ -96,9 +103,17 @@ def unreadable(log: Log, name: str, timeline: Timeline | None = None) -> Loss | 
     return Loss(name, text, modified_ns=log.store.modified_ns(name))
 
 
-def missing(log: Log, spans: list[Span], depth: Depth = EVERYTHING) -> list[Loss]:
-    """Return the missing files, and damage at the very end. Some may have expired meanwhile."""
-    end = log.end()
+def confirmed(log: Log, name: str, timeline: Timeline | None = None) -> Loss | None:
+    """Like `unreadable`, but read a damaged file twice: the fault may have been in the transfer."""
+    return unreadable(log, name, timeline) and unreadable(log, name, timeline)
+
+
+def missing(log: Log, spans: list[Span], depth: Depth = EVERYTHING, end: int = 0) -> list[Loss]:
+    """Return the missing files, and damage at the very end. Some may have expired meanwhile.
+
+    The log's writer knows its `end`, which saves a listing.
+    """
+    end = end or log.end()
     found = list(map(_missing_run, _holes(log, spans, end, depth)))
     names = list(snapshot_files(log, spans, depth))
     for name, exists in zip(names, read_ahead(log.store.exists, names), strict=True):
@@ -120,7 +135,7 @@ def damaged(log: Log, spans: list[Span]) -> Iterator[Loss]:
                 yield log_name(sequence)
         yield from snapshots
 
-    for done, read in enumerate(read_ahead(partial(unreadable, log), names()), 1):
+    for done, read in enumerate(read_ahead(partial(confirmed, log), names()), 1):
         if loss := read.result():
             yield loss
         progress.report("Checking files", done, total)
@@ -144,8 +159,7 @@ def unexpired(log: Log, spans: list[Span], found: list[Loss]) -> list[Loss]:
     first = _first_needed(spans) if newest.oldest == spans[-1].last.oldest else newest.oldest
     remaining: list[Loss] = []
     for loss in found:
-        is_kept = any(end.first <= loss.last and loss.first <= end.last for end in newest.kept)
-        if is_kept or loss.first >= min(first, newest.snapshot.replay_from):
+        if loss.is_kept_by(newest) or loss.first >= min(first, newest.snapshot.replay_from):
             remaining.append(loss)
         elif loss.last >= first:
             remaining.append(_missing_run(range(first, loss.last + 1)))
@@ -193,6 +207,8 @@ def _holes(log: Log, spans: list[Span], end: int, depth: Depth) -> list[range]:
 
 def _holes_from(log: Log, stop: int, part: range) -> list[range]:
     """Return the holes that begin in `part`. The last may reach beyond it, up to `stop`."""
+    if len(part) == 1 and log.store.exists(log_name(part.start)):
+        return []  # a listing would download a whole page
     existing, expected, holes = log.sequences(part.start), part.start, list[range]()
     while expected in part:
         sequence = min(next(existing, stop), stop)

@@ -96,6 +96,11 @@ class Metrics:
             "1 while an older file within the retention is lost.",
             lambda found: bool(found.lost_history),
         )
+        add(
+            "corum_backup_copy_overdue",
+            "1 while a second copy is older than its --warn-after.",
+            lambda found: bool(found.old_copies),
+        )
 
     def note(self, saved: Header) -> None:
         self.newest = saved

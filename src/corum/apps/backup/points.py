@@ -9,7 +9,7 @@ from typing import Final
 
 from corum.apps.backup import records
 from corum.apps.backup.errors import BackupError
-from corum.apps.backup.log import Header, Log, Snapshot, log_name
+from corum.apps.backup.log import CLOCK_SET_BACK, Header, Log, Snapshot, log_name
 from corum.apps.backup.times import ROUNDING_NS, format_time
 from corum.common.values import NS_PER_S, value
 from corum.stores.errors import Damaged
@@ -17,6 +17,7 @@ from corum.stores.errors import Damaged
 NO_LIMIT: Final = 2**63 - 1
 QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
 POLLED_NS: Final = 3 * NS_PER_S  # a working agent learns the cluster's revision within this time
+SKEW_MAX_NS: Final = 60 * NS_PER_S  # two clocks that differ by more disagree
 BUMP: Final = 1_000_000_000
 REVISIONS_PER_S: Final = 100_000  # more than any cluster sustains
 EPOCH_NS: Final = 1_767_225_600 * NS_PER_S  # the start of 2026
@@ -54,14 +55,16 @@ class Point:
     sequence: int
     revision: int = NO_LIMIT
     time_ns: int = NO_LIMIT
+    stored_ns: int = NO_LIMIT
+    """The time of file `sequence` by the store's clock, if the agent's was wrong."""
 
 
-def spans(log: Log) -> list[Span]:
+def spans(log: Log, newest: Header | None = None) -> list[Span]:
     """Return all timelines, oldest first. Raises StoreError if there is none."""
-    end = log.end()
+    end = newest.sequence if newest else log.end()
     if not end:
         raise BackupError("the store holds no backup: check its name, or start `corum backup run`")
-    last = log.at_or_before(end) or log.header(end)
+    last = newest or log.at_or_before(end) or log.header(end)
     oldest, ends = last.oldest, [kept for kept in last.kept if kept.last < last.oldest]
     found: list[Span] = []
     while last:
@@ -108,11 +111,23 @@ def find(
         return _at_revision(log, chosen, revision)
     if time_ns is not None:
         point = _at_time(log, chosen, time_ns)
+        if misdated := _by_stores_clock(log, point):
+            return misdated
         _check_known(log, point, is_strict)
         return point
     span = chosen[-1]
     check_end(log, span)
     return span.end
+
+
+def before(log: Log, every: list[Span], span: Span, revision: int) -> Point | None:
+    """Return the newest saved point before a revision of `span`, in the same history."""
+    for one in reversed([one for one in every if one.first.sequence <= span.first.sequence]):
+        if one.first.revision < revision:
+            return _at_revision(log, [one], min(revision - 1, one.last.revision))
+        if not one.first.timeline.follows_gap:
+            break
+    return None
 
 
 def _at_revision(log: Log, chosen: list[Span], revision: int) -> Point:
@@ -134,7 +149,7 @@ def _at_revision(log: Log, chosen: list[Span], revision: int) -> Point:
 
 
 def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
-    span = next((span for span in reversed(chosen) if span.first.time_ns <= time_ns), None)
+    span = _span_at(log, chosen, time_ns)
     grace_ns = QUIET_NS if span is chosen[-1] else 0  # the restore warns about these times
     if span is None or time_ns > max(span.last.time_ns + ROUNDING_NS, span.complete_ns + grace_ns):
         _check_edges(log, chosen)
@@ -150,6 +165,59 @@ def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
     elif time_ns > span.last.time_ns:
         check_end(log, span)
     return Point(span, header.snapshot, sequence, time_ns=time_ns)
+
+
+def _span_at(log: Log, chosen: list[Span], time_ns: int) -> Span | None:
+    """After a wrong clock, several timelines span a time. Take one that was written then."""
+    begun = [span for span in chosen if span.first.time_ns <= time_ns]
+    if all(span.last.time_ns <= begun[-1].first.time_ns for span in begun[:-1]):
+        return begun[-1] if begun else None
+    recent_ns = time_ns - QUIET_NS
+    return max(reversed(begun), key=lambda s: min(header_at(log, s, time_ns).time_ns, recent_ns))
+
+
+def _by_stores_clock(log: Log, point: Point) -> Point | None:
+    """Return the point for a time at which the agent's clock was ahead. Raises BackupError."""
+    span, time_ns = point.span, point.time_ns
+    if span.last.time_ns - time_ns <= SKEW_MAX_NS:
+        return None
+    mended = log.at_or_after(span.last.sequence + 1, span.last.sequence + 1)
+    if not mended or mended.timeline.reason != CLOCK_SET_BACK or mended.time_ns <= time_ns:
+        return None
+
+    def stored_ns(header: Header) -> int:  # a bucket rounds it down to a second
+        return (log.store.modified_ns(log_name(header.sequence)) or NO_LIMIT) + NS_PER_S
+
+    found = log.search(point.sequence, span.last.sequence, lambda h: stored_ns(h) <= time_ns)
+    if found is None or found.time_ns <= mended.time_ns:
+        return None
+    if time_ns - (at_ns := stored_ns(found)) > QUIET_NS:
+        raise BackupError(
+            f"the backup was interrupted after {format_time(at_ns)}, while a clock was ahead. Give "
+            "that time, or a revision from `corum history --store`"
+        )
+    return Point(Span(span.first, found), found.snapshot, found.sequence, stored_ns=at_ns)
+
+
+def last_until(log: Log, newest: Header, time_ns: int) -> Header | None:
+    """Return the last retained header up to that time.
+
+    A timeline that a wrong clock has ended is passed only once a later one was written at that
+    time. So a clock that is behind for a moment does not make all earlier files look old.
+    """
+    every = [span for span in spans(log, newest) if span.last.sequence >= newest.oldest]
+
+    def was_written(span: Span) -> bool:
+        is_begun = span.first.time_ns <= time_ns
+        return is_begun and time_ns - header_at(log, span, time_ns).time_ns <= QUIET_NS
+
+    found = None
+    for position, span in enumerate(every):
+        if span.last.time_ns <= time_ns:
+            found = span.last
+        elif not any(map(was_written, every[position + 1 :])) or was_written(span):
+            return header_at(log, span, time_ns) if span.first.time_ns <= time_ns else found
+    return found
 
 
 def header_at(log: Log, span: Span, time_ns: int) -> Header:

@@ -1,7 +1,8 @@
 """Says when a backup was last read back, what it has lost, and how far back it reaches.
 
 The agent records what it has read in a `Proof` in the store. `examine` adds a search for missing
-files. Doctor, `corum backup list` and the agent's reports all print the resulting `Condition`.
+files, and the `notes` of commands. Doctor, `corum backup list` and the agent's reports all print
+the resulting `Condition`.
 
 The proof is a file of its own, because earlier releases refuse a header with unknown fields.
 """
@@ -15,10 +16,12 @@ from typing import Final
 import msgspec
 
 from corum.apps.backup import completeness, losses
-from corum.apps.backup.log import Header, Log
+from corum.apps.backup.log import EMPTIED, Header, Log, log_name
 from corum.apps.backup.losses import Depth, Loss
-from corum.apps.backup.points import Span
+from corum.apps.backup.notes import Notes, SecondCopy, read_notes
+from corum.apps.backup.points import SKEW_MAX_NS, Span
 from corum.apps.backup.times import format_time
+from corum.common.gotext import format_duration
 from corum.common.values import value
 from corum.stores.errors import StoreError, StoreUnavailable
 
@@ -59,9 +62,14 @@ class Condition:
     newest: Header
     proof: Proof | None
     losses: tuple[Loss, ...] = ()
-    """Oldest first."""
+    """Oldest first, without the acknowledged ones."""
     since_ns: int = 0
     """No point from this time on needs a lost file; 0 if there is no such point."""
+    emptied_ns: int = 0
+    """When an agent found the store empty, until that is acknowledged or beyond the retention."""
+    stored_ns: int = 0
+    """The time of the newest log file by the store's clock."""
+    copies: tuple[SecondCopy, ...] = ()
 
     @property
     def proven_ns(self) -> int:
@@ -75,7 +83,26 @@ class Condition:
     @property
     def lost_history(self) -> str:
         found = [loss for loss in self.losses if not loss.affects(self.newest)]
-        return f"has lost history within its retention: {_in_words(found)}" if found else ""
+        causes = [_in_words(found)] if found else []
+        if self.emptied_ns:
+            causes.append(f"it was found empty at {format_time(self.emptied_ns)}")
+        return f"has lost history within its retention: {'; '.join(causes)}" if causes else ""
+
+    @property
+    def misdated(self) -> str:
+        is_ahead = self.stored_ns and self.newest.time_ns - self.stored_ns > SKEW_MAX_NS
+        return "gets changes that are dated ahead of its own clock" if is_ahead else ""
+
+    @property
+    def old_copies(self) -> list[str]:
+        found: list[str] = []
+        for copy in self.copies:
+            if not copy.complete_ns:
+                found.append(f"has not been copied to {copy.target} yet")
+            elif time.time_ns() - copy.complete_ns > copy.warn_after_ns:
+                limit, end = format_duration(copy.warn_after_ns), format_time(copy.complete_ns)
+                found.append(f"has a copy at {copy.target} that is over {limit} old, of {end}")
+        return found
 
     @property
     def overdue(self) -> str:
@@ -87,7 +114,8 @@ class Condition:
 
     @property
     def flaws(self) -> list[str]:
-        return [text for text in (self.damage or self.overdue, self.lost_history) if text]
+        texts = self.damage or self.overdue, self.lost_history, self.misdated, *self.old_copies
+        return list(filter(None, texts))
 
     @property
     def end(self) -> str:
@@ -113,13 +141,34 @@ def _in_words(found: list[Loss]) -> str:
     return f"{found[-1]} (and {others} more)" if others else str(found[-1])
 
 
-def examine(log: Log, spans: list[Span], proof: Proof | None, depth: Depth) -> Condition:
-    """Raises StoreError, OSError."""
-    recorded, end = proof.losses if proof else (), spans[-1].last.sequence
-    # The proof may have outlived a log that was deleted and begun anew.
-    known = _unmended(log, (loss for loss in recorded if loss.last <= end))
-    found = losses.unexpired(log, spans, losses.merged(losses.missing(log, spans, depth), known))
-    return Condition(spans[-1].last, proof, tuple(found), _whole_since_ns(log, spans, found))
+def examine(
+    log: Log, spans: list[Span], proof: Proof | None, depth: Depth, end: int = 0
+) -> Condition:
+    """See `losses.missing` for `end`. Raises StoreError, OSError."""
+    notes, newest = read_notes(log), spans[-1].last
+    # These records may have outlived a log that was deleted and begun anew.
+    recorded = losses.merged(list(proof.losses if proof else ()), notes.found)
+    known = notes.unacknowledged(spans, (one for one in recorded if one.last <= newest.sequence))
+    found = losses.merged(losses.missing(log, spans, depth, end), _unmended(log, known))
+    found = losses.unexpired(log, spans, notes.unacknowledged(spans, found))
+    first = first_whole(log, spans, notes, found)
+    return Condition(
+        newest,
+        proof,
+        tuple(found),
+        first.time_ns if first else 0,
+        emptied_ns(spans, notes),
+        log.store.modified_ns(log_name(newest.sequence)) or 0,
+        notes.copies,
+    )
+
+
+def emptied_ns(spans: list[Span], notes: Notes) -> int:
+    """See `Condition.emptied_ns`."""
+    first, newest = spans[0].first, spans[-1].last
+    is_retained = first.sequence == 1 and newest.time_ns - first.time_ns < newest.retention_ns
+    is_reported = first.timeline.reason == EMPTIED and not notes.acknowledged_in(spans)
+    return first.time_ns if is_retained and is_reported else 0
 
 
 def _unmended(log: Log, known: Iterable[Loss]) -> Iterator[Loss]:
@@ -130,10 +179,14 @@ def _unmended(log: Log, known: Iterable[Loss]) -> Iterator[Loss]:
             yield again
 
 
-def _whole_since_ns(log: Log, spans: list[Span], found: list[Loss]) -> int:
-    newest = spans[-1].last
+def first_whole(log: Log, spans: list[Span], notes: Notes, found: list[Loss]) -> Header | None:
+    """Return the first header from which on no point needs a lost file."""
+    newest, acknowledged = spans[-1].last, notes.acknowledged_in(spans)
     first = newest.oldest
-    if found and (affected := log.search(first, newest.sequence, found[-1].affects)):
+    lost = max(found[-1].last if found else 0, acknowledged.sequence if acknowledged else 0)
+    if lost and (
+        affected := log.search(first, newest.sequence, lambda h: h.snapshot.replay_from <= lost)
+    ):
         first = affected.sequence + 1
-    header = log.at_or_after(first, newest.sequence)
-    return header.time_ns if header else 0
+    known = next((span.first for span in spans if span.first.sequence == first), None)
+    return known or log.at_or_after(first, newest.sequence)

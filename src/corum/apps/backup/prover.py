@@ -18,7 +18,7 @@ from typing import Final
 
 from corum.apps.backup import losses, points
 from corum.apps.backup.log import HEAD, Header, Log, Snapshot, Timeline, log_name, read_ahead
-from corum.apps.backup.losses import Loss
+from corum.apps.backup.losses import RECORDED_MAX, Loss
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.proof import Condition, Proof, examine, read_proof, write_proof
 from corum.apps.backup.settings import Settings
@@ -27,9 +27,9 @@ from corum.common.values import NS_PER_S
 from corum.stores.errors import StoreError, StoreUnavailable
 from corum.telemetry import logs
 
-_LOSSES_MAX: Final = 20
 _READS_AT_ONCE: Final = 3
 _FULL_LISTING_S: Final = 3_600
+_FULL_LISTING_FILES: Final = 25_000  # a longer log is listed less often, in proportion
 _GRACE_S: Final = 3_600  # for a pass itself, before a proof is overdue
 _REPAIR_PAUSE_FACTOR: Final = 5
 _FAILURE_REST_FACTOR: Final = 10  # reads that keep failing take at most a tenth of the time
@@ -106,7 +106,7 @@ class Prover:
         if self._stopped.is_set():
             return
         found = self._examine(saved)
-        self._proof = replace(self._proof, losses=found.losses[-_LOSSES_MAX:])
+        self._proof = replace(self._proof, losses=found.losses[-RECORDED_MAX:])
         if began_ns := self._pass_began_ns:
             if not any(loss.affects(saved) for loss in found.losses):
                 self._proof = replace(self._proof, time_ns=began_ns, due_ns=self._due_ns(began_ns))
@@ -137,21 +137,21 @@ class Prover:
             self._next_sequence += 1
 
     def _read(self, name: str, timeline: Timeline | None = None) -> Loss | None:
-        """Read a damaged file twice: the fault may have been in the transfer."""
-        if self._stopped.is_set() or not losses.unreadable(self._log, name, timeline):
-            return None
-        return losses.unreadable(self._log, name, timeline)
+        return None if self._stopped.is_set() else losses.confirmed(self._log, name, timeline)
 
     def _note(self, name: str, loss: Loss | None) -> None:
         others = [known for known in self._proof.losses if known.name != name]
         every = losses.merged(others, filter(None, [loss]))
-        self._proof = replace(self._proof, losses=tuple(every[-_LOSSES_MAX:]))
+        self._proof = replace(self._proof, losses=tuple(every[-RECORDED_MAX:]))
 
     def _examine(self, saved: Header) -> Condition:
-        is_full = bool(self._pass_began_ns) or time.monotonic() >= self._list_at_s
-        depth = losses.EVERYTHING if is_full else losses.EDGES
+        is_full = time.monotonic() >= self._list_at_s
+        depth = losses.EVERYTHING if is_full else losses.OLDEST
         try:
-            found = examine(self._log, points.spans(self._log), self._proof, depth)
+            # The search for the end would list up to 15 minutes of the log.
+            end = saved if self._log.store.exists(log_name(saved.sequence)) else None
+            spans = points.spans(self._log, end)
+            found = examine(self._log, spans, self._proof, depth, end.sequence if end else 0)
         except StoreUnavailable:
             raise
         except (StoreError, OSError):
@@ -159,7 +159,8 @@ class Prover:
                 raise
             return Condition(saved, self._proof, self._proof.losses)  # too damaged for a search
         if is_full:
-            self._list_at_s = time.monotonic() + _FULL_LISTING_S
+            hours = max(1, (saved.sequence - saved.oldest) / _FULL_LISTING_FILES)
+            self._list_at_s = time.monotonic() + hours * _FULL_LISTING_S
         if found.losses and found.losses[-1].name == HEAD:  # no snapshot is needed for that
             self._log.write(HEAD, [found.newest.encode()])
             return replace(found, losses=found.losses[:-1])
@@ -167,7 +168,7 @@ class Prover:
 
     def _report(self, found: Condition) -> None:
         known = self._condition.losses if self._condition else ()
-        newest = found.losses[-_LOSSES_MAX:]
+        newest = found.losses[-RECORDED_MAX:]
         if new := [loss for loss in newest if loss not in known]:
             logs.get().warn("the store has lost a file", problem=str(new[-1]))
         self._condition = found

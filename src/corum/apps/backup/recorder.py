@@ -11,12 +11,14 @@ from threading import Event
 from typing import Final
 
 from corum.apps.backup.errors import HistoryBroken, MemberFailed, WatchStalled
-from corum.apps.backup.log import Header, Log, Snapshot
+from corum.apps.backup.log import CLOCK_SET_BACK, Header, Log, Snapshot, log_name
 from corum.apps.backup.member import COMPACTED, RESTORED, ChangeStream, Member
 from corum.apps.backup.metrics import Metrics
+from corum.apps.backup.points import SKEW_MAX_NS
 from corum.apps.backup.poller import Poller
 from corum.apps.backup.records import CHANGE, INT, TIME, Batch, fingerprint
 from corum.apps.backup.settings import Settings
+from corum.apps.backup.standby import Predecessor
 from corum.apps.backup.upkeep import Upkeep, UserChanges
 from corum.apps.threads import in_thread
 from corum.client.errors import ClientError
@@ -37,7 +39,8 @@ class Recorder:
     The recorder first verifies that the cluster continues the saved history, unless `saved` was
     just taken from this member (`is_proven`). It starts the watch one revision early and compares
     that revision with the saved fingerprint. If the saved revision has no change, as after a
-    restore with --bump-revision, it must still be the cluster's oldest revision.
+    restore with --bump-revision, it must still be the cluster's oldest revision. It then waits
+    until a `predecessor` has shown whether it still works.
 
     Another thread writes one file at a time while the next batch gathers, so a slow store gets
     fewer and larger files. The stream itself does not tell how far behind it is. The poller's
@@ -54,7 +57,9 @@ class Recorder:
         *,
         is_proven: bool,
         fragments: bool,
+        predecessor: Predecessor | None = None,
     ) -> None:
+        self._predecessor = predecessor
         self._log = log
         self._member = member
         self._saved = saved
@@ -105,24 +110,36 @@ class Recorder:
                 if (is_full or is_due) and self._is_whole():
                     self._writing.result()
                     damaged = None if self._saved is inherited else read_back(self._saved)
-                    self._upkeep.step(self._saved, damaged)
-                    self._write()
+                    if is_full or self._is_own_turn():
+                        self._upkeep.step(self._saved, damaged)
+                        self._write()
                     save_at_s = time.monotonic() + self._settings.interval_s
                 for job in (polling, self._writing):
                     if job.done():
                         job.result()
             self._drain()
-            if self._is_whole():
+            if self._may_write_last():
                 self._write(is_last=True)
                 self._writing.result()
         except (ClientError, MemberFailed, HistoryBroken):
-            if self._is_whole():
+            if self._may_write_last():
                 self._write()  # the cluster may be lost, so save what has arrived
             raise
         finally:
             self._poller.stopped.set()
             wait([self._writing])
             self._batch.close()
+
+    def _is_own_turn(self) -> bool:
+        """Raises Superseded if the predecessor still writes."""
+        is_behind = self._revision > self._saved.revision
+        if self._predecessor and not self._predecessor.is_gone(has_unsaved_changes=is_behind):
+            self._metrics.standby.set(1)
+            return False
+        return True
+
+    def _may_write_last(self) -> bool:
+        return self._is_whole() and (not self._predecessor or self._revision > self._saved.revision)
 
     def _drain(self) -> None:
         """Receive the changes that are still in transit, for at most one interval."""
@@ -209,6 +226,8 @@ class Recorder:
         It waits for the previous file. The last revision must be whole.
         """
         self._writing.result()
+        self._predecessor = None
+        self._metrics.standby.set(0)
         saved, batch = self._saved, self._batch
         self._check_deletions()
         time_ns = self._now_ns()
@@ -239,9 +258,18 @@ class Recorder:
         with closing(batch):
             self._log.append(header, batch.blocks())
         self._metrics.note(header)
+        if header.agent and self._is_dated_ahead(header):
+            raise HistoryBroken(CLOCK_SET_BACK)
         if time.monotonic() >= self._warn_at_s and (problem := self._metrics.problem()):
             logs.get().warn("the backup is not healthy", state=problem)
             self._warn_at_s = time.monotonic() + _WARNING_INTERVAL_S
+
+    def _is_dated_ahead(self, header: Header) -> bool:
+        """Whether the log's time is in the future, by this machine's clock and by the store's."""
+        if header.time_ns - time.time_ns() <= SKEW_MAX_NS:
+            return False
+        stored_ns = self._log.store.modified_ns(log_name(header.sequence)) or header.time_ns
+        return header.time_ns - stored_ns > SKEW_MAX_NS
 
     def _check_progress(self) -> None:
         """Raise WatchStalled if no change arrives, and no poll shows that the cluster is idle."""

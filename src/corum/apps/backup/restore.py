@@ -58,13 +58,15 @@ class State:
         self.time_ns = 0
         """The state holds every change made before this time."""
         self.warnings: list[str] = []
+        self.damage: list[Damaged] = []
+        """The failures that the restore has got around."""
         self._log = log
         self._point = point
         self._small_buckets: dict[bytes, dict[bytes, bytes]] = {}
 
     def load_snapshot(self) -> None:
         """Load the point's snapshot, or an older one if that is damaged."""
-        damage: list[Damaged] = []
+        damage = self.damage
         for snapshot in points.snapshots(self._log, self._point.span, self._point.snapshot):
             with TemporaryFile() as file:
                 try:
@@ -126,8 +128,9 @@ class State:
         except Damaged as error:
             if complete != point.revision:
                 raise
+            self.damage.append(error)
             self.warnings.append(f"{error}. Revision {complete} does not need it")
-        self.time_ns = min(self.time_ns, point.time_ns)
+        self.time_ns = min(self.time_ns, point.time_ns, point.stored_ns)
         self._warn_if_incomplete(applied)
 
     def _note_complete(self, time_ns: int) -> None:
@@ -146,6 +149,11 @@ class State:
             self.warnings.append(
                 f"this state is complete only up to {format_time(self.time_ns)}. Changes made "
                 "between then and the requested time may be missing"
+            )
+        if point.stored_ns != points.NO_LIMIT:
+            self.warnings.append(
+                "the agent's clock was ahead then, so the store's clock has chosen this state. It "
+                "may lack the last two seconds, and in a copy as much as that copy was behind"
             )
         is_newest = self.revision == last.revision and point.revision == points.NO_LIMIT
         known = last.cluster_revision if is_newest else 0

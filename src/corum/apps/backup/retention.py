@@ -48,8 +48,7 @@ def oldest_needed(log: Log, newest: Header, now_ns: int, unreadable: str = "") -
     Raises Damaged if that snapshot cannot be read: then the older ones are still needed. The
     snapshot named `unreadable` is not tried again.
     """
-    cutoff_ns = now_ns - newest.retention_ns
-    header = log.search(newest.oldest, newest.sequence, lambda found: found.time_ns <= cutoff_ns)
+    header = points.last_until(log, newest, now_ns - newest.retention_ns)
     if header is None or header.snapshot.name == unreadable:
         return None
     if header.snapshot.sequence > newest.oldest:

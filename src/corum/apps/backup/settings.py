@@ -14,6 +14,7 @@ class Settings:
     forgotten_timelines: tuple[int, ...] = ()
     skips_v2: bool = False
     accepts_new_cluster: bool = False
+    owns_endpoints: bool = False  # no other agent reads from the same endpoints
     heartbeat_s: float = 10.0  # time between log files while nothing changes
     takeover_s: float = 15.0  # a standby agent takes over after this long without a log file
     inspection_s: float = 60.0  # time between checks for expired and for lost files

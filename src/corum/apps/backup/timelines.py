@@ -20,7 +20,7 @@ from typing import Final
 
 from corum.apps.backup import points, retention
 from corum.apps.backup.errors import BackupError, Superseded
-from corum.apps.backup.log import Header, Log, Snapshot, Timeline
+from corum.apps.backup.log import CLOCK_SET_BACK, Header, Log, Snapshot, Timeline
 from corum.apps.backup.member import Member
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import Copy, downloaded, save_snapshot
@@ -48,6 +48,11 @@ class Timelines:
         """Return the header with this agent's identity and settings."""
         header = retention.with_policy(self._log, header, self._settings)
         return replace(header, agent=self._agent, endpoints=self._endpoints)
+
+    def is_foreign(self, header: Header) -> bool:
+        """Whether the header's writer is another agent, which may still run."""
+        is_predecessor = self._settings.owns_endpoints and header.endpoints == self._endpoints
+        return header.agent not in ("", self._agent) and not is_predecessor
 
     def has_moved(self, last: Header) -> bool:
         """Whether `last` was saved through other endpoints than this agent's."""
@@ -79,13 +84,14 @@ class Timelines:
         kept = last.kept if last else ()
         if last and is_loss:
             kept += (retention.end_of(last),)
+        earliest_ns = last.time_ns if last and reason != CLOCK_SET_BACK else 0
         header = Header(
             sequence=sequence,
             oldest=last.oldest if last else self._oldest_in_head(sequence),
             timeline=timeline,
             snapshot=snapshot,
             revision=snapshot.revision,
-            time_ns=max(snapshot.time_ns, last.time_ns if last else 0),
+            time_ns=max(snapshot.time_ns, earliest_ns),
             changes_bytes=0,
             fingerprint=copy.last_change,
             term=position.term,

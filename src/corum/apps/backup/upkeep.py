@@ -26,6 +26,8 @@ T = TypeVar("T")
 
 _REST_FACTOR: Final = 10  # snapshots take at most about a tenth of the time
 _USERS_REST_MAX_S: Final = 30.0
+_RETENTION_SEARCHES: Final = 1_000  # within one retention period; each takes about 20 requests
+_LISTED_FILES_MIN: Final = 2_400  # a quiet cluster has fewer between two snapshots
 
 
 def _outcome(job: Future[T], what: str, metrics: Metrics) -> T | None:
@@ -95,6 +97,7 @@ class Upkeep:
         self._unreadable = ""  # an old snapshot that retention cannot rely on
         self._deleted_before = 1
         self._snapshot_at_s = self._retention_at_s = self._request_at_s = 0.0
+        self._search_at_s = 0.0
 
     def applied_to(self, header: Header) -> Header:
         """Return the next header with the results of finished jobs."""
@@ -141,7 +144,20 @@ class Upkeep:
             or age_s >= settings.snapshot_interval_s
             or age_s < 0  # the clock was set back
             or saved.changes_bytes >= max(settings.changes_bytes, 4 * snapshot.size_bytes)
+            or self._listed_bytes(saved) >= 2 * snapshot.size_bytes
         )
+
+    def _listed_bytes(self, saved: Header) -> float:
+        """Estimate what the inspections have downloaded to list the log after the snapshot.
+
+        Each lists all of it, so a new snapshot, which shortens the list, can be the cheaper way.
+        """
+        files = saved.sequence - saved.snapshot.replay_from
+        if files < _LISTED_FILES_MIN:
+            return 0
+        age_s = (saved.time_ns - saved.snapshot.time_ns) / NS_PER_S
+        inspections = age_s / max(self._settings.inspection_s, self._settings.interval_s)
+        return inspections * files / 2 * self._log.store.listed_name_bytes
 
     def _save_snapshot(self, saved: Header) -> None:
         began_s, member = time.monotonic(), self._member
@@ -165,14 +181,21 @@ class Upkeep:
             self._served_request_ns = asked_ns
             self._lacking, self._snapshot_at_s = saved.snapshot, 0.0
 
-    def _inspect_store(self, saved: Header) -> None:
+    def _find_oldest(self, saved: Header) -> None:
         # Both clocks must agree that a file has expired: the agent's may have jumped ahead.
         now_ns = min(time.time_ns(), self._log.store.modified_ns(log_name(saved.sequence)) or 0)
         try:
-            self._oldest = retention.oldest_needed(self._log, saved, now_ns, self._unreadable)
+            oldest = retention.oldest_needed(self._log, saved, now_ns, self._unreadable)
         except Damaged as error:
             self._unreadable = error.name
             raise
+        if oldest and (oldest.sequence > saved.oldest or oldest.replay_from > self._deleted_before):
+            self._oldest = oldest
+        self._search_at_s = time.monotonic() + saved.retention_ns / NS_PER_S / _RETENTION_SEARCHES
+
+    def _inspect_store(self, saved: Header) -> None:
+        if time.monotonic() >= self._search_at_s:
+            self._find_oldest(saved)
         if not saved.snapshot.v2_name and not self._settings.skips_v2:
             with TemporaryFile() as file:
                 has_keys, error = read_v2_keys(self._member, file)

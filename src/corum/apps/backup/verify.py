@@ -6,20 +6,49 @@ from collections.abc import Iterator
 from itertools import chain, pairwise
 from tempfile import TemporaryFile
 
-from corum.apps.backup import losses, points
+from corum.apps.backup import losses, points, proof
 from corum.apps.backup.log import Log, Snapshot
 from corum.apps.backup.losses import Loss
+from corum.apps.backup.notes import read_notes
 from corum.apps.backup.points import Point, Span
 from corum.apps.backup.restore import restored
 from corum.apps.backup.snapshots import open_database
+from corum.apps.backup.times import format_time
 from corum.stores.errors import Damaged
 
 
 def verify(log: Log, spans: list[Span]) -> list[Loss]:
-    """Read every file, and replay every change. A file that expires meanwhile is no loss."""
+    """Read every file, and replay every change. Return the losses that are not acknowledged.
+
+    A file that expires meanwhile is no loss.
+    """
     found = losses.merged(losses.missing(log, spans), losses.damaged(log, spans))
-    failures = (Loss(error.name, str(error)) for error in _unrestorable(log, spans))
-    return losses.unexpired(log, spans, losses.merged(found, failures))
+    failures = (
+        Loss(error.name, str(error), modified_ns=log.store.modified_ns(error.name))
+        for error in _unrestorable(log, spans)
+    )
+    found = read_notes(log).unacknowledged(spans, losses.merged(found, failures))
+    return losses.unexpired(log, spans, found)
+
+
+def describe(log: Log, spans: list[Span]) -> tuple[list[str], list[str]]:
+    """Return a line on each timeline of a store that has passed, and warnings."""
+    notes, newest, lines = read_notes(log), spans[-1].last, list[str]()
+    whole = proof.first_whole(log, spans, notes, []) if notes.acknowledged_in(spans) else None
+    for span in spans:
+        first, last = span.first, span.last
+        if whole and first.sequence < whole.sequence:
+            is_kept = any(end.timeline == last.timeline.number for end in newest.kept)
+            first = last if is_kept and last.sequence < whole.sequence else whole
+        if first.sequence > last.sequence:
+            lines.append(f"timeline {last.timeline.number}: given up after a loss, and not checked")
+        else:
+            revisions = f"revisions {first.revision} to {last.revision}"
+            lines.append(f"timeline {last.timeline.number}: {revisions} can be restored")
+    warnings = list(filter(None, [points.replacement(spans)]))
+    if emptied_ns := proof.emptied_ns(spans, notes):
+        warnings.append(f"the store was found empty at {format_time(emptied_ns)}")
+    return lines, warnings
 
 
 def _unrestorable(log: Log, spans: list[Span]) -> Iterator[Damaged]:

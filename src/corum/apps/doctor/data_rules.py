@@ -15,6 +15,7 @@ from corum.apps.doctor.findings import Shell
 from corum.client.results import Status
 from corum.common.findings import Finding
 from corum.common.gotext import format_duration
+from corum.common.plain_text import printable
 from corum.common.remedies import Steps
 from corum.common.values import NS_PER_S
 from corum.common.versions import QUICK_MARK
@@ -56,6 +57,8 @@ def details(cluster: Cluster) -> Iterator[tuple[str, str]]:
         yield cluster.name_of(answer), "; ".join(parts)
     if (backup := cluster.backup) and (found := backup.condition):
         yield "backup", f"{backup.store} {found.end}; it {found.extent}"
+        for copy in found.copies:
+            yield "copy", f"{printable(copy.target)} {completeness.of_copy(copy.complete_ns)}"
 
 
 def _ago(time_s: float) -> str:
@@ -207,8 +210,39 @@ def backup_files(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             f"Some earlier points cannot be restored. The backup {found.extent}.",
             (
                 "# Check the store's disk, and remove any rule or job that deletes its files.",
-                "# This warning ends when the files expire, or are put back. To name them all:",
+                "# Check that its disk is mounted. Put the files back, if you can. To name them:",
                 f"corum backup verify {shlex.quote(saved.store)}",
+                f"# To give them up: corum backup acknowledge {shlex.quote(saved.store)}",
+            ),
+        )
+
+
+def backup_ages(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a store that gets wrong times, or whose second copy is old."""
+    if not (saved := cluster.backup) or not (found := saved.condition):
+        return
+    if found.misdated:
+        yield Finding(
+            "warning",
+            "backup",
+            "",
+            f"{saved.store} {found.misdated}",
+            "A restore may not find these changes by their time, but finds them by revision.",
+            (
+                "# Correct the clock of the agent's machine, or of the store.",
+                "# If both are right, upgrade the agent: release 0.8 keeps the wrong date.",
+            ),
+        )
+    for text in found.old_copies:
+        yield Finding(
+            "warning",
+            "backup",
+            "",
+            f"{saved.store} {printable(text)}",
+            "If the store is lost with the cluster, so is everything that the copy lacks.",
+            (
+                "# On the machine that copies: journalctl -u corum-backup-copy",
+                "# If that copy is given up: corum backup copy TARGET --forget",
             ),
         )
 

@@ -21,7 +21,7 @@ from corum.common.verdict import Verdict, verdict_of
 ALWAYS: Final = (
     *(members.unreachable, quorum.timeouts, data.all_down, machines.certificates, machines.disks),
     *(machines.authorities, members.rivals, data.replaced, data.backup, data.backup_files),
-    *(data.scrubs, data.repairs, clients.presented),
+    *(data.backup_ages, data.scrubs, data.repairs, clients.presented),
 )
 FOR_ONE_CLUSTER: Final = (
     *(difference_rules.differences, difference_rules.not_compared),

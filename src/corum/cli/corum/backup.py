@@ -1,9 +1,8 @@
-"""`corum backup`: run the agent; list, verify, copy and restore a store."""
+"""`corum backup`: run the agent; list, verify and restore a store."""
 
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import signal
 import time
@@ -15,13 +14,12 @@ import click
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.flags import agent_options, duration, settings_of
 from corum.apps.backup.times import format_time
-from corum.cli.corum.backup_store import fail_if_damaged, opened_log
+from corum.cli.corum.backup_copy import copy_store
+from corum.cli.corum.backup_store import fail_if_damaged, key_file_of, opened_log
 from corum.cli.corum.connection import cluster_options, connection_of, reads_home
 from corum.cli.corum.long_help import LongHelp
 from corum.cli.corum.options import (
     REVISION,
-    STORE_VARIABLE,
-    _store_or_own,
     check_output,
     key_file_option,
     store_argument,
@@ -30,7 +28,7 @@ from corum.cli.corum.options import (
 )
 from corum.cli.progress import progress_bar
 from corum.common.files import write_file
-from corum.common.values import NS_PER_S
+from corum.common.system import features
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -77,7 +75,7 @@ def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: 
 @reads_home
 def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     """Show the revisions and times that can be restored."""
-    from corum.apps.backup import completeness, losses, points, proof
+    from corum.apps.backup import completeness, losses, notes, points, proof
 
     form = (
         "timeline {timeline}, cluster {cluster_id} ({reason})\n"
@@ -116,9 +114,13 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
                     f"To release it, start the agent with --forget-timeline {number}."
                 )
             click.echo(f"The backup {found.end}.\nIt {found.extent}.")
+            for copy in found.copies:
+                click.echo(f"Its copy at {copy.target} {completeness.of_copy(copy.complete_ns)}.")
             _print_omissions(newest)
             print_warnings(f"the store {flaw}" for flaw in found.flaws)
             print_warnings(filter(None, [points.replacement(spans)]))
+        if found.losses:
+            notes.report(log, found.losses)
         fail_if_damaged(log, found.losses, is_end_intact=bool(found.proven_ns) and not found.damage)
 
 
@@ -141,19 +143,24 @@ def print_warnings(warnings: Iterable[str]) -> None:
 @key_file_option
 @reads_home
 def verify_store(store: str, max_age: float | None, key_file: Path | None) -> None:
-    """Check every file, and restore every timeline from its beginning to its end."""
-    from corum.apps.backup import completeness, points
-    from corum.apps.backup.verify import verify
+    """Check every file, restore every timeline from its beginning to its end, and try a recovery.
+
+    Damage is recorded in the store, for doctor and the agent. Nothing else is changed.
+    """
+    from corum.apps.backup import completeness, notes, points
+    from corum.apps.backup.verify import describe, verify
 
     with opened_log(store, key_file) as log, progress_bar():
         spans = points.spans(log)
         age_s = completeness.age_s(spans[-1].last)  # the check itself may take long
-        fail_if_damaged(log, verify(log, spans))
+        notes.report(log, found := verify(log, spans), is_all=True)
+        fail_if_damaged(log, found)
+        extents, warnings = describe(log, spans)
+        warnings += _rehearse(store, key_file_of(store, key_file))
     click.echo(f"The backup is {completeness.summary(spans[-1].last)}.")
     _print_omissions(spans[-1].last)
-    for span in spans:
-        revisions = f"revisions {span.first.revision} to {span.last.revision}"
-        click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
+    print_warnings(warnings)
+    click.echo("\n".join(extents))
     if completeness.is_incomplete(spans[-1].last):
         raise click.ClickException("users or v2 keys are missing: the agent's log names the cause")
     if max_age is not None and age_s > max_age:
@@ -165,6 +172,55 @@ def verify_store(store: str, max_age: float | None, key_file: Path | None) -> No
             "the newest point is dated in the future, so its age is unknown: check the clocks of "
             "the agent's machine and of this one"
         )
+
+
+def _rehearse(store: str, key_file: Path | None) -> list[str]:
+    """Fail if a new machine could not recover from the store, and return warnings."""
+    try:
+        features.require_linux("a home", "only the data is checked")
+    except features.Unsupported:
+        return []
+    from corum.home.recovery.rehearsal import rehearse
+    from corum.home.trust.refusal import Refused
+    from corum.repair.recover.sources import Backups
+
+    try:
+        return list(filter(None, [rehearse(Backups(store, key_file))]))
+    except Refused as error:
+        raise click.ClickException(
+            f"all files are intact, but `corum recover` on a new machine would refuse them: {error}"
+            ". `corum init --from` restores the data without the cluster's authorities"
+        ) from None
+
+
+@backup.command()
+@store_argument
+@key_file_option
+@reads_home
+def acknowledge(store: str, key_file: Path | None) -> None:
+    """Give up the history that the store has lost, which ends the warnings about it.
+
+    No file is deleted. The points before the last loss are no longer checked.
+    """
+    from corum.apps.backup import losses, notes, points, proof
+
+    with opened_log(store, key_file) as log, progress_bar():
+        spans = points.spans(log)
+        found = proof.examine(log, spans, proof.read_proof(log), losses.EVERYTHING)
+        if found.damage:
+            raise BackupError(f"the store {found.damage}. First run `corum backup snapshot`")
+        if kept := [loss for loss in found.losses if loss.is_kept_by(found.newest)]:
+            raise BackupError(
+                f"{kept[-1]}, and belongs to replaced data, which does not expire. Give that up "
+                "with --forget-timeline, as `corum backup list` says"
+            )
+        if found.lost_history:
+            notes.acknowledge(log, spans, found.losses)
+    if not found.lost_history:
+        click.echo("The store is not known to have lost anything. `verify` reads all its files.")
+        return
+    click.echo(f"Acknowledged that the store {found.lost_history}.")
+    click.echo(f"It {found.extent}. The agent's reports follow within two minutes.")
 
 
 @backup.command("snapshot")
@@ -183,64 +239,7 @@ def snapshot_now(store: str, timeout: float, key_file: Path | None) -> None:
         print_warnings([f"the v2 keys are not saved ({saved.v2_error})"])
 
 
-@backup.command("copy")
-@click.argument("target")
-@click.option(
-    "--store",
-    envvar=STORE_VARIABLE,
-    metavar="STORE",
-    callback=_store_or_own,
-    help="the source  [default: this machine's]",
-)
-@click.option(
-    "--target-env",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="file of NAME=VALUE lines with TARGET's endpoint and keys  [default: the source's]",
-)
-@click.option(
-    "--retention",
-    type=duration,
-    help="how far back TARGET reaches  [default: as before, at least the source's]",
-)
-@click.option("--repair", is_flag=True, help="read all of TARGET, and replace its lost files")
-@key_file_option
-@reads_home
-def copy_store(
-    target: str,
-    *,
-    store: str,
-    target_env: Path | None,
-    retention: float | None,
-    repair: bool,
-    key_file: Path | None,
-) -> None:
-    """Copy what is new and intact to the store TARGET. Run it every few minutes."""
-    from corum.apps.backup import completeness
-    from corum.apps.backup.copying import copy
-    from corum.stores.store import open_store
-
-    variables = _variables_in(target_env) if target_env else None
-    is_elsewhere = "://" in target and target_env
-    if os.path.realpath(target) == os.path.realpath(store) and not is_elsewhere:
-        raise click.UsageError(f"{target} is the source: give the store that gets the copy")
-    retention_ns = None if retention is None else round(retention * NS_PER_S)
-    with opened_log(store, key_file) as log, progress_bar():
-        second = open_store(target, create=True, variables=variables)
-        copied = copy(log, second, retention_ns, repairs=repair)
-    click.echo(f"Files copied: {copied.files}.")
-    if copied.problems:
-        end = f"The copy ends with revision {copied.newest.revision}: run `corum backup verify`"
-        raise click.ClickException(".\n".join([*copied.problems, end]))
-    click.echo(f"The copy is {completeness.summary(copied.newest)}.")
-
-
-def _variables_in(path: Path) -> dict[str, str]:
-    from corum.home.files import env_files
-
-    try:
-        return env_files.parse(path.read_text())
-    except (OSError, ValueError) as error:
-        raise click.ClickException(f"{path}:{error}") from None
+backup.add_command(copy_store)
 
 
 @backup.command()
@@ -262,7 +261,7 @@ def restore(
     store: str, output: Path, force: bool, key_file: Path | None, **target: int | None
 ) -> None:
     """Write the state at a revision or time as a file for `etcdutl snapshot restore`."""
-    from corum.apps.backup import completeness, points
+    from corum.apps.backup import completeness, notes, points
     from corum.apps.backup.restore import restored
 
     if target["revision"] is not None and target["time_ns"] is not None:
@@ -280,6 +279,7 @@ def restore(
         with progress_bar(), restored(log, point) as state:
             write_file(output, state.etcd_snapshot())
             keys = state.table.count()
+        notes.report_files(log, (error.name for error in state.damage))
         print_warnings([*state.warnings, *(points.replaced_history(log) if is_default else ())])
         written = f"revision {state.revision} of timeline {point.span.last.timeline.number}"
         if target["revision"] is None:

@@ -21,23 +21,34 @@ if TYPE_CHECKING:
     from corum.apps.backup.losses import Loss
 
 
+def _own_settings(store: str) -> dict[str, str]:
+    """Return the variables of the home's backup agent, if this is its store."""
+    own = home_backup()
+    return own if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)) else {}
+
+
+def key_file_of(store: str, given: Path | None) -> Path | None:
+    own = _own_settings(store)
+    return given or (Path(own["CORUM_BACKUP_KEY_FILE"]) if own else None)
+
+
 @contextmanager
 def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
     """Open a backup store, and convert errors raised in the block to ClickException."""
     from corum.apps.backup.log import Log
+    from corum.apps.backup.notes import report_files
     from corum.stores.frames import read_key
     from corum.stores.store import open_store
 
-    own = home_backup()
-    if own.get(STORE_VARIABLE) in (store, os.path.abspath(store)):
-        key_file = key_file or Path(own["CORUM_BACKUP_KEY_FILE"])
-        kinds.fill_in(own)
+    key_file = key_file_of(store, key_file)
+    kinds.fill_in(_own_settings(store))
     try:
         key = read_key(key_file) if key_file else None
         log = Log(open_store(store, create=create), key)
         try:
             yield log
         except Damaged as error:
+            report_files(log, [error.name])
             fail_if_damaged(log, [error])
     except BrokenPipeError:
         raise  # click ends quietly

@@ -68,14 +68,14 @@ time_option = click.option(
 )
 
 
-def _store_or_own(context: click.Context, parameter: click.Parameter, store: str | None) -> str:
+def store_or_own(context: click.Context, parameter: click.Parameter, store: str | None) -> str:
     if (store := home_backup().get(STORE_VARIABLE) if store is None else store) is None:
         hint = "On a machine of `corum init` with a backup, root can leave it out."
         raise click.MissingParameter(hint, context, parameter)
     return store
 
 
-store_argument = click.argument("store", required=False, callback=_store_or_own)
+store_argument = click.argument("store", required=False, callback=store_or_own)
 
 
 def check_output(path: Path, *, force: bool) -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from corum import Client
@@ -35,7 +36,21 @@ def examine(found: Sequence[Finding], home: Home, cluster: Cluster) -> list[Find
     serving = [answer.endpoint for answer in cluster.serving if answer.endpoint in login.endpoints]
     with Client.from_options(login.replace(endpoints=serving or login.endpoints)) as client:
         site = promises.Site(home, roster, client if cluster.serving else None, time.time())
-        return merged(found, promises.evaluate(site))
+        return merged([*found, *_store_on_own_disk(home, roster.store)], promises.evaluate(site))
+
+
+def _store_on_own_disk(home: Home, store: str) -> Iterator[Finding]:
+    """This is no breach of a promise: such a store still undoes mistakes, and may have a copy."""
+    with suppress(OSError):  # a bucket, or a directory that only the voters have
+        if os.stat(store).st_dev == home.path.stat().st_dev:
+            yield Finding(
+                "note",
+                "backup",
+                "",
+                f"{store} is on the same file system as {home.path}",
+                "The loss of that disk takes this machine's data and the backup together.",
+                ("# Mount the backup's disk there, choose another store, or keep a second copy.",),
+            )
 
 
 def merged(found: Sequence[Finding], outcomes: Sequence[promises.Outcome]) -> list[Finding]:

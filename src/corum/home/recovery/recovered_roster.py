@@ -13,6 +13,7 @@ import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +42,8 @@ from corum.stores.kinds import endpoint_in, variables_for
 
 _SKIPPED_GENERATIONS: Final = 1_000
 """How far a recovery of release 0.7.0 has jumped ahead."""
+_EARLIER_ROSTERS_MAX: Final = 10
+"""An agent saves only a few changes of the roster before it moves to a new store."""
 _START_ANEW: Final = (
     "Recover on another machine, or move this home aside. Then give --address with the newest "
     "--store and its --key-file, or make a new cluster with `corum init --from COPY`"
@@ -68,9 +71,12 @@ class Change:
     Methods raise Refused, StoreError, OSError.
     """
 
-    def __init__(self, home: Home, given: Given) -> None:
+    def __init__(self, home: Home, given: Given, saved: Sequence[bytes] = ()) -> None:
+        """A caller that has the `saved_rosters` spares a restore."""
         self._home, self._given, self._exists = home, given, home.has(layout.SETTINGS)
-        first = (home.read(layout.ROSTER) or b"") if self._exists else self._saved_document()
+        first, *newer = (
+            [home.read(layout.ROSTER) or b""] if self._exists else self._saved_documents(saved)
+        )
         self._documents = [first]
         """The rosters of all copies, unverified."""
         self._first = derived.own_roster(home) if self._exists else Roster.decode(first)
@@ -83,6 +89,8 @@ class Change:
         stored = home.settings() if own else {}
         was = stored.get("ETCD_NAME"), stored.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
         self.moves = bool(given.address) and was != (place.name, place.peer_url)
+        for document in newer:
+            self.consider(document)
         self._unread_backup = given.backups if self._exists else None
         if not given.is_default_store or self._first.witness or self.has_new_settings:
             self._consider_backup()  # the plan depends on its store, witness and keys
@@ -93,20 +101,20 @@ class Change:
 
     # ---- what the user has given
 
-    def _saved_document(self) -> bytes:
+    def _saved_documents(self, saved: Sequence[bytes]) -> Sequence[bytes]:
         given = self._given
         if not (given.address and given.backups and given.key_file):
             raise Refused(
                 f"{self._home.path} is not a member's home. To set one up from the backup, give "
                 "--address, --store and --key-file. From a file, run `corum init --from FILE`"
             )
-        if (saved := given.backups.newest_value(KEY.encode())) is None:
+        if not (saved := saved or saved_rosters(given.backups)):
             raise Refused(
                 "this is not the backup of a cluster that `corum init` has set up: leave out "
                 "--home and --address, and give the member's settings, as to etcd"
             )
         try:
-            _self_signed(saved)
+            _self_signed(saved[0])
         except (ValueError, KeyError) as error:
             raise Refused(f"the backup cannot be used to set up a home: {error}") from None
         return saved
@@ -327,6 +335,25 @@ def rebuild(home: Home, roster: Roster, secrets: Secrets, place: Place, *, moves
         roster.machines.insert(0, new_machine(place, public, has_voted=True))
     roster.past.recovered_by = derived.own_machine(home, roster).user
     init_and_join.complete(home, roster.sign_next(secrets), time.time(), moves=moves)
+
+
+def saved_rosters(backups: Backups) -> list[bytes]:
+    """Return the newest roster that the backup's key opens, and those after it; or the last one.
+
+    A store ends with the roster that names the next store, whose key is another.
+    """
+    found: list[bytes] = []
+    for document in islice(backups.values(KEY.encode()), _EARLIER_ROSTERS_MAX):
+        found.insert(0, document)
+        try:
+            roster = Roster.decode(document)
+        except (ValueError, KeyError):
+            break
+        if backup_secrets(roster, backups.key_file):
+            return found
+        if not (backups.key_file and BACKUP in roster.sealed):
+            break
+    return found[-1:]
 
 
 def backup_secrets(roster: Roster, key_file: Path | None) -> Secrets | None:

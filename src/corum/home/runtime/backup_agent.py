@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import shlex
+from contextlib import suppress
 from dataclasses import field, replace
 from functools import partial
 from pathlib import Path
@@ -14,6 +16,7 @@ from corum.apps.backup.log import Log
 from corum.apps.backup.serving import STOP_TIMEOUT_S, serve
 from corum.apps.backup.settings import Settings
 from corum.client.options import FLAGS, Options
+from corum.common.files import write_file
 from corum.common.values import value
 from corum.home.files import layout
 from corum.home.files.layout import Home
@@ -62,13 +65,14 @@ def agent_settings(home: Home) -> AgentSettings:
         login = home.variables(layout.LOGIN)
         login["ETCDCTL_ENDPOINTS"] = member["ETCD_ADVERTISE_CLIENT_URLS"]
     login |= {f"ETCDCTL_{name.upper()}": str(flags[name]) for name in FLAGS if flags.get(name)}
+    is_elsewhere = flags.get("home") or flags.get("endpoints")
     return AgentSettings(
         store=backup["CORUM_BACKUP_STORE"],
         key_file=Path(flags.get("key_file") or backup["CORUM_BACKUP_KEY_FILE"]),
         metrics_address=flags.get("metrics_addr") or backup["CORUM_BACKUP_METRICS"],
         login=login,
         # The authorities vouch for the cluster, whose id changes with a recovery.
-        saving=replace(saving, accepts_new_cluster=True),
+        saving=replace(saving, accepts_new_cluster=True, owns_endpoints=not is_elsewhere),
         variables={name: backup[name] for name in backup if not name.startswith("CORUM_BACKUP")},
     )
 
@@ -118,12 +122,28 @@ class BackupAgent:
     def _save(self) -> None:
         settings = self.settings
         require_original(self._home)
-        log = Log(open_store(settings.store, create=True), read_key(settings.key_file))
+        key = read_key(settings.key_file)
+        log = Log(open_store(settings.store, create=True), key)
+        place = f"{settings.store} {endpoint_in(settings.variables)} ".encode(errors="replace")
+        mark = hashlib.sha256(place + key).hexdigest().encode()
         with self._saving:
             login = Options.from_environment(settings.login)
-            self._agent = Agent(log, login, settings.saving, is_alone=partial(is_alone, self._home))
+            self._agent = Agent(
+                log,
+                login,
+                settings.saving,
+                is_alone=partial(is_alone, self._home),
+                has_saved=self._home.read(layout.BACKUP_SAVED) == mark,
+                on_saved=partial(self._remember, mark),
+            )
             if not self._stopped.is_set():
                 serve(self._agent, settings.metrics_address)
+
+    def _remember(self, mark: bytes) -> None:
+        """`Home.write` may change the process's user for a moment, also for the other threads."""
+        with suppress(OSError):  # a full disk must not stop the backup
+            if self._home.read(layout.BACKUP_SAVED) != mark:
+                write_file(self._home.path / layout.BACKUP_SAVED, [mark])
 
     def stop(self) -> bool:
         """Let the agent save its last changes. Return False if the store hangs."""

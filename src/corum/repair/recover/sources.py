@@ -286,16 +286,26 @@ class Backups:
 
     def newest_value(self, key: bytes) -> bytes | None:
         """Return a key's value at the end of the newest timeline, or else of a replaced one."""
+        return next(self.values(key), None)
+
+    def values(self, key: bytes) -> Iterator[bytes]:
+        """Yield the `newest_value`, and then the earlier ones. Each takes as long as a restore."""
         log = self.open()
         spans = points.spans(log)
         for span in (spans[-1], *reversed(points.replaced(spans))):
             try:
-                found = _value_at(log, self._end_of(log, span, spans), key)
+                point = _require_point(self._end_of(log, span, spans))
+                found = _pair_at(log, point, key)
             except Damaged:
-                found = _value_at(log, self._check(log, span, spans), key)
-            if found is not None:
-                return found
-        return None
+                point = _require_point(self._check(log, span, spans))
+                found = _pair_at(log, point, key)
+            if found is None:
+                continue
+            while point and found:
+                yield found.value
+                point = points.before(log, spans, point.span, found.mod_revision)
+                found = point and _pair_at(log, point, key)
+            return
 
     def end(self) -> Copy:
         """Describe the newest point. Its time is the last at which an agent saw a quorum."""
@@ -359,10 +369,10 @@ def _require_point(end: intact.Intact) -> points.Point:
     return end.point
 
 
-def _value_at(log: Log, end: intact.Intact, key: bytes) -> bytes | None:
-    with restored(log, _require_point(end)) as state:
+def _pair_at(log: Log, point: points.Point, key: bytes) -> kv.KeyValue | None:
+    with restored(log, point) as state:
         row = state.table.get(key)
-    return kv.KeyValue.FromString(row).value if row else None
+    return kv.KeyValue.FromString(row) if row else None
 
 
 def _sources_at_end(
