@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from corum.apps.backup.log import Log
+from corum.apps.backup.notes import NOTES, read_notes
 from corum.apps.backup.proof import PROOF, read_proof
 from corum.stores.frames import read_key
 from corum.stores.store import Directory
@@ -64,3 +65,12 @@ def test_a_proof_of_format_1_is_read(tmp_path: Path) -> None:
         (2, 4, None),
         (7, 7, 5),
     ]
+
+
+def test_notes_of_format_1_are_read(tmp_path: Path) -> None:
+    (tmp_path / NOTES).write_bytes(Path(__file__).with_name("backup-notes-1.bin").read_bytes())
+    notes = read_notes(Log(Directory(tmp_path)))
+    assert [(loss.first, loss.modified_ns) for loss in notes.found] == [(7, 5)]
+    assert (notes.acknowledged.timeline_id, notes.acknowledged.sequence) == ("1a2b", 4)
+    copy = notes.copy_at("/mnt/offsite")
+    assert (copy.complete_ns, copy.warn_after_ns) == (10**18, 3600 * 10**9)

@@ -19,7 +19,8 @@ _PAUSE_S: Final = 0.05
 _LOOKUPS_PER_ROUND: Final = 200
 _LISTED_LEASES_PER_S: Final = 5_000  # long lists are fetched less often
 _POSITIONS_MAX: Final = 3_600
-_INTERVAL_MAX_S: Final = 1.0  # well below `points.POLLED_NS`
+_INTERVAL_MAX_S: Final = 1.0
+_IDLE_FACTOR: Final = 2  # the result stays below `points.POLLED_NS`
 
 
 class Poller:
@@ -52,11 +53,13 @@ class Poller:
     def run(self) -> None:
         """Poll until `stopped` is set. Raises ClientError."""
         poll_at_s = 0.0
-        while not self.stopped.wait(_PAUSE_S):
+        while not self.stopped.is_set():
             self._has_work.clear()
             if time.monotonic() >= poll_at_s:
+                began_s, before = time.monotonic(), self.newest
                 self._poll_position_and_users()
-                poll_at_s = time.monotonic() + min(self._interval_s, _INTERVAL_MAX_S)
+                factor = _IDLE_FACTOR if self.newest.revision == before.revision else 1
+                poll_at_s = began_s + factor * min(self._interval_s, _INTERVAL_MAX_S)
             if len(self.records) < QUEUE_MAX:
                 if time.monotonic() >= self._list_at_s and self._may_have_other_leases():
                     self._list_leases()
@@ -64,7 +67,10 @@ class Poller:
             if not (self._used or self._listed):
                 is_waiting = self._may_have_other_leases()
                 next_s = min(poll_at_s, self._list_at_s) if is_waiting else poll_at_s
-                self._has_work.wait(next_s - time.monotonic() - _PAUSE_S)
+                rest_s = next_s - time.monotonic()
+                if rest_s > _PAUSE_S and not self._has_work.wait(rest_s):
+                    continue
+            self.stopped.wait(_PAUSE_S)  # lets lookups gather
 
     def _poll_position_and_users(self) -> None:
         asked_s = time.monotonic()
