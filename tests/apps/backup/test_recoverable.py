@@ -41,6 +41,7 @@ class Saving:
         self._client, self._folder = client, folder
         self._roster = derived.own_roster(home)
         self._secrets = derived.own_secrets(home, self._roster)
+        self._roster.continue_in(client.status().header.cluster_id)
         self.key_files: dict[Path, Path] = {}
         self.use_new_store(keeps_key=False)
 
@@ -117,3 +118,9 @@ def test_verify_refuses_a_store_whose_key_opens_no_roster(
         pass
     text = homes.refused("backup", "verify", tmp_path / "own", "--key-file", tmp_path / "key")
     assert "encrypted with another key" in text
+
+    client.put(KEY, home.read("roster.json"))  # as in a cluster that was restored by hand
+    with agent_thread(log := Log(open_store(str(tmp_path / "own")), key), server.endpoint):
+        wait_saved(log, client)
+    passed = command("backup", "verify", tmp_path / "own", "--key-file", tmp_path / "key")
+    assert "not a backup that homes keep" in passed.stderr
