@@ -156,11 +156,18 @@ def examine(
         newest,
         proof,
         tuple(found),
-        first.time_ns if first else 0,
+        _earliest_ns(spans, first) if first else 0,
         emptied_ns(spans, notes),
         log.store.modified_ns(log_name(newest.sequence)) or 0,
         notes.copies,
     )
+
+
+def _earliest_ns(spans: list[Span], first: Header) -> int:
+    """A later timeline begins earlier if a clock was ahead."""
+    later = (span.first for span in spans if span.first.sequence > first.sequence)
+    mended = (one.time_ns for one in later if first.time_ns > spans[-1].last.time_ns)
+    return min(mended, default=first.time_ns)
 
 
 def emptied_ns(spans: list[Span], notes: Notes) -> int:
